@@ -18,7 +18,10 @@ fn value(number: u64) -> Vec<u8> {
     incompressible(number, VALUE_SIZE)
 }
 
-fn check(resp: &mut Resp) {
+/// What the second node has, whoever leads: as a leader's client it would see the leader's disk.
+fn check(cluster: &Cluster) {
+    let mut resp = cluster.connect(2);
+    assert_eq!(resp.call(&[b"READONLY"]).unwrap(), Answer::Simple("OK".to_owned()));
     for number in 0..VALUES {
         let answer = resp.call(&[b"GET", format!("key-{number}").as_bytes()]).unwrap();
         assert!(answer == Answer::Bulk(value(number)), "key-{number} is {answer:?}");
@@ -100,7 +103,7 @@ fn what_rots_on_one_node_comes_back_from_the_others() {
 
     // Whoever asks first finds it, and the rest of its segment is mended behind his back.
     assert!(100 < rot(&data, 9));
-    check(&mut cluster.connect(2));
+    check(&cluster);
     let reads = |cluster: &Cluster| number_of(cluster, "damaged_reads");
     assert!(0 < reads(&cluster));
     assert_eq!(scrub().code, Some(0));
@@ -108,7 +111,7 @@ fn what_rots_on_one_node_comes_back_from_the_others() {
     let port = cluster.port_of(1);
     assert!(cluster.stop().success());
     let cluster = Cluster::start_on(port, &dir, 3, &SMALL);
-    check(&mut cluster.connect(2));
+    check(&cluster);
     assert_eq!(reads(&cluster), 0, "nothing is damaged any more");
 
     let said = run(&["scrub", "--address", &format!("127.0.0.1:{port}"), "--node", "nobody"]);
