@@ -16,17 +16,14 @@ pub(crate) fn simulator() -> &'static Path {
         let cargo = std::env::var_os("CARGO").unwrap_or("cargo".into());
         let status = Command::new(cargo)
             .args(["build", "--quiet", "--package", "evenkeel-sim", "--bin", "evenkeel-sim"])
-            .arg("--target-dir")
-            .arg(&target)
+            .args(["--profile", "sim"])
             .current_dir(root)
             .env("RUSTFLAGS", "--cfg madsim")
-            // Seeds take a fifth less time, and there are many.
-            .env("CARGO_PROFILE_DEV_OPT_LEVEL", "3")
             .env_remove("CARGO_ENCODED_RUSTFLAGS")
             .status()
             .expect("cargo can be started");
         assert!(status.success(), "the simulator does not build");
-        target.join("debug").join("evenkeel-sim")
+        target.join("evenkeel-sim")
     })
 }
 

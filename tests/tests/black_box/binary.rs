@@ -13,6 +13,8 @@ pub(crate) fn evenkeel() -> &'static PathBuf {
     BINARY.get_or_init(|| {
         let output = Command::new(env!("CARGO"))
             .args(["build", "--quiet", "--bin", "evenkeel", "--message-format=json"])
+            // With a test among the targets, dependencies have the features of `cargo test`: nothing is built twice.
+            .args(["--test", "repository"])
             .current_dir("..") // Cargo runs a test in its package's folder.
             .stderr(Stdio::inherit())
             .output()

@@ -32,7 +32,8 @@ pub(crate) fn real(options: &Options) -> Result<bool, Error> {
     }
     let root = root();
     let target = target(&root);
-    cargo(&root, &["build", "--quiet", "--package", "evenkeel", "--package", "evenkeel-sim"])?;
+    // With a test among the targets, dependencies have the features of `cargo test`: nothing is built twice.
+    cargo(&root, &["build", "--quiet", "--bins", "--test", "repository"])?;
     let binaries = target.join("debug");
     let names = names(&binaries, options.scenario.as_deref())?;
     let (mut played, mut failed, mut skipped) = (0, 0, 0);

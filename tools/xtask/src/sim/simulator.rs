@@ -125,12 +125,9 @@ impl Simulator {
         let target = target(&root).join("sim");
         let status = Command::new(cargo_path())
             .args(["build", "--quiet", "--package", "evenkeel-sim", "--bin", "evenkeel-sim"])
-            .arg("--target-dir")
-            .arg(&target)
+            .args(["--profile", "sim"])
             .current_dir(&root)
             .env("RUSTFLAGS", "--cfg madsim")
-            // Seeds take a fifth less time, and there are many.
-            .env("CARGO_PROFILE_DEV_OPT_LEVEL", "3")
             .env_remove("CARGO_ENCODED_RUSTFLAGS")
             .env_remove("CARGO_BUILD_TARGET")
             .status()
@@ -138,7 +135,7 @@ impl Simulator {
         if !status.success() {
             return Err(Error("the simulator does not build; see above".to_owned()));
         }
-        let binary = target.join("debug").join("evenkeel-sim");
+        let binary = target.join("evenkeel-sim");
         Ok(Simulator { binary, root, target })
     }
 
