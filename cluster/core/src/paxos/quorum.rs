@@ -60,9 +60,13 @@ fn majority(configuration: &Configuration) -> usize {
     if planted(Bug::CommitWithMinority) { (majority - 1).max(1) } else { majority }
 }
 
-/// The highest of these values that so many of them reach. This is asked for every message, so it
-/// compares each with each, a handful, and allocates nothing.
+/// The highest of these values that so many of them reach. This is asked for every message, so it allocates nothing,
+/// and counts only for a value above the best so far: mostly they are all the same.
 fn reached_by<T: Ord + Copy>(needed: usize, values: impl Iterator<Item = T> + Clone) -> T {
-    let reaches = |least: &T| needed <= values.clone().filter(|value| least <= value).count();
-    values.clone().filter(reaches).max().expect("there are as many answers as voters")
+    let reaches =
+        |least: T| values.clone().filter(|value| least <= *value).nth(needed - 1).is_some();
+    let better = |best: Option<T>, value| {
+        if best < Some(value) && reaches(value) { Some(value) } else { best }
+    };
+    values.clone().fold(None, better).expect("there are as many answers as voters")
 }

@@ -58,8 +58,11 @@ impl Paxos {
 
     /// Starts the round that reads wait for, unless one is under way; answers what is confirmed.
     pub(super) fn serve_reads(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        let idle = self.confirmed_round();
         let State::Leader(leadership) = &self.state else { return };
+        if leadership.reads.waiting.is_empty() {
+            return;
+        }
+        let idle = self.confirmed_round();
         assert!(idle <= leadership.round, "a round was confirmed before it started");
         if idle == leadership.round && leadership.reads.want_round_after(leadership.round) {
             self.start_round(now, effects);
