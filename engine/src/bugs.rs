@@ -183,7 +183,9 @@ pub fn plant(bug: Option<Bug>) {
 /// Whether this bug is planted.
 #[cfg(feature = "planted-bugs")]
 pub fn planted(bug: Bug) -> bool {
-    PASSED.fetch_or(1 << bug as u64, Ordering::Relaxed);
+    if !was_passed(bug) {
+        PASSED.fetch_or(1 << bug as u64, Ordering::Relaxed);
+    }
     PLANTED.load(Ordering::Relaxed) == bug as u32
 }
 

@@ -273,7 +273,9 @@ impl Store {
         assert!(key.len() <= KEY_SIZE_MAX, "the doors refuse keys over the limit");
         assert!(value.len() <= VALUE_SIZE_MAX, "the doors refuse values over the limit");
         assert!(home.is_some() == (self.tier == Tier::BackedByLog), "a home if there is a log");
-        debug_assert!(slot == (self.slot_of)(key), "a key has one slot");
+        if cfg!(any(debug_assertions, feature = "planted-bugs")) {
+            assert!(slot == (self.slot_of)(key), "a key has one slot");
+        }
         let hash = self.hash(key);
         let old = self.find(slot, Tag::of(hash), key);
         if old.is_some() {

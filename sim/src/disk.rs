@@ -20,6 +20,7 @@ use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operatio
 use evenkeel_runtime::{clock, digest};
 
 use self::platter::{Change, ChangeId, Cut, Platter, Rot, Tearing};
+use crate::ascending::Ascending;
 use crate::coverage::Kind;
 use crate::random::{Moments, Random};
 
@@ -96,7 +97,7 @@ struct State {
     platter: Platter,
     /// What was last submitted to be written, whatever became of it: by area and block, the engine's
     /// incarnation and a digest.
-    written: BTreeMap<(Area, u64), (u64, u64)>,
+    written: BTreeMap<Area, Ascending<(u64, u64)>>,
     /// Whoever uses it may write a place as often as he likes.
     is_free: bool,
     incarnation: u64,
@@ -339,10 +340,10 @@ impl State {
         }
         let Some(author) = bytes[INCARNATION_AT..].first_chunk() else { return };
         let author = u64::from_le_bytes(*author);
+        let written = self.written.entry(area).or_default();
         for (block, bytes) in (offset / BLOCK_SIZE as u64..).zip(bytes.chunks(BLOCK_SIZE)) {
             let now = (author, digest(0, bytes));
-            let before =
-                self.written.insert((area, block), now).filter(|before| before.0 == author);
+            let before = written.insert(block, now).filter(|before| before.0 == author);
             assert!(
                 before.is_none_or(|before| before == now),
                 "incarnation {author} writes other bytes over block {block} of {area:?}"

@@ -9,6 +9,7 @@ use std::fmt;
 use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
 use evenkeel_node::observe::{Fact, Observation};
 
+use crate::ascending::Ascending;
 use crate::fault::{NodeIndex, node_name};
 
 mod shard;
@@ -38,15 +39,23 @@ struct Shard {
     /// Who led in which ballot, and in which of its lives.
     leaders: BTreeMap<Ballot, (ReplicaId, u64)>,
     /// The digest of what was chosen.
-    chosen: BTreeMap<Slot, u64>,
+    chosen: Ascending<u64>,
     /// What each replica accepted durably, by ballot, above what is chosen for long. A vote counts for its
     /// own ballot even after the replica has voted again in a higher one: word of it may arrive late.
-    accepted: BTreeMap<Slot, BTreeMap<ReplicaId, BTreeMap<Ballot, u64>>>,
+    accepted: Ascending<Vec<Vote>>,
     /// The state after applying a slot.
-    states: BTreeMap<Slot, u64>,
+    states: Ascending<u64>,
     replicas: BTreeMap<ReplicaId, Replica>,
     /// The voters, each from its slot on; those it began with are at 0.
     configurations: BTreeMap<Slot, Configuration>,
+}
+
+/// What a replica has on its disk for a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Vote {
+    voter: ReplicaId,
+    ballot: Ballot,
+    digest: u64,
 }
 
 #[derive(Debug)]
@@ -176,7 +185,7 @@ impl Invariants {
     /// The highest slot of a shard that anybody knows chosen.
     pub fn chosen(&self, shard: u32) -> Slot {
         let shard = self.shards.get(&shard);
-        shard.and_then(|shard| shard.chosen.keys().next_back().copied()).unwrap_or_default()
+        shard.and_then(|shard| shard.chosen.last().map(Slot)).unwrap_or_default()
     }
 
     /// The same of all shards.
@@ -236,7 +245,7 @@ impl Invariants {
 
     /// The highest slot applied anywhere, over all shards: a measure of useful work.
     pub fn slots_applied(&self) -> u64 {
-        let applied = |shard: &Shard| shard.states.keys().next_back().map_or(0, |slot| slot.0);
+        let applied = |shard: &Shard| shard.states.last().unwrap_or(0);
         self.shards.values().map(applied).sum()
     }
 
@@ -249,7 +258,7 @@ impl Invariants {
             let Some(voters) = shard.configurations.last_key_value() else {
                 return Err(format!("shard {}: nobody knows its voters", Name(number)));
             };
-            let last = shard.chosen.keys().next_back().copied().unwrap_or_default();
+            let last = shard.chosen.last().map(Slot).unwrap_or_default();
             for voter in &voters.1.voters {
                 let applied = shard.replicas.get(voter).map_or(Slot(0), |replica| replica.applied);
                 if applied < last {

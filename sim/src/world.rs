@@ -198,7 +198,7 @@ pub struct Report {
     /// What broke, if something did.
     pub failure: Option<Failure>,
     /// Virtual milliseconds, events so far and their hash, at regular moments.
-    pub checkpoints: Vec<String>,
+    pub checkpoints: Vec<Checkpoint>,
     /// What clients asked, if something broke: the decision log.
     pub asked: Vec<Asked>,
     /// Which kinds of trouble there were.
@@ -228,7 +228,7 @@ pub async fn live(plan: Plan, telling: Telling) -> Report {
     // Whatever breaks first ends it.
     runtime::either(broken(&world), course).await;
     set_observer(None);
-    let report = world.report(&checkpoints.take());
+    let report = world.report(checkpoints.take());
     WORLD.with(|slot| slot.borrow_mut().take());
     report
 }
@@ -316,8 +316,8 @@ fn observe(observation: Observation) {
     let Some(node) = node else { return };
     facts::note(id, &observation);
     let host = &world.hosts[node];
-    let is_fair = !host.drive.was_always_right() && !host.is_scrubbed.get();
-    if observation.fact == Fact::ValueDamaged && !is_fair {
+    let is_fair = || !host.drive.was_always_right() && !host.is_scrubbed.get();
+    if observation.fact == Fact::ValueDamaged && !is_fair() {
         let why = match host.is_scrubbed.get() {
             true => "it has read all of its disk since that went bad",
             false => "its disk has never been wrong",
@@ -343,7 +343,7 @@ async fn broken(world: &Rc<World>) {
 }
 
 /// Milliseconds, events so far, their hash.
-type Checkpoint = (u64, u64, simulated::record::EventHash);
+pub type Checkpoint = (u64, u64, simulated::record::EventHash);
 
 /// Looks at the run now and then.
 async fn keep_checkpoints(world: Rc<World>, checkpoints: Rc<RefCell<Vec<Checkpoint>>>) {
@@ -440,9 +440,7 @@ impl World {
         lines
     }
 
-    fn report(&self, checkpoints: &[Checkpoint]) -> Report {
-        let line = |(now_ms, count, hash): &Checkpoint| format!("{now_ms} {count} {hash}");
-        let checkpoints = checkpoints.iter().map(line).collect();
+    fn report(&self, checkpoints: Vec<Checkpoint>) -> Report {
         let failure = self.breach.borrow_mut().take();
         let (ledger, invariants) = (self.ledger.borrow(), self.invariants.borrow());
         let summary = Summary {

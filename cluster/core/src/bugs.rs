@@ -138,7 +138,9 @@ pub fn plant(bug: Option<Bug>) {
 /// Whether this bug is planted in this process.
 #[cfg(feature = "planted-bugs")]
 pub fn planted(bug: Bug) -> bool {
-    PASSED.fetch_or(1 << bug as u64, core::sync::atomic::Ordering::Relaxed);
+    if !was_passed(bug) {
+        PASSED.fetch_or(1 << bug as u64, core::sync::atomic::Ordering::Relaxed);
+    }
     PLANTED.load(core::sync::atomic::Ordering::Relaxed) == bug as u32 + 1
 }
 

@@ -225,7 +225,9 @@ pub(crate) fn planted(bug: Bug) -> bool {
     if !cfg!(feature = "planted-bugs") {
         return false;
     }
-    PASSED.fetch_or(1 << bug as u64, Ordering::Relaxed);
+    if !was_passed(bug) {
+        PASSED.fetch_or(1 << bug as u64, Ordering::Relaxed);
+    }
     PLANTED.load(Ordering::Relaxed) == bug as u32
 }
 

@@ -403,7 +403,7 @@ impl Segments {
     }
 
     pub(super) fn has_spare(&self) -> bool {
-        self.spares().next().is_some()
+        self.sizes.last_key_value().is_some_and(|(&last, _)| self.frontier < last)
     }
 
     /// Whether the limit allows for another file.
@@ -442,7 +442,7 @@ impl Segments {
     }
 
     fn next_making(&self, current: u32, used: u64) -> Option<Making> {
-        let half = self.spares().next().is_none() && self.size(current) < 2 * used;
+        let half = !self.has_spare() && self.size(current) < 2 * used;
         let half = half && !whim(Whim::LateSegments);
         let segment = match self.unmade.first() {
             Some(owed) => *owed,
@@ -471,7 +471,8 @@ impl Segments {
 
     /// Whether there should be more files that nobody needs yet. What is granted beyond the limit is for others.
     fn wants_reserve(&self) -> bool {
-        let reserve = (self.spares().count() + self.free.len()) as u64;
+        let spares = self.sizes.keys().rev().take_while(|&&segment| self.frontier < segment);
+        let reserve = (spares.count() + self.free.len()) as u64;
         let wanted = (self.incarnations.len() as u64 / 2).min(RESERVE_COUNT_MAX);
         let is_allowed = self.size_max == 0 || self.bytes() + self.size_new <= self.size_max;
         reserve < wanted && is_allowed

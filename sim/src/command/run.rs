@@ -156,7 +156,8 @@ fn tell(job: &Job, ended: Ended) {
     let coverage = &report.coverage;
     if let Some(path) = &job.outputs.record {
         let events = events.iter().map(ToString::to_string);
-        let lines: Vec<String> = report.checkpoints.iter().cloned().chain(events).collect();
+        let line = |(now_ms, count, hash): &world::Checkpoint| format!("{now_ms} {count} {hash}");
+        let lines: Vec<String> = report.checkpoints.iter().map(line).chain(events).collect();
         write(path, &lines.join("\n"));
     }
     if let Some(path) = &job.outputs.timeline {

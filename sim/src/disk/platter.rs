@@ -17,6 +17,7 @@ use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 
 pub use self::tearing::Tearing;
 use self::tearing::surviving;
+use crate::ascending::Ascending;
 use crate::random::Random;
 
 mod tearing;
@@ -132,11 +133,11 @@ impl Sheet {
 struct Ground {
     size: u64,
     /// Blocks that were written.
-    durable: BTreeMap<u64, Sheet>,
+    durable: Ascending<Sheet>,
     /// What was there before, of those that were written more than once.
-    previous: BTreeMap<u64, Sheet>,
+    previous: Ascending<Sheet>,
     /// The flush that made each durable, by its number.
-    settled: BTreeMap<u64, u64>,
+    settled: Ascending<u64>,
     /// Those that went bad and were not written since.
     bad: BTreeMap<u64, Rot>,
 }
@@ -384,7 +385,7 @@ impl Platter {
         self.bounds(area, offset, buffer.len())?;
         let ground = &self.areas[&area];
         for (block, out) in (offset / BLOCK_SIZE as u64..).zip(buffer.chunks_mut(BLOCK_SIZE)) {
-            match ground.durable.get(&block) {
+            match ground.durable.get(block) {
                 Some(sheet) => sheet.show(out),
                 None => out.fill(0),
             }
@@ -422,9 +423,9 @@ impl Platter {
         random: &mut Random,
     ) -> Option<[u8; BLOCK_SIZE]> {
         let durable = &self.areas.get(&area)?.durable;
-        let others = durable.keys().copied().filter(|block| *block != offset / BLOCK_SIZE as u64);
+        let others = durable.numbers().filter(|block| *block != offset / BLOCK_SIZE as u64);
         let blocks: Vec<u64> = others.collect();
-        (!blocks.is_empty()).then(|| durable[random.pick(&blocks)].whole())
+        (!blocks.is_empty()).then(|| durable[*random.pick(&blocks)].whole())
     }
 
     /// The machine loses power. Everything in flight or unflushed is decided, for good.
@@ -479,12 +480,12 @@ impl Platter {
         let is_witnessed = |area: Area, block: &u64| {
             // Nothing says that a superblock was written again.
             let is_silent = rot == Rot::Stale && area == Area::Super;
-            !is_silent && self.areas[&area].settled.get(block).is_some_and(|flush| *flush < old)
+            !is_silent && self.areas[&area].settled.get(*block).is_some_and(|flush| *flush < old)
         };
         let written: Vec<(Area, u64)> = self
             .areas
             .iter()
-            .flat_map(|(area, ground)| ground.durable.keys().map(|block| (*area, *block)))
+            .flat_map(|(area, ground)| ground.durable.numbers().map(|block| (*area, block)))
             .filter(|(area, block)| is_witnessed(*area, block))
             .collect();
         if written.is_empty() {
@@ -492,9 +493,9 @@ impl Platter {
         }
         let (area, block) = *random.pick(&written);
         let ground = self.areas.get_mut(&area).expect("it was just listed");
-        let before = ground.durable[&block].clone();
+        let before = ground.durable[block].clone();
         let offset = ground.spoil(block, rot, random);
-        if before == ground.durable[&block] {
+        if before == ground.durable[block] {
             return None;
         }
         ground.bad.insert(block, rot);
@@ -530,11 +531,11 @@ impl Ground {
     /// Some sectors of a block are written.
     fn mix(&mut self, block: u64, bytes: &Block, kept: impl Fn(&usize) -> bool) {
         if kept(&0)
-            && let Some(before) = self.durable.get(&block)
+            && let Some(before) = self.durable.get(block)
         {
             self.previous.insert(block, before.clone());
         }
-        let mut mixed = self.durable.entry(block).or_default().whole();
+        let mut mixed = self.durable.or_insert(block, Sheet::default()).whole();
         for sector in (0..SECTORS_PER_BLOCK).filter(kept) {
             let within = sector * SECTOR_SIZE..(sector + 1) * SECTOR_SIZE;
             mixed[within.clone()].copy_from_slice(&bytes[within]);
@@ -547,7 +548,7 @@ impl Ground {
         let sector = random.below((BLOCK_SIZE / SECTOR_SIZE) as u64) as usize * SECTOR_SIZE;
         let other = match rot {
             Rot::Flip | Rot::Zero => {
-                let mut bytes = self.durable[&block].whole();
+                let mut bytes = self.durable[block].whole();
                 let target = &mut bytes[sector..][..SECTOR_SIZE];
                 if rot == Rot::Zero {
                     target.fill(0);
@@ -558,10 +559,10 @@ impl Ground {
                 return sector as u64;
             }
             Rot::Misdirect => {
-                let blocks: Vec<u64> = self.durable.keys().copied().collect();
-                self.durable[random.pick(&blocks)].clone()
+                let blocks: Vec<u64> = self.durable.numbers().collect();
+                self.durable[*random.pick(&blocks)].clone()
             }
-            Rot::Stale => self.previous.get(&block).cloned().unwrap_or_default(),
+            Rot::Stale => self.previous.get(block).cloned().unwrap_or_default(),
         };
         self.durable.insert(block, other);
         0

@@ -1,10 +1,8 @@
 //! The claims about one shard, each where what it is about is reported.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
 
-use super::{Broken, INSTALLS_IN_A_ROW_MAX, Replica, SLOTS_REMEMBERED, Shard, broken};
+use super::{Broken, INSTALLS_IN_A_ROW_MAX, Replica, SLOTS_REMEMBERED, Shard, Vote, broken};
 
 impl Shard {
     pub(super) fn replica(&mut self, id: ReplicaId) -> &mut Replica {
@@ -72,7 +70,7 @@ impl Shard {
         ballot: Ballot,
         digest: u64,
     ) -> Result<(), Broken> {
-        let chosen = self.chosen.get(&slot).copied();
+        let chosen = self.chosen.get(slot.0).copied();
         // What is chosen may be learned under the ballot in which it was chosen, however old.
         if ballot < self.replica(id).promised && chosen != Some(digest) {
             let promised = self.replica(id).promised;
@@ -87,14 +85,15 @@ impl Shard {
     }
 
     pub(super) fn vote(&mut self, id: ReplicaId, slot: Slot, ballot: Ballot, digest: u64) {
-        let votes = self.accepted.entry(slot).or_default().entry(id).or_default();
-        votes.insert(ballot, digest);
+        let votes = self.accepted.or_insert(slot.0, Vec::new());
+        votes.retain(|vote| (vote.voter, vote.ballot) != (id, ballot));
+        votes.push(Vote { voter: id, ballot, digest });
     }
 
     pub(super) fn choose(&mut self, id: ReplicaId, slot: Slot, digest: u64) -> Result<(), Broken> {
         let replica = self.replica(id);
         replica.chosen = replica.chosen.max(slot);
-        match self.chosen.get(&slot) {
+        match self.chosen.get(slot.0) {
             Some(&other) if other != digest => {
                 let claim = format!(
                     "slot {} was chosen as {other:016x}; replica {} says {digest:016x}",
@@ -106,13 +105,8 @@ impl Shard {
             None => (),
         }
         self.check_quorum(id, slot, digest)?;
-        self.chosen.insert(slot, digest);
-        let forgotten = Slot(slot.0.saturating_sub(SLOTS_REMEMBERED));
-        while let Some(first) = self.accepted.first_entry()
-            && *first.key() < forgotten
-        {
-            first.remove();
-        }
+        self.chosen.insert(slot.0, digest);
+        self.accepted.forget_below(slot.0.saturating_sub(SLOTS_REMEMBERED));
         Ok(())
     }
 
@@ -124,19 +118,12 @@ impl Shard {
         slot: Slot,
         digest: u64,
     ) -> Result<(), Broken> {
-        let accepted = self.accepted.get(&slot);
-        let ballots: BTreeSet<Ballot> = accepted
-            .iter()
-            .flat_map(|votes| votes.values())
-            .flat_map(BTreeMap::keys)
-            .copied()
-            .collect();
+        let accepted = self.accepted.get(slot.0).map_or(&[][..], Vec::as_slice);
         let is_quorum = |voters: &Configuration| {
-            ballots.iter().any(|ballot| {
-                let has = |voter: &&ReplicaId| {
-                    let vote = accepted.and_then(|accepted| accepted.get(voter));
-                    let vote = vote.and_then(|votes| votes.get(ballot));
-                    vote == Some(&digest) || self.has_applied(**voter, slot)
+            accepted.iter().any(|&Vote { ballot, .. }| {
+                let has = |&&voter: &&ReplicaId| {
+                    accepted.contains(&Vote { voter, ballot, digest })
+                        || self.has_applied(voter, slot)
                 };
                 voters.voters.iter().filter(has).count() * 2 > voters.voters.len()
             })
@@ -169,7 +156,7 @@ impl Shard {
         slot: Slot,
         voters: &Configuration,
     ) -> Result<(), Broken> {
-        let is_known = slot < self.chosen.keys().next_back().copied().unwrap_or_default();
+        let is_known = slot.0 < self.chosen.last().unwrap_or(0);
         match self.as_of(slot) {
             Some(known) if is_known && known != voters => {
                 let claim = format!(
@@ -198,9 +185,10 @@ impl Shard {
         entries: &[(Slot, Ballot, u64)],
     ) -> Result<(), Broken> {
         let applied = self.replica(id).applied;
-        for (&slot, votes) in self.accepted.range(applied.next()..) {
-            let last = votes.get(&id).and_then(|votes| votes.last_key_value());
-            let Some((&ballot, &digest)) = last else { continue };
+        for (slot, votes) in self.accepted.since(applied.next().0) {
+            let slot = Slot(*slot);
+            let last = votes.iter().filter(|vote| vote.voter == id).max_by_key(|vote| vote.ballot);
+            let Some(&Vote { ballot, digest, .. }) = last else { continue };
             let found = entries.iter().find(|(found, ..)| *found == slot);
             let is_kept = found.is_some_and(|&(_, newer, value)| {
                 ballot < newer || (ballot, digest) == (newer, value)
@@ -228,7 +216,7 @@ impl Shard {
         }
         (replica.applied, replica.state) = (slot, state);
         replica.installs_in_a_row = 0;
-        if !self.chosen.contains_key(&slot) {
+        if self.chosen.get(slot.0).is_none() {
             let claim = format!("replica {} has applied slot {}, which nobody chose", id.0, slot.0);
             return broken("only-chosen-is-applied", claim);
         }
@@ -241,7 +229,7 @@ impl Shard {
         slot: Slot,
         state: u64,
     ) -> Result<(), Broken> {
-        let other = *self.states.entry(slot).or_insert(state);
+        let other = *self.states.or_insert(slot.0, state);
         if other != state {
             let claim = format!(
                 "after slot {} replica {} is in state {state:016x}, others in {other:016x}",
@@ -308,7 +296,7 @@ impl Shard {
         let Replica { life, promised, installs, .. } = *replica;
         *replica = Replica { life, promised, installs, ..Replica::new(replica.node) };
         for votes in self.accepted.values_mut() {
-            votes.remove(&id);
+            votes.retain(|vote| vote.voter != id);
         }
     }
 

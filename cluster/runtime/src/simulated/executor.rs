@@ -345,9 +345,8 @@ impl Executor {
         match task.work.as_mut().poll(&mut Context::from_waker(&task.waker)) {
             Poll::Ready(()) => self.bury(task),
             Poll::Pending => {
-                let signal = Arc::clone(&task.signal);
+                task.signal.rest();
                 self.tasks.borrow_mut().all[place] = Some(task);
-                signal.rest();
             }
         }
         true

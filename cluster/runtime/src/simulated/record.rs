@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::NodeId;
 use super::world::world;
+use crate::digest;
 
 /// Events kept for a failure report, at least. Older ones live on in the hash and the counts.
 pub(crate) const EVENT_COUNT_MIN: usize = 1024;
@@ -65,12 +66,11 @@ impl fmt::Display for Brief {
 
 /// 256 bits over every event: equal for two runs if and only if the runs were.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct EventHash([u128; 2]);
+pub struct EventHash([u64; 4]);
 
 impl fmt::Display for EventHash {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let EventHash([first, second]) = self;
-        write!(formatter, "{first:032x}{second:032x}")
+        self.0.iter().try_for_each(|lane| write!(formatter, "{lane:016x}"))
     }
 }
 
@@ -89,8 +89,8 @@ pub fn counts() -> BTreeMap<&'static str, u64> {
     let world = world();
     let recorder = world.recorder.borrow();
     let mut counts = BTreeMap::new();
-    for (kind, count) in &recorder.counts {
-        *counts.entry(*kind).or_default() += count;
+    for kind in &recorder.kinds {
+        *counts.entry(kind.name).or_default() += kind.count;
     }
     counts
 }
@@ -141,37 +141,51 @@ pub(crate) struct Recorder {
     recent: VecDeque<Kept>,
     event_count_max: usize,
     event_count: u64,
-    /// By kind, as it stands in the code: a word that stands there twice may be here twice.
-    counts: Vec<(&'static str, u64)>,
+    /// As they stand in the code: a word that stands there twice may be here twice.
+    kinds: Vec<Kind>,
+}
+
+/// Events of one name, and with one word.
+struct Kind {
+    name: &'static str,
+    word: &'static str,
+    /// Of both.
+    digest: u64,
+    count: u64,
 }
 
 impl Recorder {
     pub(crate) fn add(&mut self, place: Place, kind: &'static str, detail: &dyn fmt::Display) {
         let text = detail.to_string();
-        self.begin(place, kind);
+        let what = self.count(kind, "");
+        self.hash.add([place.at_ns, place.node.0, what, text.len() as u64]);
         self.hash.add_bytes(text.as_bytes());
         self.keep(Kept { place, kind, detail: Detail::Text(text) });
     }
 
     pub(crate) fn add_brief(&mut self, place: Place, kind: &'static str, brief: Brief) {
-        self.begin(place, kind);
-        self.hash.add_bytes(brief.word.as_bytes());
-        brief.numbers.into_iter().for_each(|number| self.hash.add_word(number));
+        let what = self.count(kind, brief.word);
+        let [a, b, c, d, e, f] = brief.numbers;
+        self.hash.add([place.at_ns, place.node.0 ^ what, a, b]);
+        self.hash.add([c, d, e, f]);
         self.keep(Kept { place, kind, detail: Detail::Brief(brief) });
     }
 
-    fn begin(&mut self, place: Place, kind: &'static str) {
-        self.hash.add_word(place.at_ns);
-        self.hash.add_word(place.node.0);
-        self.hash.add_bytes(kind.as_bytes());
+    /// One more of these; returns what stands for them in the hash.
+    fn count(&mut self, name: &'static str, word: &'static str) -> u64 {
+        let is_it = |kind: &Kind| std::ptr::eq(kind.word, word) && std::ptr::eq(kind.name, name);
+        let at = self.kinds.iter().position(is_it).unwrap_or_else(|| {
+            let digest = digest(digest(0, name.as_bytes()), word.as_bytes());
+            self.kinds.push(Kind { name, word, digest, count: 0 });
+            self.kinds.len() - 1
+        });
         self.event_count += 1;
-        match self.counts.iter().position(|known| std::ptr::eq(known.0, kind)) {
-            Some(at) => {
-                self.counts[at].1 += 1;
-                self.counts.swap(at, at.saturating_sub(1)); // So those that happen often are found soon.
-            }
-            None => self.counts.push((kind, 1)),
+        self.kinds[at].count += 1;
+        let Kind { digest, count, .. } = self.kinds[at];
+        if 0 < at && self.kinds[at - 1].count < count {
+            self.kinds.swap(at, at - 1); // So those that happen often are found soon.
         }
+        digest
     }
 
     fn keep(&mut self, event: Kept) {
@@ -182,45 +196,62 @@ impl Recorder {
     }
 }
 
-/// A multiply-and-fold hash of two lanes, eight bytes at a time. Built to notice an accident, not an
-/// attacker.
-#[derive(Clone)]
-pub(crate) struct RollingHash {
-    lanes: [u128; 2],
-}
-
-impl Default for RollingHash {
-    fn default() -> RollingHash {
-        RollingHash { lanes: [0, 0x510e_527f_ade6_82d1_9b05_688c_2b3e_6c1f] }
-    }
+/// Four words at a time go into four lanes, which are then mixed by a permutation: of two states that differ, the
+/// same words never make one. Built to notice an accident, not an attacker.
+#[derive(Clone, Default)]
+struct RollingHash {
+    lanes: [u64; 4],
 }
 
 impl RollingHash {
-    pub(crate) fn add_word(&mut self, word: u64) {
-        const MULTIPLIERS: [u128; 2] =
-            [0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835, 0xda94_2042_e4dd_58b5_2d99_2ddf_a232_49d7];
-        for (lane, multiplier) in self.lanes.iter_mut().zip(MULTIPLIERS) {
-            let mixed = (*lane ^ u128::from(word)).wrapping_mul(multiplier);
-            *lane = mixed.rotate_left(59) ^ (mixed >> 71);
+    fn add(&mut self, words: [u64; 4]) {
+        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+        let [a, b, c, d] = std::array::from_fn(|lane| {
+            let mixed = (self.lanes[lane] ^ !words[lane]).wrapping_mul(ODD);
+            mixed ^ (mixed >> 29)
+        });
+        let (a, c) = (a.wrapping_add(b), c.wrapping_add(d));
+        self.lanes = [b.rotate_left(13) ^ c, c, d.rotate_left(41) ^ a, a];
+    }
+
+    /// Filled up with zeros: their number is to be added beside them.
+    fn add_bytes(&mut self, bytes: &[u8]) {
+        for piece in bytes.chunks(size_of::<[u64; 4]>()) {
+            let mut words = [[0; 8]; 4];
+            words.as_flattened_mut()[..piece.len()].copy_from_slice(piece);
+            self.add(words.map(u64::from_le_bytes));
         }
     }
 
-    /// The length first, so that "ab" + "c" and "a" + "bc" differ.
-    pub(crate) fn add_bytes(&mut self, bytes: &[u8]) {
-        self.add_word(bytes.len() as u64 + 1);
-        let (words, rest) = bytes.as_chunks::<8>();
-        for word in words {
-            self.add_word(u64::from_le_bytes(*word));
-        }
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        self.add_word(u64::from_le_bytes(last));
-    }
-
-    pub(crate) fn value(&self) -> EventHash {
+    fn value(&self) -> EventHash {
         let mut last = self.clone();
-        last.add_word(0);
-        last.add_word(0);
+        (0..3).for_each(|_| last.add([0; 4]));
         EventHash(last.lanes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Goal: every bit of an event counts, in every part of the hash. Method: turn each over, in an event that is
+    /// followed by another.
+    #[test]
+    fn every_bit_of_an_event_reaches_every_lane() {
+        const BIT_COUNT: usize = 8 * 64;
+        let mut lanes = BTreeSet::new();
+        for bit in 0..BIT_COUNT {
+            let mut words = [0; 8];
+            words[bit / 64] = 1 << (bit % 64);
+            let [at_ns, node, numbers @ ..] = words;
+            let brief = Brief { word: "word", numbers, tell: |_, _| Ok(()) };
+            let mut recorder = Recorder::default();
+            recorder.add_brief(Place { at_ns, node: NodeId(node) }, "kind", brief);
+            recorder.add(Place { at_ns: 1, node: NodeId(1) }, "other", &"text");
+            lanes.extend(recorder.hash.value().0);
+        }
+        assert_eq!(lanes.len(), 4 * BIT_COUNT);
     }
 }

@@ -53,12 +53,31 @@ impl Action {
     }
 }
 
-/// When it is due, in which order it was set among those due then, and where its action is.
+/// When it is due, in which order it was set among those due then, and where its action is: one number, since the
+/// queue does little else than compare them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct TimerId {
-    at_ns: u64,
-    sequence: u64,
-    place: usize,
+struct TimerId(u128);
+
+impl TimerId {
+    const PLACE_BITS: u32 = 24;
+
+    fn new(at_ns: u64, sequence: u64, place: usize) -> TimerId {
+        assert!(place < 1 << TimerId::PLACE_BITS, "a world has few timers at a time");
+        let low = sequence.strict_mul(1 << TimerId::PLACE_BITS) | place as u64;
+        TimerId(u128::from(at_ns) << u64::BITS | u128::from(low))
+    }
+
+    fn at_ns(self) -> u64 {
+        (self.0 >> u64::BITS) as u64
+    }
+
+    fn sequence(self) -> u64 {
+        self.0 as u64 >> TimerId::PLACE_BITS
+    }
+
+    fn place(self) -> usize {
+        self.0 as usize % (1 << TimerId::PLACE_BITS)
+    }
 }
 
 /// **Invariant.** The first of the queue, if there is one, has not been cancelled. Others may have been: of those
@@ -81,16 +100,16 @@ impl Timers {
             self.actions.push(None);
             self.actions.len() - 1
         });
-        let id = TimerId { at_ns, sequence: self.sequence_next, place };
+        let id = TimerId::new(at_ns, self.sequence_next, place);
         self.sequence_next += 1;
-        self.actions[place] = Some((id.sequence, action));
+        self.actions[place] = Some((id.sequence(), action));
         self.queue.push(Reverse(id));
         id
     }
 
     /// When the next one is due.
     pub(crate) fn next_ns(&self) -> Option<u64> {
-        self.queue.peek().map(|first| first.0.at_ns)
+        self.queue.peek().map(|first| first.0.at_ns())
     }
 
     pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<Action> {
@@ -100,15 +119,15 @@ impl Timers {
     }
 
     fn action(&mut self, id: TimerId) -> Option<&mut Action> {
-        let (sequence, action) = self.actions[id.place].as_mut()?;
-        (*sequence == id.sequence).then_some(action)
+        let (sequence, action) = self.actions[id.place()].as_mut()?;
+        (*sequence == id.sequence()).then_some(action)
     }
 
     /// The action of a timer, unless that is over.
     fn take(&mut self, id: TimerId) -> Option<Action> {
         self.action(id)?;
-        let (_, action) = self.actions[id.place].take()?;
-        self.free.push(id.place);
+        let (_, action) = self.actions[id.place()].take()?;
+        self.free.push(id.place());
         while let Some(&Reverse(first)) = self.queue.peek()
             && self.action(first).is_none()
         {
@@ -120,7 +139,7 @@ impl Timers {
 
     /// Before they are more than the others: some would have been due in an hour.
     fn forget_cancelled(&mut self) {
-        const COUNT_MIN: usize = 1024;
+        const COUNT_MIN: usize = 128;
         let count = self.actions.len() - self.free.len();
         if COUNT_MIN.max(2 * count) < self.queue.len() {
             let mut queue = mem::take(&mut self.queue);
@@ -144,7 +163,7 @@ impl Alarm {
         if let Some(id) = self.timer
             && let Some(Action::Wake(waker)) = timers.action(id)
         {
-            if id.at_ns == at_ns {
+            if id.at_ns() == at_ns {
                 waker.clone_from(context.waker());
                 return;
             }

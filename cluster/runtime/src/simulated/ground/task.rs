@@ -5,10 +5,12 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+
+use pin_project_lite::pin_project;
 
 use crate::simulated::executor::Signal;
 use crate::simulated::nodes::ProcessFailed;
@@ -22,14 +24,9 @@ pub fn spawn<F: Future + 'static>(future: F) -> Task<F::Output> {
         is_over: Cell::new(false),
         waiter: RefCell::default(),
     });
-    let ending = Ending(Rc::clone(&result));
-    let work = async move {
-        let future = contained(future);
-        let ending = ending; // Dropped after the future, however that ends.
-        ending.0.output.set(Some(future.await));
-    };
+    let work = Box::pin(Spawned { future, ending: Ending(Rc::clone(&result)) });
     let world = world();
-    let signal = world.executor.spawn(&world.executor.current(), Box::pin(work));
+    let signal = world.executor.spawn(&world.executor.current(), work);
     Task { signal, result }
 }
 
@@ -57,6 +54,25 @@ struct Outcome<T> {
     output: Cell<Option<T>>,
     is_over: Cell<bool>,
     waiter: RefCell<Option<Waker>>,
+}
+
+pin_project! {
+    /// Written out, since an `async` block would have room for the future several times, and copy it as often.
+    struct Spawned<F: Future> {
+        #[pin]
+        future: F,
+        // Dropped after the future, however that ends.
+        ending: Ending<F::Output>,
+    }
+}
+
+impl<F: Future> Future for Spawned<F> {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let this = self.project();
+        poll_contained(this.future, context).map(|output| this.ending.0.output.set(Some(output)))
+    }
 }
 
 /// Its end is the task's.
@@ -104,11 +120,12 @@ impl<T> Future for Task<T> {
 /// Lets the unwinding of `process::fail_now` end here: its node is dead, so the task waits to be
 /// dropped. Any other panic is a bug found, and ends the run.
 pub(crate) async fn contained<F: Future>(future: F) -> F::Output {
-    let mut future = Box::pin(future);
-    poll_fn(|context| {
-        catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))).unwrap_or_else(|payload| {
-            if payload.is::<ProcessFailed>() { Poll::Pending } else { resume_unwind(payload) }
-        })
+    let mut future = pin!(future);
+    poll_fn(|context| poll_contained(future.as_mut(), context)).await
+}
+
+fn poll_contained<F: Future>(future: Pin<&mut F>, context: &mut Context<'_>) -> Poll<F::Output> {
+    catch_unwind(AssertUnwindSafe(|| future.poll(context))).unwrap_or_else(|payload| {
+        if payload.is::<ProcessFailed>() { Poll::Pending } else { resume_unwind(payload) }
     })
-    .await
 }
