@@ -73,6 +73,9 @@ pub enum Bug {
     EvictedStaysKnown,
     /// `store::order`: a page that is full is cut in two, and the upper half forgotten.
     OrderMissesSplit,
+    /// What lies in the right segment is believed, at whatever offset it was meant to be (`format::chunk`,
+    /// `format::record`).
+    MisdirectedWriteAccepted,
 }
 
 impl Bug {
@@ -107,6 +110,7 @@ impl Bug {
         Bug::MarkTakenForKey,
         Bug::EvictedStaysKnown,
         Bug::OrderMissesSplit,
+        Bug::MisdirectedWriteAccepted,
     ];
 
     /// Whether clients of a cluster can run into it. The others need more keys or more memory than a
@@ -114,10 +118,6 @@ impl Bug {
     /// finds them all.
     pub fn shows_in_a_cluster(self) -> bool {
         let hidden = [
-            Bug::TagTakenForKey,
-            Bug::MoveNotIndexed,
-            Bug::BudgetLeak,
-            Bug::ReusedNonce,
             Bug::DataKeyOutlivesProcess,
             Bug::WrongPlaceDecrypted,
             Bug::FieldsNotAuthenticated,
@@ -162,6 +162,7 @@ impl Bug {
             Bug::MarkTakenForKey => "mark-taken-for-key",
             Bug::EvictedStaysKnown => "evicted-stays-known",
             Bug::OrderMissesSplit => "order-misses-split",
+            Bug::MisdirectedWriteAccepted => "misdirected-write-accepted",
         }
     }
 }

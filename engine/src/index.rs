@@ -42,6 +42,8 @@ pub(crate) struct Tag(u32);
 const TAG_BITS: u32 = 24;
 const PLACE_BITS: u32 = 40;
 const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
+/// Of hashes with these bits only there are two tags.
+pub(crate) const TWO_TAGS_MASK: u64 = 1 << (u64::BITS - 1) | u64::MAX >> TAG_BITS;
 /// A run with more words than this is cut in two: 4 KiB.
 const RUN_LEN_MAX: usize = 512;
 /// A run knows how many words it has in each of so many equal parts of its tags.

@@ -183,12 +183,24 @@ impl DirectoryKey {
     }
 }
 
+/// Hears of every encryption by a number that key and nonce decide, and nothing else.
+#[cfg(feature = "planted-bugs")]
+pub static WITNESS: std::sync::OnceLock<fn(u128)> = std::sync::OnceLock::new();
+
 impl DataKey {
     /// Encrypts `body` where it is; `fields` are the record's other bytes.
     pub(crate) fn seal(&self, place: Place, fields: &[u8], body: &mut [u8]) -> [u8; SEAL_TAG_SIZE] {
+        #[cfg(feature = "planted-bugs")]
+        if let Some(witness) = WITNESS.get() {
+            // The tag of no bytes is the nonce, encrypted (NIST SP 800-38D, 7.1).
+            witness(u128::from_le_bytes(self.encrypt(place, &[], &mut [])));
+        }
         let (context, size) = record_context(place, fields);
-        let sealed =
-            self.0.seal_in_place_separate_tag(nonce(place), Aad::from(&context[..size]), body);
+        self.encrypt(place, &context[..size], body)
+    }
+
+    fn encrypt(&self, place: Place, context: &[u8], body: &mut [u8]) -> [u8; SEAL_TAG_SIZE] {
+        let sealed = self.0.seal_in_place_separate_tag(nonce(place), Aad::from(context), body);
         let tag = sealed.expect("a record is shorter than what GCM can take");
         *tag.as_ref().first_chunk().expect("the tag of GCM has sixteen bytes")
     }

@@ -26,6 +26,7 @@ use crate::Location;
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::histogram::Histogram;
 use crate::index::{self, Index, Tag};
+use crate::whims::{Whim, whim};
 
 pub use self::census::{Allowance, Live, Stale};
 pub use self::deadlines::Due;
@@ -148,7 +149,7 @@ pub struct Store {
     memory_bytes_max: u64,
     eviction: Eviction,
     slot_of: fn(&[u8]) -> u16,
-    /// Which bits of a hash count: all of them, but in tests that force collisions.
+    /// Which bits of a hash count: all of them, but where tests and whims force collisions.
     hash_mask: u64,
     index: Index,
     arena: Arena,
@@ -181,7 +182,7 @@ impl Store {
             memory_bytes_max,
             eviction,
             slot_of,
-            hash_mask: u64::MAX,
+            hash_mask: if whim(Whim::SameTags) { index::TWO_TAGS_MASK } else { u64::MAX },
             index: Index::new(usize::from(SLOT_COUNT)),
             arena: Arena::new(tier),
             policy: Policy::of(eviction),

@@ -20,6 +20,8 @@ pub enum Whim {
     LateSegments = 1 << 2,
     /// `store::pages`: a page of a checkpoint has a few keys only.
     SmallPages = 1 << 3,
+    /// `store`: half of all keys have one tag, and the others another.
+    SameTags = 1 << 4,
 }
 
 impl Whim {
@@ -29,6 +31,7 @@ impl Whim {
         (Whim::ChunkByChunk, "chunk-by-chunk"),
         (Whim::LateSegments, "late-segments"),
         (Whim::SmallPages, "small-pages"),
+        (Whim::SameTags, "same-tags"),
     ];
 }
 

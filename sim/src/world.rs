@@ -48,6 +48,7 @@ mod finale;
 mod hosts;
 mod injector;
 mod machines;
+mod nonces;
 mod operator;
 mod pipelines;
 mod planted;
@@ -210,6 +211,7 @@ pub async fn live(plan: Plan, telling: Telling) -> Report {
     let until_ms = telling.until_ms;
     let world = begin(plan, telling);
     felt::begin(&world);
+    nonces::watch();
     hosts::start_all(&world);
     // Kept whether anybody reads them or not: looking must not change the run.
     let checkpoints = Rc::new(RefCell::new(Vec::new()));

@@ -103,6 +103,8 @@ pub enum Bug {
     UnsurePlaceCounts,
     /// `laggard`: what is written while somebody is sent a state may be forgotten before he asks for it.
     StateIsNeverEnough,
+    /// `lead`: a key whose time is over is served until somebody removes it.
+    ExpiredKeyServed,
 }
 
 impl Bug {
@@ -155,6 +157,7 @@ impl Bug {
         Bug::EvaluatedTooEarly,
         Bug::UnsurePlaceCounts,
         Bug::StateIsNeverEnough,
+        Bug::ExpiredKeyServed,
     ];
 
     /// As people type it.
@@ -207,6 +210,7 @@ impl Bug {
             Bug::EvaluatedTooEarly => "evaluated-too-early",
             Bug::UnsurePlaceCounts => "unsure-place-counts",
             Bug::StateIsNeverEnough => "state-is-never-enough",
+            Bug::ExpiredKeyServed => "expired-key-served",
         }
     }
 }

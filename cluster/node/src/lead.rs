@@ -129,7 +129,11 @@ impl Node {
         let value = match store.get(slot, key) {
             None => None,
             Some(found) if is_over(found.expires_at_ms, group.machine.time_ms) => None,
-            Some(found) if is_over(found.expires_at_ms, now_ms) => return None, // See `say_time`.
+            Some(found)
+                if is_over(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>
+            {
+                return None; // See `say_time`.
+            }
             Some(found) => match found.value {
                 Value::Memory(value) => Some(value),
                 Value::Log(..) => return None,

@@ -127,15 +127,26 @@ impl Node {
         (applied, keys.map(state).collect())
     }
 
-    /// The memory that each keyspace uses, and what it may use, in bytes; by their numbers. Keys are never refused for
-    /// want of a few kilobytes, so those of `default` may take what they take.
-    pub fn memory(&self) -> [(u64, u64); 2] {
+    /// Of each keyspace, by their numbers.
+    pub fn memory(&self) -> [Memory; 2] {
         [&self.store, &self.cache].map(|store| {
             let store = store.borrow();
             let max = if store.has_keys_only() { u64::MAX } else { store.memory_bytes_max() };
-            (store.bytes_used(), max)
+            Memory { used: store.bytes_used(), max, allocated: store.allocated_bytes() }
         })
     }
+}
+
+/// What a keyspace takes, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Memory {
+    /// As it counts itself.
+    pub used: u64,
+    /// What it may use. Keys are never refused for want of a few kilobytes, so those of `default` may take what they
+    /// take.
+    pub max: u64,
+    /// What it holds for its items, counted or not.
+    pub allocated: u64,
 }
 
 /// Receives observations.

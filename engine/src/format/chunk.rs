@@ -192,7 +192,8 @@ pub(crate) fn header(block: &[u8], segment: u32, offset: u32) -> Result<(Header,
         return Err(Extent::OtherFormat(u16_at(block, 8)));
     }
     let header = fields(block);
-    let here = header.place.segment == segment && header.place.offset == offset;
+    let here = header.place.segment == segment
+        && (header.place.offset == offset || planted(Bug::MisdirectedWriteAccepted));
     let payload_size = header.payload_size as usize;
     let sensible = payload_size != 0
         && payload_size <= CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE

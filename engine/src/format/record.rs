@@ -30,7 +30,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::pack::{EXPANSION_MAX, Packer, expand};
-use super::{Place, array_at, checksum_matches, varint};
+use super::{Place, array_at, checksum_matches, put, varint};
 use crate::bugs::{Bug, planted};
 use crate::keys::DataKey;
 use crate::limits::{
@@ -278,9 +278,12 @@ fn number(source: &mut &[u8], field: &'static str) -> Result<u32, RecordError> {
 fn checksum(place: Place, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     if !planted(Bug::StaleBlockAccepted) {
-        hasher.update(&place.incarnation.to_le_bytes());
-        hasher.update(&place.segment.to_le_bytes());
-        hasher.update(&place.offset.to_le_bytes());
+        let offset = if planted(Bug::MisdirectedWriteAccepted) { 0 } else { place.offset };
+        let mut bytes = [0; 16];
+        put(&mut bytes, 0, &place.incarnation.to_le_bytes());
+        put(&mut bytes, 8, &place.segment.to_le_bytes());
+        put(&mut bytes, 12, &offset.to_le_bytes());
+        hasher.update(&bytes);
     }
     hasher.update(body);
     hasher.finalize()

@@ -7,27 +7,40 @@ use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug}
 
 /// Bugs that take one kind of trouble, and the weather that has it. Each was somebody's story once; a hunt goes
 /// there every other time.
-const AT_HOME: [(&str, &str); 20] = [
+const AT_HOME: &[(&str, &str)] = &[
     ("core/read-before-own-commit", "deposed"),
+    ("core/stale-accepted-counted", "old-vouch"),
     ("core/transfer-keeps-lease", "deaf-hand-over"),
+    ("engine/budget-leak", "large-values"),
+    ("engine/flush-error-ignored", "disk-slow"),
     ("engine/full-for-good", "full-disks"),
+    ("engine/misdirected-write-accepted", "writes-astray"),
     ("engine/victim-freed-early", "killed-again"),
+    ("node/another-version-given", "stale-witness"),
     ("node/applied-holds-segments", "killed-in-a-small-log"),
     ("node/backup-not-pinned", "stale-backup"),
     ("node/conditions-ignored", "late-copies"),
     ("node/end-not-kept", "clocks-set-right"),
     ("node/evaluated-too-early", "impatient-pipelines"),
+    ("node/expired-key-served", "short-lives"),
     ("node/first-answer-counts", "asked-twice"),
     ("node/ghost-chain-applied", "ghost-chain"),
+    ("node/gone-client-awaited", "lonely-start"),
+    ("node/mend-not-kept", "rot"),
     ("node/read-unsays-read", "tallies"),
     ("node/removed-lives-on", "readmit"),
+    ("node/repeated-under-new-number", "asked-twice"),
     ("node/repeated-write-applied", "late-copies"),
     ("node/replica-half-installed", "half-a-state"),
+    ("node/snapshot-across-checkpoint", "split-snapshot"),
     ("node/state-is-never-enough", "written-meanwhile"),
+    ("node/strangers-folder-opened", "swapped-disks"),
     ("node/time-stands-still", "clocks-set-right"),
     ("node/unapplied-not-reserved", "hung-followers"),
     ("node/unsure-place-counts", "renewals"),
+    ("node/victim-not-asked-again", "backlog"),
     ("node/write-overtakes", "pipelines"),
+    ("runtime/sleep-not-counted", "closed-lid"),
 ];
 
 /// Where this bug is at home, if it is anywhere.

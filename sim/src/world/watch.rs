@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use evenkeel_core::consensus::Slot;
+use evenkeel_engine::store::BASE_BYTES;
 use evenkeel_node::api::KEYSPACE_NAMES;
+use evenkeel_node::observe::Memory;
 use evenkeel_runtime::simulated;
 
 use super::{World, host_name};
@@ -45,11 +47,12 @@ impl World {
     fn watch_memory(&self) {
         for (index, host) in self.hosts.iter().enumerate() {
             let Some(node) = host.node.borrow().upgrade() else { continue };
-            for ((used, max), keyspace) in node.memory().into_iter().zip(KEYSPACE_NAMES) {
-                if max < used {
-                    let node = host_name(index);
+            for (memory, keyspace) in node.memory().into_iter().zip(KEYSPACE_NAMES) {
+                let Memory { used, max, allocated } = memory;
+                if max < used || used + (BASE_BYTES as u64) < allocated {
                     let claim = format!(
-                        "{node} uses {used} bytes for keyspace {keyspace}, {max} are allowed"
+                        "{} counts {used} bytes for keyspace {keyspace} and holds {allocated}; {max} are allowed",
+                        host_name(index)
                     );
                     self.fail("bounds", claim, Vec::new());
                 }
