@@ -23,8 +23,9 @@ const USAGE: &str = "\
 evenkeel-sim run SEED [--scenario NAME] [--mode MODE] [--faults ORIGIN,..] [--planted BUG]
                       [--story] [--log] [--without N,N..] [--until MS] [--record FILE]
                       [--timeline FILE] [--capsule FILE [--requests]] [--sites] [--brief]
-evenkeel-sim replay FILE [--story] [--log] [--record FILE] [--timeline FILE] [--brief]
-evenkeel-sim shrink SEED|FILE [--scenario NAME] [--planted BUG] [--seconds S] [--jobs N] --out FILE
+evenkeel-sim replay FILE [--story] [--log] [--record FILE] [--timeline FILE] [--brief] [--healthy]
+evenkeel-sim shrink SEED|FILE [--scenario NAME] [--planted BUG] [--seconds S] [--jobs N] [--enough]
+                    --out FILE
 evenkeel-sim plan SEED [--scenario NAME]
 evenkeel-sim check FILE..
 evenkeel-sim bench-checker
@@ -81,6 +82,8 @@ struct Options {
     /// As `focus` was typed.
     narrowing: Vec<String>,
     planted: Option<String>,
+    /// Without the bug that a capsule names.
+    is_healthy: bool,
     /// Faults to leave out, by their number in the plan.
     without: Vec<usize>,
     until_ms: Option<u64>,
@@ -91,6 +94,8 @@ struct Options {
     /// Of shrinking.
     out: Option<String>,
     time_max: Duration,
+    /// Small is enough: it need not be the smallest.
+    is_content: bool,
     jobs: usize,
 }
 
@@ -195,6 +200,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         focus: Focus::default(),
         narrowing: Vec::new(),
         planted: None,
+        is_healthy: false,
         without: Vec::new(),
         until_ms: None,
         story: false,
@@ -203,6 +209,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         outputs: Outputs::default(),
         out: None,
         time_max: Duration::from_secs(60),
+        is_content: false,
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
     };
     while let Some(argument) = arguments.next() {
@@ -227,6 +234,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
                 let numbers = value()?.split(',').map(|text| number(text).map(|at| at as usize));
                 options.without = numbers.collect::<Result<_, _>>()?;
             }
+            "--healthy" => options.is_healthy = true,
             "--story" => options.story = true,
             "--log" => options.log = true,
             "--brief" => options.briefly = true,
@@ -238,6 +246,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--until" => options.until_ms = Some(number(value()?)?),
             "--out" => options.out = Some(value()?.clone()),
             "--seconds" => options.time_max = Duration::from_secs(number(value()?)?),
+            "--enough" => options.is_content = true,
             "--jobs" => options.jobs = number(value()?)?.max(1) as usize,
             _ => return Err(format!("no option is `{argument}`")),
         }
@@ -289,7 +298,8 @@ fn job(options: &Options) -> Result<Job, String> {
 fn replayed(options: &Options) -> Result<Job, String> {
     let path = &options.subject;
     let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-    let capsule = Capsule::parse(&text).map_err(|error| format!("{path}: {error}"))?;
+    let mut capsule = Capsule::parse(&text).map_err(|error| format!("{path}: {error}"))?;
+    capsule.planted.take_if(|_| options.is_healthy);
     Ok(Job {
         capsule,
         telling: options.telling(),

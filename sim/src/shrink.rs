@@ -9,7 +9,7 @@ pub trait Try<T> {
     /// See the trait.
     fn first_good(&mut self, candidates: &[Vec<T>]) -> Option<usize>;
 
-    /// How many candidates it tries at a time.
+    /// How many candidates it takes at a time; none when its time is up.
     fn width(&self) -> usize;
 }
 
@@ -51,9 +51,10 @@ pub fn minimise<T: Clone>(mut items: Vec<T>, attempt: &mut impl Try<T>) -> Vec<T
 /// Tries to spare each piece of so many items, once.
 pub fn sweep<T: Clone>(mut items: Vec<T>, size: usize, attempt: &mut impl Try<T>) -> Vec<T> {
     let mut at = 0;
-    while at < items.len() {
-        let begins: Vec<usize> =
-            (at..items.len()).step_by(size).take(attempt.width().max(1)).collect();
+    while at < items.len()
+        && let width @ 1.. = attempt.width()
+    {
+        let begins: Vec<usize> = (at..items.len()).step_by(size).take(width).collect();
         let without = |begin: usize| {
             let end = (begin + size).min(items.len());
             [&items[..begin], &items[end..]].concat()

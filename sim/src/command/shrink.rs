@@ -1,10 +1,9 @@
 //! From a failing run to a small one that fails the same way: edits of its capsule, each tried in a
 //! process of its own.
 
-use std::fs;
-use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use std::{fs, io, iter};
 
 use evenkeel_sim::capsule::{Asked, Capsule};
 use evenkeel_sim::fault::LinkWeather;
@@ -12,10 +11,14 @@ use evenkeel_sim::plan::{Knobs, Planned};
 use evenkeel_sim::random::Random;
 use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 
-use self::edits::{parts, seeds, smaller_cluster, some, sooner, thinned, until};
+use self::edits::{parts, seeds, smaller_cluster, sooner, thinned, until};
+use self::leaps::leap;
+use self::trials::{Good, Scratch, Trials, now};
 use super::Options;
 
 mod edits;
+mod leaps;
+mod trials;
 
 /// How often the result must fail in the same way, with the same events.
 const REPLAY_COUNT: usize = 10;
@@ -29,29 +32,23 @@ const END_PARTS: u32 = 8;
 /// A world that takes longer than this in real time has lost its way.
 const REAL_TIME_MAX: Duration = Duration::from_secs(180);
 
+/// An edited world gets twice the time of the one that was found, and this.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Of the time, the rest is kept for the replays.
+const SEARCH_PERCENT: u32 = 94;
+
 /// Shrinks the failure of a seed, or of a capsule, and writes what is left.
 pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     let out = options.out.clone().ok_or("--out FILE: where to write what is left?")?;
+    let begun = now();
     let Some((found, line)) = find(options)? else {
         println!("shrink: nothing fails, so there is nothing to shrink");
         return Ok(ExitCode::FAILURE);
     };
-    let mut shrinker = Shrinker::new(options, found.oracle.clone());
+    let mut shrinker = Shrinker::new(options, found.oracle.clone(), begun);
     let before = size(&found);
-    shrinker.tell("found", &found);
-    let mut small = shrinker.shorten(found, &line);
-    shrinker.tell("shortened", &small);
-    small = shrinker.leave_alone(small);
-    small = shrinker.ask_little(small);
-    small = shrinker.ask_for_more(small);
-    small = shrinker.end_early(small);
-    shrinker.tell("ended early", &small);
-    small = shrinker.spare(small, 0);
-    small = shrinker.simplify(small);
-    shrinker.tell("made plainer", &small);
-    small = shrinker.spare(small, 1);
-    small = shrinker.scatter(small);
-    let (same, hash) = shrinker.verify(&small);
+    let mut small = shrinker.search(found, &line);
+    let (same, hash) = shrinker.verify(&small).map_err(cannot_try)?;
     small.hash = hash;
     small.commit = evenkeel_sim::story::commit();
     fs::write(&out, small.print()).map_err(|error| format!("{out} cannot be written: {error}"))?;
@@ -63,7 +60,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         before.0,
         after.1,
         before.1,
-        shrinker.runs,
+        shrinker.trials.count,
         shrinker.begun.elapsed().as_secs_f64(),
     );
     small.plan.faults.iter().for_each(|planned| {
@@ -100,32 +97,22 @@ fn find(options: &Options) -> Result<Option<(Capsule, String)>, String> {
     } else {
         arguments.extend(["replay", &options.subject]);
     }
-    let file = scratch(0);
-    let path = file.to_string_lossy().into_owned();
+    let file = Scratch::new("found.json");
+    let path = file.0.to_string_lossy();
     arguments.extend(["--brief", "--requests", "--capsule", &path]);
-    let _ = fs::remove_file(&file);
-    let line = child(&arguments, REAL_TIME_MAX).map_err(|error| error.to_string())?;
-    let Ok(text) = fs::read_to_string(&file) else { return Ok(None) };
-    let _ = fs::remove_file(&file);
+    let line = trials::line(&arguments, REAL_TIME_MAX).map_err(cannot_try)?;
+    let Ok(text) = fs::read_to_string(&file.0) else { return Ok(None) };
     Capsule::parse(&text).map(|found| Some((found, line)))
 }
 
-fn scratch(number: usize) -> PathBuf {
-    std::env::temp_dir().join(format!("evenkeel-shrink-{}-{number}.json", std::process::id()))
+fn cannot_try(error: io::Error) -> String {
+    let folder = std::env::temp_dir();
+    format!("no world can be tried in {}: {error}; TMPDIR names another folder", folder.display())
 }
 
-/// What a child of this very binary prints last, if it is done in time: its one line.
-fn child(arguments: &[&str], time_max: Duration) -> std::io::Result<String> {
-    let output = Command::new("timeout")
-        .arg(format!("{:.3}", time_max.as_secs_f64()))
-        .arg(std::env::current_exe()?)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .output()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let line = text.lines().rev().find(|line| line.starts_with("seed="));
-    Ok(line.unwrap_or_default().to_owned())
+fn is_small(capsule: &Capsule) -> bool {
+    let (faults, requests) = size(capsule);
+    faults <= FAULT_COUNT_AIM && requests <= REQUEST_COUNT_AIM
 }
 
 fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {
@@ -139,19 +126,60 @@ fn known(line: &str) -> Option<Duration> {
 
 struct Shrinker {
     oracle: Option<String>,
-    jobs: usize,
+    trials: Trials,
     begun: Instant,
     time_max: Duration,
-    runs: usize,
+    /// See `Options`.
+    is_content: bool,
+    /// Nothing more is tried: what there is is enough, or no world can be.
+    ended: Option<io::Result<()>>,
     /// See `known`, of the last run that failed in the same way.
     known: Option<Duration>,
 }
 
 impl Shrinker {
-    #[expect(clippy::disallowed_methods, reason = "shrinking may take so much real time")]
-    fn new(options: &Options, oracle: Option<String>) -> Shrinker {
-        let (jobs, time_max) = (options.jobs, options.time_max);
-        Shrinker { oracle, jobs, begun: Instant::now(), time_max, runs: 0, known: None }
+    fn new(options: &Options, oracle: Option<String>, begun: Instant) -> Shrinker {
+        let Options { jobs, time_max, is_content, .. } = *options;
+        let trials =
+            Trials { jobs, patience: 2 * begun.elapsed() + PATIENCE, end: begun, count: 0 };
+        Shrinker { oracle, trials, begun, time_max, is_content, ended: None, known: None }
+    }
+
+    /// Steps take a little away and are sure; leaps are cheap and mostly miss. Nobody knows which will do, so they
+    /// take turns, and neither gets all the time.
+    fn search(&mut self, found: Capsule, line: &str) -> Capsule {
+        let mut random = Random::new(found.plan.seed, "leaps");
+        self.tell("found", &found);
+        self.allow(10);
+        let mut small = self.shorten(found, line);
+        self.tell("shortened", &small);
+        self.allow(2);
+        small = self.leap(small, &mut random);
+        for step in [Shrinker::leave_alone, Shrinker::ask_little, Shrinker::end_early] {
+            self.allow(8);
+            small = step(self, small);
+        }
+        while !is_small(&small) && self.allow(12) {
+            small = self.leap(small, &mut random);
+            self.allow(15);
+            small = self.spare(small, 0);
+        }
+        self.allow(100);
+        small = self.spare(small, 0);
+        small = self.simplify(small);
+        self.tell("made plainer", &small);
+        self.spare(small, 1)
+    }
+
+    /// What comes next may take so much of all the time; whether any is left.
+    fn allow(&mut self, percent: u32) -> bool {
+        let last = self.begun + self.time_max * SEARCH_PERCENT / 100;
+        self.trials.end = last.min(now() + self.time_max * percent / 100);
+        self.goes_on()
+    }
+
+    fn goes_on(&self) -> bool {
+        self.ended.is_none() && now() < self.trials.end
     }
 
     /// Whoever waits wants to see that it goes on.
@@ -161,58 +189,29 @@ impl Shrinker {
         let lasts_s = small.until.unwrap_or(small.plan.duration).as_secs_f64();
         eprintln!(
             "{took_s:>6.1}s  {what}: {faults} faults, {requests} requests in {lasts_s:.3}s ({} runs)",
-            self.runs
+            self.trials.count
         );
     }
 
     /// The first of these that fails in the same way, several tried at a time.
-    fn first_good(&mut self, candidates: &[Capsule]) -> Option<usize> {
-        /// `timeout` takes nothing for no limit.
-        const LEFT_MIN: Duration = Duration::from_millis(1);
-        for (number, several) in candidates.chunks(self.jobs).enumerate() {
-            let left = self.time_max.saturating_sub(self.begun.elapsed());
-            if left < LEFT_MIN {
-                return None;
-            }
-            self.runs += several.len();
-            let lines = self.run_all(several, left.min(REAL_TIME_MAX));
-            let is_good = |line: &String| value(line, "oracle") == self.oracle.as_deref();
-            if let Some(index) = lines.iter().position(is_good) {
-                self.known = known(&lines[index]);
-                return Some(number * self.jobs + index);
-            }
+    fn first_good(&mut self, candidates: impl IntoIterator<Item = Capsule>) -> Option<Good> {
+        if !self.goes_on() {
+            return None;
         }
-        None
-    }
-
-    /// The one line of each.
-    fn run_all(&self, capsules: &[Capsule], time_max: Duration) -> Vec<String> {
-        std::thread::scope(|scope| {
-            let run = |(number, capsule): (usize, &Capsule)| {
-                let file = scratch(number);
-                let text = capsule.print();
-                scope.spawn(move || {
-                    let path = file.to_string_lossy();
-                    let line = match fs::write(&file, text) {
-                        Ok(()) => child(&["replay", &path, "--brief"], time_max),
-                        Err(error) => Err(error),
-                    };
-                    let _ = fs::remove_file(&file);
-                    line.unwrap_or_default()
-                })
-            };
-            let workers: Vec<_> = capsules.iter().enumerate().map(run).collect();
-            workers.into_iter().map(|worker| worker.join().unwrap_or_default()).collect()
-        })
+        let is_good = |line: &str| value(line, "oracle") == self.oracle.as_deref();
+        let tried = self.trials.first(candidates, is_good);
+        let good = tried.map_err(|error| self.ended = Some(Err(error))).ok()??;
+        self.known = known(&good.line);
+        if self.is_content && is_small(&good.capsule) {
+            self.ended = Some(Ok(()));
+        }
+        Some(good)
     }
 
     /// The first candidate that fails in the same way; else what there was.
     fn prefer(&mut self, current: Capsule, mut candidates: Vec<Capsule>) -> Capsule {
         candidates.retain(|candidate| *candidate != current);
-        match self.first_good(&candidates) {
-            Some(index) => candidates.swap_remove(index),
-            None => current,
-        }
+        self.first_good(candidates).map_or(current, |good| good.capsule)
     }
 
     /// Without what came after the failure.
@@ -250,10 +249,10 @@ impl Shrinker {
         for _ in 0..2 {
             let end = |part: u32| until(&small, small.plan.duration * part / END_PARTS);
             let parts = (1..END_PARTS).flat_map(|part| seeds(&end(part), 1));
-            let candidates: Vec<Capsule> = parts.collect();
-            let Some(index) = self.first_good(&candidates) else { break };
-            small = candidates[index].clone();
+            let Some(good) = self.first_good(parts) else { break };
+            small = good.capsule;
         }
+        self.tell("ended early", &small);
         small
     }
 
@@ -306,33 +305,6 @@ impl Shrinker {
         }
     }
 
-    /// What shows only when a log has filled up, or a segment been used again, takes many small values, or a few large ones.
-    fn ask_for_more(&mut self, small: Capsule) -> Capsule {
-        const LENGTHS: [usize; 4] = [10, 25, 60, 200];
-        if size(&small).1 <= REQUEST_COUNT_AIM {
-            return small;
-        }
-        let requests = small.requests.clone().unwrap_or_default();
-        let own = small.plan.knobs.segment_size;
-        let mut candidates = Vec::new();
-        for length in LENGTHS {
-            let last = requests[requests.len().saturating_sub(length)..].to_vec();
-            for few in [last, thinned(&requests, requests.len().div_ceil(length))] {
-                for segment_size in [own, 256 << 10] {
-                    let mut more = small.clone();
-                    more.plan.knobs.segment_size = segment_size;
-                    let value_size = segment_size as usize * 2 / 5;
-                    let large = |asked: &Asked| asked.clone().with_values_of(value_size);
-                    more.requests = Some(few.iter().map(large).collect());
-                    candidates.extend(seeds(&more, 2));
-                }
-            }
-        }
-        let small = self.prefer(small, candidates);
-        self.tell("asked for more", &small);
-        small
-    }
-
     /// In a world in which nothing happens for long, each try takes long.
     fn begin_sooner(&mut self, small: Capsule) -> Capsule {
         const STARTS: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1_500)];
@@ -371,7 +343,7 @@ impl Shrinker {
     /// As `minimise` does, and what is left early on makes the rest take less time.
     fn spare_requests(&mut self, mut small: Capsule, more_seeds: u64) -> Capsule {
         let mut length = small.requests.as_ref().map_or(0, Vec::len).div_ceil(2);
-        while 1 < length && self.begun.elapsed() < self.time_max {
+        while 1 < length && self.goes_on() {
             small = self.edit_requests(small, more_seeds, |requests, attempt| {
                 sweep(requests, length, attempt);
             });
@@ -401,20 +373,13 @@ impl Shrinker {
         self.cut(small)
     }
 
-    /// In some failures every fault only moves the moment at which a race is lost: none can be spared
-    /// without moving it again. So a few of them are tried at random, in worlds of other seeds.
-    fn scatter(&mut self, mut small: Capsule) -> Capsule {
-        let mut random = Random::new(small.plan.seed, "scatter");
-        let is_large = |capsule: &Capsule| {
-            let (faults, requests) = size(capsule);
-            faults > FAULT_COUNT_AIM || requests > REQUEST_COUNT_AIM
-        };
-        while is_large(&small) && self.begun.elapsed() < self.time_max {
-            let several: Vec<Capsule> =
-                (0..4 * self.jobs).map(|_| some(&small, &mut random)).collect();
-            if let Some(index) = self.first_good(&several) {
-                small = self.spare(several[index].clone(), 1);
-            }
+    /// Far smaller worlds of the same stuff, at random: see `leaps`.
+    fn leap(&mut self, mut small: Capsule, random: &mut Random) -> Capsule {
+        while !is_small(&small)
+            && let Some(good) = self.first_good(iter::repeat_with(|| leap(&small, random)))
+        {
+            small = self.cut(good.capsule);
+            self.tell("leapt", &small);
         }
         small
     }
@@ -469,23 +434,17 @@ impl Shrinker {
     }
 
     /// How many replays of ten fail in the same way with the same events, and the hash of those.
-    fn verify(&mut self, small: &Capsule) -> (usize, Option<String>) {
-        let mut hash: Option<String> = None;
-        let mut same = 0;
-        let copies = vec![small.clone(); self.jobs];
-        while same < REPLAY_COUNT {
-            let count = self.jobs.min(REPLAY_COUNT - same);
-            self.runs += count;
-            for line in self.run_all(&copies[..count], REAL_TIME_MAX) {
-                let its = value(&line, "hash").map(str::to_owned);
-                let first = hash.get_or_insert_with(|| its.clone().unwrap_or_default());
-                if value(&line, "oracle") != self.oracle.as_deref() || its.as_ref() != Some(first) {
-                    return (same, hash);
-                }
-                same += 1;
-            }
-        }
-        (same, hash)
+    fn verify(&mut self, small: &Capsule) -> io::Result<(usize, Option<String>)> {
+        self.ended.take().transpose()?;
+        (self.trials.patience, self.trials.end) = (REAL_TIME_MAX, now() + REAL_TIME_MAX);
+        let mut hashes = Vec::new();
+        self.trials.first(iter::repeat_n(small.clone(), REPLAY_COUNT), |line| {
+            let is_same = value(line, "oracle") == self.oracle.as_deref();
+            hashes.extend(value(line, "hash").filter(|_| is_same).map(str::to_owned));
+            false
+        })?;
+        let same = hashes.iter().filter(|hash| Some(*hash) == hashes.first()).count();
+        Ok((same, hashes.into_iter().next()))
     }
 }
 
@@ -505,13 +464,12 @@ impl<T: Clone> Try<T> for Parts<'_, T> {
             (self.put)(&mut capsule, items);
             seeds(&capsule, self.more_seeds)
         };
-        let mut capsules: Vec<Capsule> = candidates.iter().flat_map(edited).collect();
-        let index = self.shrinker.first_good(&capsules)?;
-        self.capsule = capsules.swap_remove(index);
-        Some(index / (1 + self.more_seeds as usize))
+        let good = self.shrinker.first_good(candidates.iter().flat_map(edited))?;
+        self.capsule = good.capsule;
+        Some(good.index / (1 + self.more_seeds as usize))
     }
 
     fn width(&self) -> usize {
-        self.shrinker.jobs
+        if self.shrinker.goes_on() { 4 * self.shrinker.trials.jobs } else { 0 }
     }
 }

@@ -6,9 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule, is_beyond};
-use evenkeel_sim::random::Random;
-
-use super::{FAULT_COUNT_AIM, REQUEST_COUNT_AIM};
 
 /// The same world, and so many others that differ in their seeds only.
 pub(super) fn seeds(capsule: &Capsule, more: u64) -> Vec<Capsule> {
@@ -28,20 +25,6 @@ pub(super) fn until(capsule: &Capsule, end: Duration) -> Capsule {
     let in_time = |asked: &Asked| u128::from(asked.at_ns) <= end.as_nanos();
     short.requests.iter_mut().for_each(|requests| requests.retain(in_time));
     short
-}
-
-/// A capsule with some of the faults and of the requests, where there are too many, and another seed.
-pub(super) fn some(capsule: &Capsule, random: &mut Random) -> Capsule {
-    let mut some = capsule.clone();
-    some.plan.seed = random.next_u64() >> 20;
-    let share_ppm = *random.pick(&[100_000, 300_000, 500_000, 800_000]);
-    if capsule.plan.faults.len() > FAULT_COUNT_AIM {
-        some.plan.faults.retain(|_| random.chance_ppm(share_ppm));
-    }
-    if let Some(requests) = some.requests.as_mut().filter(|all| all.len() > REQUEST_COUNT_AIM) {
-        requests.retain(|_| random.chance_ppm(share_ppm));
-    }
-    some
 }
 
 /// Three nodes, without the faults of others.

@@ -21,6 +21,9 @@ mod table;
 /// A bug that survives so many seeds is not found.
 const SEEDS_MAX: u64 = 200;
 
+/// So many worlds without a bug are looked at first, to see which bugs will take long.
+const SURVEYED_COUNT: u64 = 12;
+
 /// Not a bug of the product: the simulator lies to its own oracle, and must be caught every time.
 const CANARY: &str = "canary";
 
@@ -37,9 +40,14 @@ pub(super) fn bugs(simulator: &Simulator, options: &Options) -> Result<bool, Err
     }
     let hunt = Hunt::new(simulator, options)?;
     let (begun, processor_begun) = (now(), processor_s());
-    let rows = hunt.all(&chosen)?;
+    let mut rows = hunt.all(&chosen)?;
     let took =
         Took { real_s: begun.elapsed().as_secs(), processor_s: processor_s() - processor_begun };
+    if options.shrinks {
+        // One after the other: each has its limit of time on all cores.
+        println!("\nthe hunt took {} s; now each failure is shrunk", took.real_s);
+        chosen.iter().zip(&mut rows).try_for_each(|(bug, row)| hunt.shrink(bug, row))?;
+    }
     let table = Table {
         rows,
         took,
@@ -105,7 +113,7 @@ impl<'a> Hunt<'a> {
     fn all(&self, bugs: &[Bug]) -> Result<Vec<Row>, Error> {
         let mut order: Vec<(usize, &Bug)> = bugs.iter().enumerate().collect();
         if let [_, _, ..] = bugs {
-            let seeds: Vec<u64> = (self.first..self.first + self.rotation.len()).collect();
+            let seeds: Vec<u64> = (self.first..self.first + SURVEYED_COUNT).collect();
             let world = |seed: &u64| self.world(&self.rotation.run(self.options, *seed)).map(drop);
             self.at_once(&seeds, world)?;
             // Those that few worlds can show take longest: whoever begins with them has company at the end.
@@ -123,8 +131,7 @@ impl<'a> Hunt<'a> {
         Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 
-    /// Does something for each of these, as many at a time as there are cores. Shrinking has its limit of time
-    /// on all of them.
+    /// Does something for each of these, as many at a time as there are cores.
     fn at_once<T: Sync, R: Send>(
         &self,
         items: &[T],
@@ -132,9 +139,8 @@ impl<'a> Hunt<'a> {
     ) -> Result<Vec<R>, Error> {
         let next = AtomicUsize::new(0);
         let results = Mutex::new(Vec::new());
-        let workers = if self.options.shrinks { 1 } else { self.options.jobs };
         std::thread::scope(|scope| {
-            for _ in 0..workers {
+            for _ in 0..self.options.jobs {
                 scope.spawn(|| {
                     while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
                         let result = work(item);
@@ -157,19 +163,23 @@ impl<'a> Hunt<'a> {
             tried += 1;
             if self.world(&healthy)?.may_show(&bug.name) {
                 run += 1;
-                let outcome = self.simulator.run(&with(bug, healthy))?;
-                find = (!outcome.is_ok).then(|| self.find(&outcome));
+                let outcome =
+                    self.simulator.run_with(&with(bug, healthy), &["--brief".to_owned()], &[])?;
+                // A checker that has given up has not seen the bug.
+                let is_found = !outcome.is_ok && outcome.value("oracle") != Some("undecided");
+                find = is_found.then(|| self.find(&outcome));
             }
         }
-        let took = begun.elapsed();
-        let small = match &find {
-            Some(Ok(find)) if self.options.shrinks => {
-                let run = with(bug, self.run_of(bug, find.seed));
-                Some(Small::of(self.simulator, &run, self.options.jobs)?)
-            }
-            _ => None,
-        };
-        Ok(Row { bug: bug.name.clone(), tried, run, find, took, small })
+        Ok(Row { bug: bug.name.clone(), tried, run, find, took: begun.elapsed(), small: None })
+    }
+
+    fn shrink(&self, bug: &Bug, row: &mut Row) -> Result<(), Error> {
+        if let Some(Ok(find)) = &row.find {
+            let run = with(bug, self.run_of(bug, find.seed));
+            row.small = Some(Small::of(self.simulator, &run, self.options.jobs)?);
+            println!("{}", row.plain());
+        }
+        Ok(())
     }
 
     /// Where a bug is looked for with this seed.

@@ -167,13 +167,13 @@ impl Simulator {
 
     /// Anything the binary can do, straight to the terminal and without a limit of time.
     pub(crate) fn pass(&self, arguments: &[String]) -> Result<bool, Error> {
-        let status = Command::new(&self.binary).args(arguments).stdin(Stdio::null()).status();
+        let status = self.unlimited(arguments).status();
         Ok(status.map_err(|error| self.lost(error))?.success())
     }
 
     /// Anything the binary can do, in silence: what it printed.
     pub(crate) fn ask(&self, arguments: &[String]) -> Result<String, Error> {
-        let output = Command::new(&self.binary).args(arguments).stdin(Stdio::null()).output();
+        let output = self.unlimited(arguments).output();
         let output = output.map_err(|error| self.lost(error))?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -225,6 +225,12 @@ impl Simulator {
 
     fn obituary(&self, run: &Run, status: std::process::ExitStatus) -> String {
         format!("seed={} FAILED oracle=process it died without a word: {status}", run.seed)
+    }
+
+    fn unlimited(&self, arguments: &[String]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(arguments).stdin(Stdio::null()).envs(ALLOCATOR);
+        command
     }
 
     fn command(&self, arguments: &[String]) -> Command {

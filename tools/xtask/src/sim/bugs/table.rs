@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::small::{FAULTS_MAX, REQUESTS_MAX, Small};
+use super::small::{FAULTS_MAX, REQUESTS_MAX, SECONDS_MAX, Small};
 
 /// Who found a bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,7 +154,7 @@ impl fmt::Display for Table {
             writeln!(
                 formatter,
                 "{small} of {all} failures became small: {FAULTS_MAX} faults and {REQUESTS_MAX} \
-                 requests at most, ten replays of ten."
+                 requests at most, within {SECONDS_MAX} s, ten replays of ten."
             )?;
         }
         Ok(())
