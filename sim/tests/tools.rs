@@ -92,6 +92,33 @@ fn a_failure_shrinks() {
     assert_eq!(value(&first, "oracle"), value(&again, "oracle"), "{again}");
 }
 
+/// Goal: what is left fails for the bug's sake, and so lives once that is mended. Method: a scenario that promises
+/// answers, which a few requests do not get all the time; and a failure that thousands of requests have filled a log for.
+#[test]
+fn what_is_shrunk_lives_without_its_bug() {
+    let path = scratch("healthy.json");
+    let path = path.to_str().unwrap();
+    for (scenario, bug) in
+        [("closed-lid", "runtime/sleep-not-counted"), ("leases", "node/sessions-left-out")]
+    {
+        let (is_ok, text) = sim(&[
+            "shrink",
+            "2",
+            "--scenario",
+            scenario,
+            "--planted",
+            bug,
+            "--enough",
+            "--out",
+            path,
+        ]);
+        assert!(is_ok, "{text}");
+        assert!(text.matches(" asks ").count() <= 20, "{text}");
+        let (is_ok, text) = sim(&["replay", path, "--healthy"]);
+        assert!(is_ok, "{text}");
+    }
+}
+
 /// Goal: the page that teaches how to read a failure shows one that a reader gets, too. Method: its first
 /// command, and the oracle that it names.
 #[test]

@@ -11,7 +11,9 @@ use evenkeel_sim::plan::{Knobs, Planned};
 use evenkeel_sim::random::Random;
 use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 
-use self::edits::{parts, seeds, smaller_cluster, sooner, thinned, until};
+use self::edits::{
+    COMPANY, alone, parts, seeds, smaller_cluster, sooner, thinned, until, with_fair_promises,
+};
 use self::leaps::leap;
 use self::trials::{Good, Scratch, Trials, now};
 use super::Options;
@@ -47,7 +49,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     };
     let mut shrinker = Shrinker::new(options, found.oracle.clone(), begun);
     let before = size(&found);
-    let mut small = shrinker.search(found, &line);
+    let mut small = shrinker.search(with_fair_promises(found), &line);
     let (same, hash) = shrinker.verify(&small).map_err(cannot_try)?;
     small.hash = hash;
     small.commit = evenkeel_sim::story::commit();
@@ -77,6 +79,9 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
             ),
         }
     });
+    if small.requests.is_none() {
+        println!("  clients ask all the time, as they did: that nobody answers means nothing else");
+    }
     println!("  cargo sim replay {out}");
     Ok(if same == REPLAY_COUNT { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -159,12 +164,20 @@ impl Shrinker {
             self.allow(8);
             small = step(self, small);
         }
+        let mut spared = None;
         while !is_small(&small) && self.allow(12) {
             small = self.leap(small, &mut random);
-            self.allow(15);
-            small = self.spare(small, 0);
+            // The same steps would come to the same.
+            if spared != Some(size(&small)) && self.allow(15) {
+                small = self.spare(small, 0);
+                spared = Some(size(&small));
+            }
         }
+        // What those others ask is not counted, so no world is enough in which they are for nothing.
+        let enough = self.ended.take_if(|ended| ended.is_ok());
         self.allow(100);
+        small = self.leave_alone(small);
+        self.ended = self.ended.take().or(enough);
         small = self.spare(small, 0);
         small = self.simplify(small);
         self.tell("made plainer", &small);
@@ -258,22 +271,11 @@ impl Shrinker {
 
     /// Without those who live in a world beside its clients, or with one kind of them.
     fn leave_alone(&mut self, small: Capsule) -> Capsule {
-        let kinds: [fn(&Knobs, &mut Knobs); 7] = [
-            |_, _| (),
-            |knobs, few| few.timed_keys = knobs.timed_keys,
-            |knobs, few| few.ranges = knobs.ranges,
-            |knobs, few| (few.pipelines, few.rewrites) = (knobs.pipelines, knobs.rewrites),
-            |knobs, few| few.tallies = knobs.tallies,
-            |knobs, few| few.renewals = knobs.renewals,
-            |knobs, few| few.cache_disk = knobs.cache_disk,
-        ];
         let knobs = &small.plan.knobs;
-        let mut alone = knobs.clone();
-        kinds.iter().for_each(|keep| keep(&Knobs::default(), &mut alone));
         let mut candidates: Vec<Capsule> = Vec::new();
-        for keep in kinds {
+        for keep in COMPANY {
             let mut few = small.clone();
-            few.plan.knobs = alone.clone();
+            few.plan.knobs = alone(knobs);
             keep(knobs, &mut few.plan.knobs);
             if few != small && !candidates.contains(&few) {
                 candidates.extend(seeds(&few, 1));

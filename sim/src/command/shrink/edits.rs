@@ -6,6 +6,37 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule, is_beyond};
+use evenkeel_sim::plan::Knobs;
+use evenkeel_sim::written::Promises;
+
+/// Those who may live in a world beside its clients, nobody first: each copies its kind from one world to another.
+pub(super) const COMPANY: [fn(&Knobs, &mut Knobs); 7] = [
+    |_, _| (),
+    |knobs, few| few.timed_keys = knobs.timed_keys,
+    |knobs, few| few.ranges = knobs.ranges,
+    |knobs, few| (few.pipelines, few.rewrites) = (knobs.pipelines, knobs.rewrites),
+    |knobs, few| few.tallies = knobs.tallies,
+    |knobs, few| few.renewals = knobs.renewals,
+    |knobs, few| few.cache_disk = knobs.cache_disk,
+];
+
+/// The same without any of them.
+pub(super) fn alone(knobs: &Knobs) -> Knobs {
+    let mut alone = knobs.clone();
+    COMPANY.iter().for_each(|copy| copy(&Knobs::default(), &mut alone));
+    alone
+}
+
+/// Clients that ask for little are not answered for long, and nobody is to blame. Where that is the failure they go
+/// on asking as they like; elsewhere no answers are promised any more.
+pub(super) fn with_fair_promises(mut capsule: Capsule) -> Capsule {
+    if matches!(capsule.oracle.as_deref(), Some("promises" | "silence" | "work")) {
+        capsule.requests = None;
+    } else if let Some(written) = &mut capsule.plan.written {
+        written.promises = Promises::default();
+    }
+    capsule
+}
 
 /// The same world, and so many others that differ in their seeds only.
 pub(super) fn seeds(capsule: &Capsule, more: u64) -> Vec<Capsule> {

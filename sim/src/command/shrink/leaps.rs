@@ -2,18 +2,21 @@
 //!
 //! Some failures cannot be made small step by step: thousands of requests have filled a log, or one of thousands has
 //! hit a short moment. A few can do the same where values are large and segments small, where they are asked just when
-//! a fault strikes, or where slow disks and links make that moment long. Such a world takes a hundredth of the time, so
-//! hundreds are tried ([0038](../../../../docs/decisions/0038-shrinking-leaps.md)).
+//! a fault strikes, or where slow disks, slow links and whims make that moment common. Such a world takes a hundredth of
+//! the time, so hundreds are tried ([0038](../../../../docs/decisions/0038-shrinking-leaps.md)).
 //!
 //! **Invariant.** No fault and no request is invented, and sizes and times stay within what seeds and scenarios have.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule};
-use evenkeel_sim::plan::Plan;
+use evenkeel_sim::plan::{Knobs, Plan};
 use evenkeel_sim::random::Random;
+use evenkeel_sim::whims;
+use evenkeel_sim::workload::KEY_COUNT;
 
-use super::edits::until;
+use super::edits::{alone, sooner, until};
 use super::{FAULT_COUNT_AIM, GRACE, REQUEST_COUNT_AIM};
 
 /// One such world.
@@ -24,23 +27,43 @@ pub(super) fn leap(large: &Capsule, random: &mut Random) -> Capsule {
     }
     let count = *random.pick(&[1, 2, 4, FAULT_COUNT_AIM, FAULT_COUNT_AIM]);
     plan.faults = few(&plan.faults, count, random);
+    if large.requests.is_none() {
+        return Capsule { plan, ..large.clone() }; // Time is what fails: nothing may be made slower.
+    }
     let mut requests = few_requests(large, random);
     if random.coin() {
         gather(&mut requests, &plan, random);
     }
     if random.coin() {
-        let size = cramp(&mut plan, random);
-        requests = requests.into_iter().map(|asked| asked.with_values_of(size)).collect();
+        let size = cramp(&mut plan, &requests, random);
+        let large = |asked: Asked| {
+            let step_count = asked.steps.split(';').count();
+            asked.with_values_of(size / step_count)
+        };
+        requests = requests.into_iter().map(large).collect();
     }
-    slow_down(&mut plan, random);
+    make_rare_moments_common(&mut plan.knobs, random);
+    // What clients are told takes no company, and no finale, both of which take long.
+    let is_told = matches!(large.oracle.as_deref(), Some("linearizability" | "sessions"));
+    if is_told || random.below(4) != 0 {
+        plan.knobs = alone(&plan.knobs);
+    }
+    if random.below(4) != 0 {
+        plan.knobs.shard_count = 1;
+    }
     let asked = requests.iter().map(|asked| Duration::from_nanos(asked.at_ns));
-    let last = asked.chain(plan.faults.iter().map(|planned| planned.at)).max().unwrap_or_default();
-    let end = plan.duration.min(last + 3 * GRACE);
-    let (requests, ends) = (Some(requests), large.until.map(|_| end + GRACE));
+    let moments = asked.chain(plan.faults.iter().map(|planned| planned.at));
+    let (first, last) = (moments.clone().min(), moments.max());
+    let end = plan.duration.min(last.unwrap_or_default() + 3 * GRACE);
+    let (requests, ends) =
+        (Some(requests), (is_told || large.until.is_some()).then_some(end + GRACE));
     let (oracle, planted) = (large.oracle.clone(), large.planted.clone());
     let (says, commit) = (large.says.clone(), large.commit.clone());
     let small = Capsule { oracle, says, commit, planted, hash: None, plan, requests, until: ends };
-    until(&small, ends.unwrap_or(end))
+    let is_idle =
+        small.plan.seed != large.plan.seed && small.plan.knobs == alone(&small.plan.knobs);
+    let idle = first.filter(|_| is_idle).unwrap_or_default().min(end).saturating_sub(GRACE);
+    sooner(&until(&small, ends.unwrap_or(end)), idle)
 }
 
 /// Mostly as few as are aimed at; now and then some more, from which the next leap is shorter.
@@ -55,9 +78,14 @@ fn few_requests(large: &Capsule, random: &mut Random) -> Vec<Asked> {
         let object = random.pick(&all).object;
         all.retain(|asked| asked.object == object);
     }
-    if random.below(3) == 0 {
-        // Mostly what takes room.
-        all.retain(|asked| asked.steps.contains("set") || random.below(8) == 0);
+    // Of each verb all, or few: mostly what takes room, say, or many deletions.
+    let is_rare = |_: &&str| random.below(3) == 0;
+    let rare: Vec<&str> =
+        ["get", "set ", "setnx", "cas", "incr", "append"].into_iter().filter(is_rare).collect();
+    if 4 * count < all.len() {
+        all.retain(|asked| {
+            !rare.iter().any(|verb| asked.steps.starts_with(verb)) || random.below(6) == 0
+        });
     }
     few(&all, count.max(REQUEST_COUNT_AIM), random).into_iter().cloned().collect()
 }
@@ -79,25 +107,42 @@ fn gather(requests: &mut [Asked], plan: &Plan, random: &mut Random) {
     if plan.faults.is_empty() {
         return;
     }
-    let span_ns = random.pick(&[5, 50, 500, 1_500, 4_000]) * 1_000_000;
     let struck_ns = random.pick(&plan.faults).at.as_nanos() as u64;
-    let first_ns = struck_ns.saturating_sub(random.below(span_ns));
-    requests.iter_mut().for_each(|asked| asked.at_ns = first_ns + random.below(span_ns));
+    let mut span_ns = || random.pick(&[1, 5, 50, 500, 1_500, 4_000]) * 1_000_000;
+    // Some to be struck, some to see what has come of it.
+    let spans_ns = [span_ns(), span_ns()];
+    let spans = spans_ns.map(|span_ns| (struck_ns.saturating_sub(random.below(span_ns)), span_ns));
+    for asked in &mut *requests {
+        let (first_ns, span_ns) = *random.pick(&spans);
+        asked.at_ns = first_ns + random.below(span_ns);
+    }
     requests.sort_by_key(|asked| asked.at_ns);
 }
 
-/// Smaller segments, and as many of them. Returns a size of values of which two still fit into one.
-fn cramp(plan: &mut Plan, random: &mut Random) -> usize {
+/// Smaller segments. Returns how much a request may write: it fits into one, and a log with a limit is not full for
+/// good reason, which would look like the failure and be none.
+fn cramp(plan: &mut Plan, requests: &[Asked], random: &mut Random) -> usize {
     let knobs = &mut plan.knobs;
     let segment_size = knobs.segment_size.min(*random.pick(&[128 << 10, 256 << 10, 1 << 20]));
-    knobs.log_size_max = knobs.log_size_max / knobs.segment_size * segment_size;
+    if knobs.key_padding == 0 {
+        knobs.log_size_max = knobs.log_size_max / knobs.segment_size * segment_size;
+    }
     knobs.segment_size = segment_size;
     knobs.compress = false; // Nothing would be left of them.
-    segment_size as usize * *random.pick(&[5, 20, 40, 40]) / 100
+    let size = segment_size * *random.pick(&[5, 20, 45, 80, 80]) / 100;
+    let objects: BTreeSet<usize> = requests.iter().map(|asked| asked.object).collect();
+    let key_count = (objects.len() * KEY_COUNT).min(requests.len()).max(1) as u64;
+    match knobs.log_size_max {
+        0 => size as usize,
+        limit => size.min(limit / 5 / key_count) as usize,
+    }
 }
 
-fn slow_down(plan: &mut Plan, random: &mut Random) {
-    let knobs = &mut plan.knobs;
+fn make_rare_moments_common(knobs: &mut Knobs, random: &mut Random) {
     knobs.disk_slowness = knobs.disk_slowness.max(*random.pick(&[1, 1, 40]));
     knobs.link.latency_us = knobs.link.latency_us.max(*random.pick(&[0, 0, 0, 5_000]));
+    if random.coin() {
+        let is_had = |name: &String| knobs.whims.contains(name) || random.coin();
+        knobs.whims = whims::names().into_iter().filter(is_had).collect();
+    }
 }
