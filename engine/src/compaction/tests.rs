@@ -1,6 +1,7 @@
 use super::*;
 
 mod edges;
+mod logs;
 
 const SIZE: u64 = 1000;
 

@@ -41,3 +41,11 @@ fn what_costs_nothing_goes_before_what_pays_best() {
 fn a_segment_is_worth_moving_up_to_a_limit() {
     assert_eq!(choose(&[candidate(1, 950, 1)], 1, 5_000), [1]);
 }
+
+#[test]
+fn of_two_that_give_as_much_the_one_goes_first_that_takes_less() {
+    let chatty = Candidate { index: 300, ..candidate(1, 100, 0) };
+    // 900 for 1,400 is a little less than 790 for 1,210, and a little more than 780 for 1,220.
+    assert_eq!(choose(&[chatty, candidate(2, 210, 0)], 1, 5_000), [2]);
+    assert_eq!(choose(&[chatty, candidate(2, 220, 0)], 1, 5_000), [1]);
+}

@@ -1,0 +1,186 @@
+//! What is read off a real log and its index, and planned for them. In segments of this size pages take nine
+//! quarters of their bytes, and each key here has 32 bytes in a page: all figures can be followed by hand.
+
+use std::task::{Context, Waker};
+
+use super::super::*;
+use crate::disk::memory::{MemoryDisk, finish};
+use crate::store::{Eviction, StoreOptions, Tier};
+use crate::{Identity, Options};
+
+const SEGMENT: u64 = 64 * 1024;
+const SLOTS: Range<u16> = 0..64;
+const NONE: BTreeSet<u32> = BTreeSet::new();
+
+struct Log {
+    engine: Engine,
+    store: Store,
+}
+
+fn record(kind: RecordKind, payload: &[u8]) -> Record<'_> {
+    Record { kind, stream: 0, position: 0, stamp: [0, 0], commit: 0, payload }
+}
+
+impl Log {
+    /// Of `count_max` segments, so many are full of what nobody needs.
+    fn new(count: u64, count_max: u64) -> Log {
+        let log_size_max = count_max * SEGMENT;
+        let options =
+            Options { segment_size: SEGMENT, log_size_max, compress: false, ..Options::default() };
+        let identity = Identity { cluster: 1, node: 1, name: "log".to_owned() };
+        let mut engine =
+            finish(Engine::create(Box::new(MemoryDisk::new()), options, identity)).unwrap();
+        for _ in 0..count {
+            engine.append(&record(RecordKind::Entry, &[1; 63_000])).unwrap();
+            while engine.poll(&mut Context::from_waker(Waker::noop()), &mut Vec::new()).is_ready() {
+            }
+        }
+        let (tier, eviction) = (Tier::BackedByLog, Eviction::Fifo);
+        let mut store =
+            Store::new(StoreOptions { tier, memory_bytes_max: 0, eviction, slot_of: |_| 0 });
+        store.track_changes(&[SLOTS]);
+        Log { engine, store }
+    }
+
+    /// In each of these segments a key needs so many bytes.
+    fn needs(mut self, segments: Range<u32>, size: u32) -> Log {
+        for segment in segments {
+            let key = (self.store.len() as u32).to_le_bytes();
+            self.store.put_away(0, &key, size, 1, 0, (Location { segment, offset: 0, size }, 0));
+        }
+        self
+    }
+
+    /// What has changed is in a page that takes so much of the first segment.
+    fn with_page(mut self, size: u32) -> Log {
+        let page = Location { segment: 1, offset: 0, size };
+        self.store.write_pages(&SLOTS, 0, &mut |_| Ok(page)).unwrap();
+        self
+    }
+
+    fn plan(&self, owed: u64) -> Option<Plan> {
+        Planner::default().plan(&self.engine, &self.store, &NONE, owed)
+    }
+}
+
+#[test]
+fn room_is_kept_for_the_next_checkpoint_and_for_what_gives_room_back() {
+    let Log { mut engine, store } = Log::new(10, 20).needs(2..4, 16_384);
+    let to_move = 10 * SEGMENT - 2 * 1_000 - 144;
+    // Pages of a segment with four such keys, of the one bucket, and of a sixth of all keys.
+    let kept = 288 + 144 + 10;
+    assert_eq!(Room::of(&engine, &store, 1_000), Room { to_move, to_put: to_move - kept });
+    engine.grant_room(9 * SEGMENT);
+    let granted = Room { to_move: to_move + 2 * SEGMENT, to_put: to_move - kept };
+    assert_eq!(Room::of(&engine, &store, 1_000), granted, "what is granted is not for puts");
+}
+
+#[test]
+fn a_checkpoint_writes_anew_what_fits_beside_the_room_for_deletes() {
+    let Log { engine, store } = Log::new(8, 20);
+    let usual = Allowance { room: 4 * SEGMENT, usual: SEGMENT / 2, is_short: false };
+    assert_eq!(allowance(&engine, &store, 0, false), usual);
+}
+
+#[test]
+fn a_page_that_cannot_be_read_needs_room_for_its_bucket() {
+    let Log { mut store, .. } = Log::new(4, 20).needs(2..4, 100).with_page(64);
+    assert_eq!(repair_size(&store, 50, SEGMENT), 100);
+    store.replace_pages(1, |_| false);
+    assert_eq!(repair_size(&store, 50, SEGMENT), 100 + 144);
+}
+
+#[test]
+fn what_is_spoiled_or_still_written_is_no_candidate() {
+    let Log { engine, store } = Log::new(4, 20).needs(1..2, 700).needs(2..3, 500);
+    let spoiled = BTreeSet::from([2]);
+    let first = Candidate { segment: 1, size: SEGMENT, live: 700, index: 32, age: 3 };
+    let third = Candidate { segment: 3, size: SEGMENT, live: 0, index: 0, age: 1 };
+    assert_eq!(candidates(&engine, &store, &spoiled), [first, third]);
+    let Situation { used, live, replay, .. } = situation(&engine, &store, &spoiled, 0);
+    assert_eq!((used, live, replay), (3 * SEGMENT, 700, 4 * SEGMENT));
+}
+
+#[test]
+fn what_lies_aside_is_not_replayed() {
+    let Log { mut engine, store } = Log::new(4, 20);
+    engine.append_aside(&record(RecordKind::Moved, b"cold")).unwrap();
+    let Situation { used, replay, .. } = situation(&engine, &store, &NONE, 0);
+    assert_eq!((used, replay), (5 * SEGMENT, 4 * SEGMENT));
+}
+
+#[test]
+fn victims_leave_room_for_the_checkpoint_behind_them() {
+    let Log { engine, store } = Log::new(9, 12).needs(1..9, 30_000);
+    assert_eq!(victims(&engine, &store, &NONE, 0, u64::MAX), [1, 2], "one segment may be taken");
+}
+
+#[test]
+fn what_a_checkpoint_appends_again_is_gained_as_well() {
+    let log = Log::new(10, 40).needs(1..11, 32_768);
+    let count = |owed| log.plan(owed).unwrap().victims.len();
+    assert_eq!([count(0), count(SEGMENT / 2)], [6, 8], "three segments, and then four");
+}
+
+#[test]
+fn only_a_cycle_with_victims_and_no_hurry_can_have_been_in_vain() {
+    let twice = |log: Log| {
+        let mut planner = Planner::default();
+        let plans = [(); 2].map(|()| planner.plan(&log.engine, &log.store, &NONE, 0).is_some());
+        (plans, planner.in_vain)
+    };
+    assert_eq!(twice(Log::new(10, 40)), ([true, false], 10 * SEGMENT));
+    assert_eq!(twice(Log::new(10, 12)), ([true, true], 0), "room is short");
+    assert_eq!(twice(Log::new(17, 40).needs(1..18, 63_000)), ([true, true], 0), "replay is long");
+}
+
+#[test]
+fn a_log_without_room_to_move_is_granted_enough_for_one_segment() {
+    let half_full = |count| Log::new(count, 12).needs(1..count as u32, 30_000);
+    let grant = 10 * 72 + 30_000 + 2 * 32;
+    assert_eq!(half_full(11).plan(0), Some(Plan { victims: vec![1], is_short: true, grant }));
+    assert_eq!(half_full(5).plan(0), None);
+}
+
+#[test]
+fn stale_pages_are_granted_room_only_where_there_is_none_for_them() {
+    let stale = |count, size| Log::new(count, 12).needs(2..10, 65_000).with_page(size);
+    let renewal = |grant| Some(Plan { victims: Vec::new(), is_short: true, grant });
+    assert_eq!(stale(9, 66_000).plan(50), renewal(100 + 8 * 72));
+    assert_eq!(stale(8, 66_000).plan(50), renewal(0));
+    assert_eq!(stale(9, 65_000).plan(50), None, "less than a segment would be gained");
+}
+
+#[test]
+fn a_replay_is_long_above_a_limit() {
+    let Log { mut engine, .. } = Log::new(0, 0);
+    let mut is_long_after = |count| {
+        for _ in 0..count {
+            engine.append(&record(RecordKind::Entry, b"")).unwrap();
+        }
+        is_replay_long(&engine)
+    };
+    assert_eq!([is_long_after(REPLAYED_COUNT_MAX), is_long_after(1)], [false, true]);
+}
+
+#[test]
+fn what_is_needed_of_a_record_is_moved_once() {
+    let Log { mut engine, mut store } = Log::new(2, 20).needs(2..3, 100).with_page(64);
+    let mut batch = BatchBuilder::new(&[]);
+    batch.put(b"dead", b"old", 0);
+    batch.put(&0_u32.to_le_bytes(), b"value", 0);
+    let (batch, home) = (batch.finish(), Location { segment: 2, offset: 500, size: 100 });
+    store.put_away(0, &0_u32.to_le_bytes(), 5, 2, 0, (home, 1));
+    let page = Location { segment: 1, offset: 0, size: 64 };
+    let mut copied = 0;
+    for (record, place) in
+        [(record(RecordKind::Entry, &batch), home), (record(RecordKind::Page, b"keys"), page)]
+    {
+        let mut again =
+            || relocate(&mut engine, &mut store, &record, place, &SLOTS, |_| 0).unwrap();
+        copied += again();
+        assert_eq!(again(), 0);
+    }
+    let live: Vec<_> = store.live().iter().map(|(segment, live)| (*segment, live.bytes)).collect();
+    assert_eq!(live, [(engine.aside_segment(), copied)]);
+}
