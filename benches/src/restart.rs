@@ -95,7 +95,11 @@ impl Row {
             child.wait().ok();
         }
         let process = self.process;
-        target::wait_until("the server is gone", || cpu::command_line(process).is_empty())?;
+        // A process loses its command line before its memory, and its port only after that.
+        let address = self.target.place.addresses[0];
+        target::wait_until("the server is gone", || {
+            cpu::command_line(process).is_empty() && Talk::open(address, PATIENCE).is_err()
+        })?;
         let mut random = Random::new(u64::from(round) + 1);
         let value = workload::value(workload.value_size);
         let start_ns = clock::now_ns();
