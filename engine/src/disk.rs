@@ -89,8 +89,8 @@ pub enum Operation {
         /// Written whole.
         buffer: Buffer,
     },
-    /// `Write`, and when it has ended well `Flush`, without a word in between: what a write that waits
-    /// for nothing but its own flush wants. Fails like either of them.
+    /// A `Write` that is durable when it completes: what a write that waits for nothing but its own flush wants.
+    /// It says nothing of other writes. Fails like a `Write` or a `Flush`.
     Commit {
         /// Where to.
         area: Area,
@@ -127,6 +127,12 @@ pub trait Disk {
 
     /// Starts an operation. Failures come as completions.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
+
+    /// The same for what no client waits for: compaction, checkpoints, scrubbing. It holds up nothing else, as far
+    /// as the disk has a say in that, and is not held up for ever.
+    fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
+        self.submit(ticket, operation);
+    }
 
     /// Appends what has completed. `Pending` (with the waker registered) when nothing has.
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()>;

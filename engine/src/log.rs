@@ -406,7 +406,14 @@ impl Engine {
     }
 
     fn submit(&mut self, operation: Operation, purpose: Purpose) {
-        let ticket = self.conversation.submit(operation);
+        let ticket = match purpose {
+            Purpose::Write { side: Side::Aside, .. }
+            | Purpose::Commit { side: Side::Aside, .. }
+            | Purpose::Flush { side: Side::Aside, .. } => {
+                self.conversation.submit_background(operation)
+            }
+            _ => self.conversation.submit(operation),
+        };
         self.purposes.insert(ticket, purpose);
     }
 
@@ -422,7 +429,7 @@ impl Engine {
         self.start_group(Side::Log);
         self.start_group(Side::Aside);
         if let Some((scan, operation)) = self.scans.next(self.reads.is_quiet()) {
-            let ticket = self.conversation.submit(operation);
+            let ticket = self.conversation.submit_background(operation);
             self.scans.submitted(ticket, scan);
         }
         self.release_leaving();
@@ -481,7 +488,7 @@ impl Engine {
             if let Some((ticket, piece)) = self.scans.complete(&mut completion) {
                 self.status.scan_bytes += piece.size() as u64;
                 self.events.push(Event::Scanned { ticket, piece });
-            } else if let Some((ticket, result)) = self.reads.complete(&completion) {
+            } else if let Some((ticket, result)) = self.reads.complete(completion) {
                 self.end_read(ticket, result);
             }
             return Ok(());

@@ -17,8 +17,13 @@ struct Inner {
 
 impl Outbox {
     pub(super) fn push(&self, completion: Completion) {
+        self.extend([completion]);
+    }
+
+    /// Whoever polls is woken once for all of them.
+    pub(super) fn extend(&self, completions: impl IntoIterator<Item = Completion>) {
         let mut inner = self.lock();
-        inner.completions.push(completion);
+        inner.completions.extend(completions);
         let waker = inner.waker.take();
         drop(inner);
         if let Some(waker) = waker {

@@ -1,7 +1,7 @@
 //! The disk on threads that block, for where io_uring cannot be used.
 //!
-//! Four threads: one writes and flushes, two read, one makes files. So a read never waits for a flush,
-//! and a flush never for the zeros of a new segment.
+//! Five threads: two read, one writes and flushes, one does what no client waits for, one makes files. So a read
+//! never waits for a flush, and a commit neither for compaction nor for the zeros of a new segment.
 
 use std::fs::File;
 use std::io;
@@ -19,12 +19,19 @@ const READER_COUNT: usize = 2;
 
 type Queue = Sender<(Ticket, Operation)>;
 
+struct Queues {
+    reads: Queue,
+    writes: Queue,
+    background: Queue,
+    files: Queue,
+}
+
 /// See the module's text.
 pub struct PoolDisk {
     directory: Arc<Directory>,
     outbox: Arc<Outbox>,
-    /// For reads, for writes and flushes, for new files; gone when the disk is dropped.
-    queues: Option<[Queue; 3]>,
+    /// Gone when the disk is dropped.
+    queues: Option<Queues>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -43,8 +50,12 @@ impl PoolDisk {
             }
             Ok(sender)
         };
-        let queues =
-            [queue("disk-read", READER_COUNT)?, queue("disk-write", 1)?, queue("disk-make", 1)?];
+        let queues = Queues {
+            reads: queue("disk-read", READER_COUNT)?,
+            writes: queue("disk-write", 1)?,
+            background: queue("disk-background", 1)?,
+            files: queue("disk-make", 1)?,
+        };
         Ok(PoolDisk { directory, outbox, queues: Some(queues), threads })
     }
 }
@@ -55,15 +66,19 @@ impl Disk for PoolDisk {
     }
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
-        let [reads, writes, creates] = self.queues.as_ref().expect("there until dropped");
+        let Queues { reads, writes, files, .. } =
+            self.queues.as_ref().expect("there until dropped");
         let queue = match operation {
             Operation::Read { .. } => reads,
             Operation::Write { .. } | Operation::Commit { .. } | Operation::Flush { .. } => writes,
-            Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => {
-                creates
-            }
+            Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => files,
         };
         queue.send((ticket, operation)).expect("its threads end only after the queue does");
+    }
+
+    fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
+        let queue = &self.queues.as_ref().expect("there until dropped").background;
+        queue.send((ticket, operation)).expect("its thread ends only after the queue does");
     }
 
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {

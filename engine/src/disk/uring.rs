@@ -10,7 +10,6 @@
 //! its buffer here.
 #![expect(unsafe_code, reason = "the kernel shares memory with the ring; see the invariant")]
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::mem;
@@ -21,12 +20,20 @@ use std::thread::{self, JoinHandle};
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
+use self::turns::{Class, FLYING_COUNT_MAX, Turns};
 use super::directory::Directory;
 use super::outbox::Outbox;
 use super::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 
-/// Operations the kernel has at a time; more wait in the reactor.
-const DEPTH: u32 = 64;
+mod turns;
+
+/// Entries of the ring: all operations that the kernel has at a time, and the read of the eventfd.
+const DEPTH: u32 = (FLYING_COUNT_MAX + 1).next_power_of_two() as u32;
+/// So many are submitted at once. The device works on them while the next ones are prepared; with all at once, it
+/// and the processor would wait for each other in turn.
+const SUBMITTED_COUNT_MAX: usize = 4;
+/// The lowest level of the class "best effort" (ioprio_set(2)); the class "idle" could starve.
+const BACKGROUND_PRIORITY: u16 = 2 << 13 | 7;
 /// The read of the eventfd is not in the slab.
 const WAKE: u64 = u64::MAX;
 
@@ -68,7 +75,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Inbox {
-    requests: Vec<(Ticket, Operation)>,
+    requests: Vec<(Ticket, Operation, Class)>,
     stop: bool,
 }
 
@@ -93,8 +100,8 @@ impl UringDisk {
             shared: shared.clone(),
             slab: Vec::new(),
             free: Vec::new(),
-            waiting: VecDeque::new(),
-            flying: 0,
+            turns: Turns::default(),
+            ended: Vec::new(),
             wake_count: Box::new(0),
             armed: false,
             stop: false,
@@ -102,6 +109,28 @@ impl UringDisk {
         let thread = thread::Builder::new().name("disk-uring".to_owned());
         let reactor = Some(thread.spawn(move || reactor.run())?);
         Ok(UringDisk { directory, shared, reactor, makers: Vec::new() })
+    }
+
+    fn hand_over(&mut self, ticket: Ticket, operation: Operation, class: Class) {
+        let operation = match operation {
+            Operation::Create { area, size } => {
+                return self.rearrange(ticket, move |directory| directory.create(area, size));
+            }
+            Operation::Rename { area, to } => {
+                return self.rearrange(ticket, move |directory| directory.rename(area, to));
+            }
+            Operation::Remove { area } => {
+                return self.rearrange(ticket, move |directory| directory.remove(area));
+            }
+            other => other,
+        };
+        let mut inbox = self.shared.inbox();
+        inbox.requests.push((ticket, operation, class));
+        let first = inbox.requests.len() == 1;
+        drop(inbox);
+        if first {
+            self.shared.wake();
+        }
     }
 
     /// What changes the directory blocks (a new file takes many calls), and none of it is urgent: a
@@ -132,25 +161,12 @@ impl Disk for UringDisk {
     }
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
-        let operation = match operation {
-            Operation::Create { area, size } => {
-                return self.rearrange(ticket, move |directory| directory.create(area, size));
-            }
-            Operation::Rename { area, to } => {
-                return self.rearrange(ticket, move |directory| directory.rename(area, to));
-            }
-            Operation::Remove { area } => {
-                return self.rearrange(ticket, move |directory| directory.remove(area));
-            }
-            other => other,
-        };
-        let mut inbox = self.shared.inbox();
-        inbox.requests.push((ticket, operation));
-        let first = inbox.requests.len() == 1;
-        drop(inbox);
-        if first {
-            self.shared.wake();
-        }
+        let is_read = matches!(operation, Operation::Read { .. });
+        self.hand_over(ticket, operation, if is_read { Class::Read } else { Class::Commit });
+    }
+
+    fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
+        self.hand_over(ticket, operation, Class::Background);
     }
 
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
@@ -191,6 +207,7 @@ struct Flight {
     ticket: Ticket,
     file: Arc<File>,
     step: Step,
+    class: Class,
     offset: u64,
     /// Goes back to whoever gave it when everything has ended.
     buffer: Option<Buffer>,
@@ -246,10 +263,9 @@ struct Reactor {
     /// Operations by the number under which the kernel knows them.
     slab: Vec<Option<Flight>>,
     free: Vec<usize>,
-    /// In the slab, and to be pushed to the ring.
-    waiting: VecDeque<usize>,
-    /// With the kernel.
-    flying: u32,
+    turns: Turns,
+    /// On their way to the outbox.
+    ended: Vec<Completion>,
     /// The kernel writes here when it wakes us.
     wake_count: Box<u64>,
     /// The kernel has the read of the eventfd.
@@ -259,30 +275,37 @@ struct Reactor {
 
 impl Reactor {
     fn run(mut self) {
+        let mut completions: Vec<cqueue::Entry> = Vec::new();
         loop {
             self.receive();
             self.arm();
-            while self.flying < DEPTH - 1
-                && let Some(index) = self.waiting.pop_front()
+            let mut count = 0;
+            while count < SUBMITTED_COUNT_MAX
+                && let Some(index) = self.turns.next()
             {
                 self.push(index);
+                count += 1;
             }
-            if self.stop && self.flying == 0 && self.waiting.is_empty() && !self.armed {
+            if self.stop && self.turns.is_idle() && !self.armed {
                 // Nothing is under way: whoever opens the folder next need not wait for the end of the ring.
                 let _ended_with_it = self.ring.submitter().unregister_files();
                 return;
             }
-            match self.ring.submit_and_wait(1) {
+            let may_sleep = count < SUBMITTED_COUNT_MAX;
+            match self.ring.submit_and_wait(usize::from(may_sleep)) {
                 Ok(_) => (),
                 Err(error) if is_passing(&error) => (),
                 Err(error) => panic!("io_uring no longer takes submissions: {error}"),
             }
-            let completions: Vec<cqueue::Entry> = self.ring.completion().collect();
-            for completion in completions {
+            completions.extend(self.ring.completion());
+            for completion in completions.drain(..) {
                 match completion.user_data() {
                     WAKE => self.armed = false,
                     index => self.complete(index as usize, result_of(&completion)),
                 }
+            }
+            if !self.ended.is_empty() {
+                self.shared.outbox.extend(self.ended.drain(..));
             }
         }
     }
@@ -292,7 +315,7 @@ impl Reactor {
         let requests = mem::take(&mut inbox.requests);
         self.stop = inbox.stop;
         drop(inbox);
-        for (ticket, operation) in requests {
+        for (ticket, operation, class) in requests {
             let (area, step, offset, buffer) = match operation {
                 Operation::Read { area, offset, buffer } => {
                     (area, Step::Read, offset, Some(buffer))
@@ -309,7 +332,9 @@ impl Reactor {
                 }
             };
             match self.directory.file(area) {
-                Ok(file) => self.insert(Flight { ticket, file, step, offset, buffer, done: 0 }),
+                Ok(file) => {
+                    self.insert(Flight { ticket, file, step, class, offset, buffer, done: 0 })
+                }
                 Err(error) => {
                     self.shared.outbox.push(Completion { ticket, result: Err(error), buffer });
                 }
@@ -323,8 +348,8 @@ impl Reactor {
             self.slab.len() - 1
         });
         assert!(self.slab[index].is_none(), "a free place holds nothing");
+        self.turns.add(flight.class, index);
         self.slab[index] = Some(flight);
-        self.waiting.push_back(index);
     }
 
     /// Asks the kernel to say when the eventfd counts, unless it has been asked.
@@ -346,12 +371,17 @@ impl Reactor {
         let fd = types::Fd(flight.file.as_raw_fd());
         let offset = flight.offset + flight.done as u64;
         let rest = flight.buffer.as_mut().map_or(&mut [][..], |buffer| &mut buffer[flight.done..]);
+        let priority = if flight.class == Class::Background { BACKGROUND_PRIORITY } else { 0 };
         let entry = match flight.step {
-            Step::Read => {
-                opcode::Read::new(fd, rest.as_mut_ptr(), rest.len() as u32).offset(offset).build()
-            }
+            Step::Read => opcode::Read::new(fd, rest.as_mut_ptr(), rest.len() as u32)
+                .offset(offset)
+                .ioprio(priority)
+                .build(),
             Step::Write | Step::WriteThenFlush => {
-                opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32).offset(offset).build()
+                opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
+                    .offset(offset)
+                    .ioprio(priority)
+                    .build()
             }
             Step::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
         };
@@ -359,7 +389,6 @@ impl Reactor {
         // owns them and keeps the file open, stays in the slab until this entry's completion, and
         // nothing touches the bytes before.
         unsafe { self.submit(&entry.user_data(index as u64)) };
-        self.flying += 1;
     }
 
     /// # Safety
@@ -376,12 +405,14 @@ impl Reactor {
     }
 
     fn complete(&mut self, index: usize, result: io::Result<usize>) {
-        self.flying -= 1;
         let flight = self.slab[index].as_mut().expect("the kernel ends what is in the slab");
-        let Some(result) = flight.advance(result) else { return self.waiting.push_back(index) };
+        self.turns.end(flight.class);
+        let Some(result) = flight.advance(result) else {
+            return self.turns.add(flight.class, index);
+        };
         let Flight { ticket, buffer, .. } = self.slab[index].take().expect("looked at just now");
         self.free.push(index);
-        self.shared.outbox.push(Completion { ticket, result, buffer });
+        self.ended.push(Completion { ticket, result, buffer });
     }
 }
 

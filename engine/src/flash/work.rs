@@ -65,7 +65,10 @@ impl Flash {
     }
 
     pub(super) fn submit(&mut self, operation: Operation, purpose: Purpose) {
-        let ticket = self.conversation.submit(operation);
+        let ticket = match purpose {
+            Purpose::Fill | Purpose::Walk => self.conversation.submit_background(operation),
+            _ => self.conversation.submit(operation),
+        };
         self.purposes.insert(ticket, purpose);
     }
 

@@ -50,6 +50,12 @@ impl Conversation {
         ticket
     }
 
+    pub(crate) fn submit_background(&mut self, operation: Operation) -> Ticket {
+        let ticket = self.ticket();
+        self.disk.submit_background(ticket, operation);
+        ticket
+    }
+
     /// Completions of anything else are dropped, but for a read ahead.
     pub(crate) async fn ask(&mut self, operation: Operation) -> Completion {
         let ticket = self.submit(operation);

@@ -13,6 +13,9 @@ use crate::format::{Place, record};
 use crate::keys::DataKey;
 use crate::limits::READ_COUNT_MAX;
 
+/// Buffers of this size are used again, in bytes: a record smaller than a block lies in one or two.
+const SPARE_SIZE: usize = 2 * BLOCK_SIZE;
+
 /// A read that the device is to answer.
 #[derive(Debug, Clone)]
 pub(super) struct Read {
@@ -30,6 +33,8 @@ pub(super) struct Read {
 pub(super) struct Reads {
     waiting: VecDeque<Read>,
     flying: BTreeMap<Ticket, Read>,
+    /// Of reads that have ended, so never more than were in flight at once: a new one would have to be cleared.
+    spares: Vec<Buffer>,
     pub(super) retries: u64,
 }
 
@@ -62,7 +67,9 @@ impl Reads {
         }
         let read = self.waiting.pop_front()?;
         let (start, size) = span(read.location);
-        let buffer = Buffer::zeroed(size);
+        let spare = self.spares.pop_if(|_| size <= SPARE_SIZE);
+        let buffer = spare.unwrap_or_else(|| Buffer::zeroed(size.max(SPARE_SIZE)));
+        let buffer = buffer.resized(size).expect("either has room for it");
         let area = Area::Segment(read.location.segment);
         Some((read, Operation::Read { area, offset: start, buffer }))
     }
@@ -74,10 +81,11 @@ impl Reads {
     /// The answer to a read, unless it is to be asked once more. `None` too if it is not a read.
     pub(super) fn complete(
         &mut self,
-        completion: &Completion,
+        completion: Completion,
     ) -> Option<(ReadTicket, Result<Bytes, ReadError>)> {
         let read = self.flying.remove(&completion.ticket)?;
-        let result = verified(&read, completion);
+        let result = verified(&read, &completion);
+        self.spares.extend(completion.buffer.filter(|buffer| buffer.capacity() == SPARE_SIZE));
         if result.is_err() && !read.retried {
             self.retries += 1;
             self.waiting.push_front(Read { retried: true, ..read });

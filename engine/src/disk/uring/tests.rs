@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use super::{BLOCK_SIZE, Buffer, Flight, Step, Ticket};
+use super::{BLOCK_SIZE, Buffer, Class, Flight, Step, Ticket};
 
 const BLOCKS: usize = 4;
 
@@ -13,7 +13,8 @@ const BLOCKS: usize = 4;
 fn check(step: Step, answers: &[usize], went_on_at: &[usize], end: Result<(), io::ErrorKind>) {
     let file = Arc::new(File::open("/dev/null").expect("every system has one"));
     let buffer = (step != Step::Flush).then(|| Buffer::zeroed(BLOCKS * BLOCK_SIZE));
-    let mut flight = Flight { ticket: Ticket(1), file, step, offset: 0, buffer, done: 0 };
+    let mut flight =
+        Flight { ticket: Ticket(1), file, step, class: Class::Commit, offset: 0, buffer, done: 0 };
     let (last, others) = answers.split_last().expect("a kernel says something");
     for (moved, place) in others.iter().zip(went_on_at) {
         assert!(flight.advance(Ok(*moved)).is_none(), "{moved} bytes are not the end");
