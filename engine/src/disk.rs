@@ -96,7 +96,7 @@ pub enum Operation {
         area: Area,
         /// First byte.
         offset: u64,
-        /// Written whole, then flushed. The disk may keep it.
+        /// Written whole. The disk may keep it.
         buffer: Buffer,
     },
     /// Makes completed writes to the area durable. A failed flush is never retried: the process ends.
@@ -128,8 +128,8 @@ pub trait Disk {
     /// Starts an operation. Failures come as completions.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
 
-    /// The same for what no client waits for: compaction, checkpoints, scrubbing. It holds up nothing else, as far
-    /// as the disk has a say in that, and is not held up for ever.
+    /// The same for compaction, checkpoints and scrubbing. It holds up nothing else, as far as the disk has a say
+    /// in that. Nor may it starve: clients of a log that is full wait for it.
     fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
         self.submit(ticket, operation);
     }

@@ -16,7 +16,7 @@
 //! between the write and the flush.
 //!
 //! Invariant: `durable` grows only when a flush has completed that was submitted after every write of
-//! its group had completed, and all earlier groups were durable.
+//! its group had completed, or its `Commit` has, and all earlier groups were durable.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -515,14 +515,19 @@ impl Disk for SimDisk {
         while index < self.in_flight.len() {
             if state.hurries || self.in_flight[index].timer.as_mut().poll(context).is_ready() {
                 let flight = self.in_flight.swap_remove(index);
-                let commits = match flight.operation {
-                    Operation::Commit { area, .. } => Some(area),
+                let commits = match &flight.operation {
+                    Operation::Commit { area, offset, buffer } => {
+                        Some((*area, *offset..offset + buffer.len() as u64))
+                    }
                     _ => None,
                 };
                 let completion = state.finish(flight);
                 match commits {
-                    Some(area) if completion.result.is_ok() => {
+                    Some((area, range)) if completion.result.is_ok() => {
                         let flush = start(&mut state, completion.ticket, Operation::Flush { area });
+                        if let Ok(Some(id)) = flush.change {
+                            state.platter.narrow(id, &range);
+                        }
                         let written = completion.buffer;
                         self.in_flight.push(InFlight { written, ..flush });
                     }

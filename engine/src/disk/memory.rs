@@ -241,14 +241,23 @@ impl Disk for MemoryDisk {
         let mut state = self.0.borrow_mut();
         let before = completions.len();
         while let Some(submitted) = state.next() {
-            let commits = match submitted.operation {
-                Operation::Commit { area, .. } => Some(area),
+            let commits = match &submitted.operation {
+                Operation::Commit { area, offset, buffer } => {
+                    Some((*area, *offset as usize..*offset as usize + buffer.len()))
+                }
                 _ => None,
             };
             let completion = state.execute(submitted);
             match commits {
-                Some(area) if completion.result.is_ok() => {
-                    state.accept(completion.ticket, Operation::Flush { area });
+                Some((area, bytes)) if completion.result.is_ok() => {
+                    let operation = Operation::Flush { area };
+                    let mut flushes = state.on_submit(&operation);
+                    flushes.retain(|(sector, _)| bytes.contains(&range_of(*sector).start));
+                    state.queue.push_back(Submitted {
+                        ticket: completion.ticket,
+                        operation,
+                        flushes,
+                    });
                     continue;
                 }
                 _ => completions.push(completion),

@@ -219,8 +219,8 @@ struct Flight {
 enum Step {
     Read,
     Write,
-    /// A write that is to be flushed when it has ended.
-    WriteThenFlush,
+    /// A write that ends when it is durable (`RWF_DSYNC`, pwritev2(2)); so does each part of a short one.
+    Commit,
     Flush,
 }
 
@@ -246,10 +246,6 @@ impl Flight {
                 return Some(Err(kind.into()));
             }
             self.done = whole;
-            return None;
-        }
-        if self.step == Step::WriteThenFlush {
-            self.step = Step::Flush;
             return None;
         }
         Some(Ok(()))
@@ -324,7 +320,7 @@ impl Reactor {
                     (area, Step::Write, offset, Some(buffer))
                 }
                 Operation::Commit { area, offset, buffer } => {
-                    (area, Step::WriteThenFlush, offset, Some(buffer))
+                    (area, Step::Commit, offset, Some(buffer))
                 }
                 Operation::Flush { area } => (area, Step::Flush, 0, None),
                 Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => {
@@ -377,12 +373,11 @@ impl Reactor {
                 .offset(offset)
                 .ioprio(priority)
                 .build(),
-            Step::Write | Step::WriteThenFlush => {
-                opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
-                    .offset(offset)
-                    .ioprio(priority)
-                    .build()
-            }
+            Step::Write | Step::Commit => opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
+                .rw_flags(if flight.step == Step::Commit { libc::RWF_DSYNC } else { 0 })
+                .offset(offset)
+                .ioprio(priority)
+                .build(),
             Step::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
         };
         // SAFETY: the buffer's bytes are on the heap and do not move with the slab; the flight, which

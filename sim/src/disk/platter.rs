@@ -247,6 +247,16 @@ impl Platter {
         }
     }
 
+    /// This flush is a commit's: of writes elsewhere it says nothing.
+    pub fn narrow(&mut self, flush: ChangeId, range: &Range<u64>) {
+        let mut pending = self.pending.remove(&flush).expect("it was begun just now");
+        pending.covers.retain(|id| match &self.pending[id].change {
+            Change::Write { offset, bytes, .. } => overlaps(*offset, bytes, range),
+            _ => unreachable!("a flush covers writes only"),
+        });
+        self.pending.insert(flush, pending);
+    }
+
     fn bounds(&self, area: Area, offset: u64, size: usize) -> io::Result<()> {
         assert!(offset.is_multiple_of(BLOCK_SIZE as u64), "offsets are whole blocks");
         assert!(size.is_multiple_of(BLOCK_SIZE), "sizes are whole blocks");
@@ -328,8 +338,7 @@ impl Platter {
         };
         let is_below = |id: &ChangeId, pending: &Pending| match &pending.change {
             Change::Write { area: other, offset, bytes } => {
-                let overlaps = *offset < range.end && range.start < offset + bytes.len() as u64;
-                *other == area && overlaps && is_earlier(*id, pending.stage)
+                *other == area && overlaps(*offset, bytes, &range) && is_earlier(*id, pending.stage)
             }
             _ => false,
         };
@@ -567,6 +576,10 @@ impl Ground {
         self.durable.insert(block, other);
         0
     }
+}
+
+fn overlaps(offset: u64, bytes: &[u8], range: &Range<u64>) -> bool {
+    offset < range.end && range.start < offset + bytes.len() as u64
 }
 
 /// Copies the part of `bytes` (which begin at `start`) that lies within `buffer` (at `offset`).

@@ -48,6 +48,20 @@ fn what_a_flush_covered_survives_every_power_cut() {
     }
 }
 
+/// Goal: a commit vouches for itself only, as a write with `RWF_DSYNC` does. Method: one beside a plain write.
+#[test]
+fn a_commit_makes_no_other_write_durable() {
+    let mut platter = platter();
+    do_all(&mut platter, write(7, BLOCK_SIZE as u64, 1));
+    do_all(&mut platter, write(9, 0, 1));
+    let flush = platter.begin(Change::Flush { area: AREA }).unwrap();
+    platter.narrow(flush, &(0..BLOCK_SIZE as u64));
+    platter.end(flush);
+    platter.power_cut(Tearing::LoseAll, &mut Random::new(1, "cut"));
+    let after = contents(&platter);
+    assert_eq!([after[0], after[BLOCK_SIZE]], [9, 0]);
+}
+
 /// Goal: nothing else is promised. Method: a write that completes after the flush was submitted is not
 /// covered by it, and over many seeds every fate is seen: lost, kept, torn, and torn with holes.
 #[test]

@@ -28,7 +28,7 @@ fn check(step: Step, answers: &[usize], went_on_at: &[usize], end: Result<(), io
 #[test]
 fn short_answers_are_asked_for_again_from_the_last_whole_block() {
     const ALL: usize = BLOCKS * BLOCK_SIZE;
-    for step in [Step::Read, Step::Write] {
+    for step in [Step::Read, Step::Write, Step::Commit] {
         check(step, &[ALL], &[], Ok(()));
         check(step, &[BLOCK_SIZE, ALL - BLOCK_SIZE], &[BLOCK_SIZE], Ok(()));
         check(step, &[BLOCK_SIZE + 700, ALL - BLOCK_SIZE], &[BLOCK_SIZE], Ok(()));
@@ -43,13 +43,6 @@ fn a_kernel_that_moves_nothing_more_is_not_asked_for_ever() {
 }
 
 #[test]
-fn a_commit_is_flushed_once_all_is_written_and_gives_its_buffer_back() {
-    let all = BLOCKS * BLOCK_SIZE;
-    check(
-        Step::WriteThenFlush,
-        &[BLOCK_SIZE, all - BLOCK_SIZE, 0],
-        &[BLOCK_SIZE, BLOCK_SIZE],
-        Ok(()),
-    );
+fn a_flush_moves_no_bytes() {
     check(Step::Flush, &[0], &[], Ok(()));
 }
