@@ -121,7 +121,8 @@ fn padded(word: &str, size: usize) -> Option<String> {
     let (value, rest) = word.split_once('.')?;
     let name = value.split('_').next()?;
     let is_name = name.starts_with('c') && name.contains('n');
-    is_name.then(|| format!("{name}_{{{size}}}.{rest}"))
+    let padding = if size == 0 { String::new() } else { format!("_{{{size}}}") };
+    is_name.then(|| format!("{name}{padding}.{rest}"))
 }
 
 /// Padding is long, and all the same: `c1n4____.` for `c1n4_{4}.`.

@@ -13,6 +13,7 @@ use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 
 use self::edits::{
     COMPANY, alone, parts, seeds, smaller_cluster, sooner, thinned, until, with_fair_promises,
+    with_small_values,
 };
 use self::leaps::leap;
 use self::trials::{Good, Scratch, Trials, now};
@@ -47,11 +48,11 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         println!("shrink: nothing fails, so there is nothing to shrink");
         return Ok(ExitCode::FAILURE);
     };
-    let mut shrinker = Shrinker::new(options, found.oracle.clone(), begun);
+    let mut shrinker = Shrinker::new(options, &line, begun);
     let before = size(&found);
     let mut small = shrinker.search(with_fair_promises(found), &line);
-    let (same, hash) = shrinker.verify(&small).map_err(cannot_try)?;
-    small.hash = hash;
+    let (same, line) = shrinker.verify(&small).map_err(cannot_try)?;
+    (small.hash, small.says) = (value(&line, "hash").map(str::to_owned), says(&line).to_owned());
     small.commit = evenkeel_sim::story::commit();
     fs::write(&out, small.print()).map_err(|error| format!("{out} cannot be written: {error}"))?;
     let after = size(&small);
@@ -60,7 +61,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         small.oracle.as_deref().unwrap_or("none"),
         after.0,
         before.0,
-        after.1,
+        if small.requests.is_some() { after.1.to_string() } else { "all".to_owned() },
         before.1,
         shrinker.trials.count,
         shrinker.begun.elapsed().as_secs_f64(),
@@ -124,13 +125,26 @@ fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {
     line.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
 
+/// What the oracle has said.
+fn says(line: &str) -> &str {
+    line.split_once(" says=").map_or("", |(_, says)| says)
+}
+
+/// Failures are the same if this is: who noticed, and for a panic where in the code.
+fn class(line: &str) -> Option<String> {
+    let oracle = value(line, "oracle")?;
+    let place = says(line).rsplit(' ').next().filter(|_| oracle == "panic");
+    Some(format!("{oracle}{}", place.unwrap_or_default()))
+}
+
 /// When clients had been told enough to notice, to the next millisecond.
 fn known(line: &str) -> Option<Duration> {
     value(line, "known_ms")?.parse().ok().map(|ms: u64| Duration::from_millis(ms + 1))
 }
 
 struct Shrinker {
-    oracle: Option<String>,
+    /// See `class`.
+    class: Option<String>,
     trials: Trials,
     begun: Instant,
     time_max: Duration,
@@ -143,11 +157,20 @@ struct Shrinker {
 }
 
 impl Shrinker {
-    fn new(options: &Options, oracle: Option<String>, begun: Instant) -> Shrinker {
+    fn new(options: &Options, line: &str, begun: Instant) -> Shrinker {
         let Options { jobs, time_max, is_content, .. } = *options;
-        let trials =
-            Trials { jobs, patience: 2 * begun.elapsed() + PATIENCE, end: begun, count: 0 };
-        Shrinker { oracle, trials, begun, time_max, is_content, ended: None, known: None }
+        let (patience, end) =
+            (2 * begun.elapsed() + PATIENCE, begun + time_max * SEARCH_PERCENT / 100);
+        let trials = Trials { jobs, patience, last_start: begun, end, count: 0 };
+        Shrinker {
+            class: class(line),
+            trials,
+            begun,
+            time_max,
+            is_content,
+            ended: None,
+            known: None,
+        }
     }
 
     /// Steps take a little away and are sure; leaps are cheap and mostly miss. Nobody knows which will do, so they
@@ -170,7 +193,7 @@ impl Shrinker {
             // The same steps would come to the same.
             if spared != Some(size(&small)) && self.allow(15) {
                 small = self.spare(small, 0);
-                spared = Some(size(&small));
+                spared = self.goes_on().then(|| size(&small));
             }
         }
         // What those others ask is not counted, so no world is enough in which they are for nothing.
@@ -186,13 +209,12 @@ impl Shrinker {
 
     /// What comes next may take so much of all the time; whether any is left.
     fn allow(&mut self, percent: u32) -> bool {
-        let last = self.begun + self.time_max * SEARCH_PERCENT / 100;
-        self.trials.end = last.min(now() + self.time_max * percent / 100);
+        self.trials.last_start = self.trials.end.min(now() + self.time_max * percent / 100);
         self.goes_on()
     }
 
     fn goes_on(&self) -> bool {
-        self.ended.is_none() && now() < self.trials.end
+        self.ended.is_none() && now() < self.trials.last_start
     }
 
     /// Whoever waits wants to see that it goes on.
@@ -211,7 +233,7 @@ impl Shrinker {
         if !self.goes_on() {
             return None;
         }
-        let is_good = |line: &str| value(line, "oracle") == self.oracle.as_deref();
+        let is_good = |line: &str| class(line) == self.class;
         let tried = self.trials.first(candidates, is_good);
         let good = tried.map_err(|error| self.ended = Some(Err(error))).ok()??;
         self.known = known(&good.line);
@@ -256,8 +278,8 @@ impl Shrinker {
     /// What shows only when a world is judged at its end may have gone wrong long before: in a world that ends just
     /// behind it, there is less to spare, and each try takes less time.
     fn end_early(&mut self, mut small: Capsule) -> Capsule {
-        if small.until.is_some() {
-            return small; // It broke earlier, and ends there.
+        if small.until.is_some() || small.requests.is_none() {
+            return small; // It broke earlier, and ends there; or time is what fails.
         }
         for _ in 0..2 {
             let end = |part: u32| until(&small, small.plan.duration * part / END_PARTS);
@@ -380,7 +402,9 @@ impl Shrinker {
         while !is_small(&small)
             && let Some(good) = self.first_good(iter::repeat_with(|| leap(&small, random)))
         {
-            small = self.cut(good.capsule);
+            let plain = with_small_values(&good.capsule);
+            small = self.prefer(good.capsule, seeds(&plain, 1));
+            small = self.cut(small);
             self.tell("leapt", &small);
         }
         small
@@ -422,7 +446,7 @@ impl Shrinker {
             small = self.prefer(small, vec![candidate]);
         }
         // The weather ends when nothing more is to come.
-        if small.until.is_none() {
+        if small.until.is_none() && small.requests.is_some() {
             let asked = small.requests.iter().flatten().map(|asked| asked.at_ns).max();
             let struck = small.plan.faults.iter().map(|planned| planned.at).max();
             let last = Duration::from_nanos(asked.unwrap_or(0)).max(struck.unwrap_or_default());
@@ -435,18 +459,18 @@ impl Shrinker {
         small
     }
 
-    /// How many replays of ten fail in the same way with the same events, and the hash of those.
-    fn verify(&mut self, small: &Capsule) -> io::Result<(usize, Option<String>)> {
+    /// How many replays of ten fail in the same way with the same events, and the line of those.
+    fn verify(&mut self, small: &Capsule) -> io::Result<(usize, String)> {
         self.ended.take().transpose()?;
-        (self.trials.patience, self.trials.end) = (REAL_TIME_MAX, now() + REAL_TIME_MAX);
-        let mut hashes = Vec::new();
+        let end = now() + REAL_TIME_MAX;
+        self.trials = Trials { patience: REAL_TIME_MAX, last_start: end, end, ..self.trials };
+        let mut lines = Vec::new();
         self.trials.first(iter::repeat_n(small.clone(), REPLAY_COUNT), |line| {
-            let is_same = value(line, "oracle") == self.oracle.as_deref();
-            hashes.extend(value(line, "hash").filter(|_| is_same).map(str::to_owned));
+            lines.extend((class(line) == self.class).then(|| line.to_owned()));
             false
         })?;
-        let same = hashes.iter().filter(|hash| Some(*hash) == hashes.first()).count();
-        Ok((same, hashes.into_iter().next()))
+        let first = lines.first().cloned().unwrap_or_default();
+        Ok((lines.iter().filter(|line| **line == first).count(), first))
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         rejoin_quietly(world).await;
         scrub::check(world).await;
     }
-    if answered < ANSWERS_MIN && world.plan.faults.is_empty() {
+    if answered < ANSWERS_MIN && world.plan.faults.is_empty() && world.script.is_none() {
         let claim = format!("{answered} answers without any fault: no useful work was done");
         world.fail("work", claim, Vec::new());
         return;

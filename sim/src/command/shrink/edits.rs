@@ -94,3 +94,10 @@ pub(super) fn parts(requests: &[Asked], key: fn(&Asked) -> u64) -> Vec<Vec<Asked
     requests.iter().for_each(|asked| parts.entry(key(asked)).or_default().push(asked.clone()));
     parts.into_values().collect()
 }
+
+/// The same without what pads values: it takes less time, and less reading.
+pub(super) fn with_small_values(capsule: &Capsule) -> Capsule {
+    let mut plain = capsule.clone();
+    plain.requests.iter_mut().flatten().for_each(|asked| *asked = asked.clone().with_values_of(0));
+    plain
+}

@@ -123,7 +123,7 @@ fn gather(requests: &mut [Asked], plan: &Plan, random: &mut Random) {
 /// good reason, which would look like the failure and be none.
 fn cramp(plan: &mut Plan, requests: &[Asked], random: &mut Random) -> usize {
     let knobs = &mut plan.knobs;
-    let segment_size = knobs.segment_size.min(*random.pick(&[128 << 10, 256 << 10, 1 << 20]));
+    let segment_size = knobs.segment_size.min(random.pick(&[128, 128, 128, 256, 256, 1_024]) << 10);
     if knobs.key_padding == 0 {
         knobs.log_size_max = knobs.log_size_max / knobs.segment_size * segment_size;
     }

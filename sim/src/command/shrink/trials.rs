@@ -48,14 +48,16 @@ impl Trial {
         Ok(Trial { child, said, end })
     }
 
-    /// Its one line, once it has ended; an empty one if it has none, or its time is up.
+    /// Its one line with the oracle's words behind it, once it has ended; empty if it has none, or its time is up.
     fn line(&mut self) -> io::Result<Option<String>> {
         if self.child.try_wait()?.is_none() {
             return Ok((self.end <= now()).then(String::new));
         }
         let text = fs::read_to_string(&self.said.0)?;
         let line = text.lines().rev().find(|line| line.starts_with("seed="));
-        Ok(Some(line.unwrap_or_default().to_owned()))
+        let says = text.split_once("), at ").and_then(|(head, _)| head.rsplit_once(" ("));
+        let says = says.map_or("", |(claim, _oracle)| claim);
+        Ok(Some(line.map_or_else(String::new, |line| format!("{line} says={says}"))))
     }
 }
 
@@ -83,6 +85,8 @@ pub(super) struct Trials {
     pub(super) patience: Duration,
     /// and none any after this moment.
     pub(super) end: Instant,
+    /// None begins after this one.
+    pub(super) last_start: Instant,
     /// So far.
     pub(super) count: usize,
 }
@@ -120,7 +124,7 @@ impl Trials {
             }
             while good.is_none()
                 && running.len() < self.jobs
-                && now() < self.end
+                && now() < self.last_start
                 && let Some((index, capsule)) = candidates.next()
             {
                 let (trial, file) = self.begin(&capsule)?;
