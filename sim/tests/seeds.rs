@@ -154,3 +154,20 @@ fn keys_that_outlive_their_time_are_noticed() {
     };
     assert!((1..=8).any(is_noticed));
 }
+
+/// Goal: what no client would ever complain of is noticed all the same, and so is a key that is served a moment too
+/// long. Method: each bug where it is at home; the first seeds show it.
+#[test]
+fn quiet_bugs_are_noticed() {
+    for (bug, scenario, oracle) in [
+        ("engine/reused-nonce", "encrypted-power-cut", "nonce-used-once"),
+        ("engine/budget-leak", "large-values", "bounds"),
+        ("node/expired-key-served", "short-lives", "deadlines"),
+    ] {
+        let is_noticed = |seed: u32| {
+            let (_, text) = run(&[&seed.to_string(), "--scenario", scenario, "--planted", bug]);
+            value(&text, "oracle") == oracle
+        };
+        assert!((1..=8).any(is_noticed), "{bug}");
+    }
+}

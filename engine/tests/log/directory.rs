@@ -9,7 +9,8 @@ use std::{future::Future, pin::pin, sync::Arc, task::Poll, task::Wake};
 
 use crate::model::{Replayed, identity};
 use evenkeel_engine::disk::{
-    Backend, DirectoryState, Disk, directory_state, open_disk, open_disk_with,
+    Area, BLOCK_SIZE, Backend, Buffer, Completion, DirectoryState, Disk, Operation, Ticket,
+    directory_state, open_disk, open_disk_with,
 };
 use evenkeel_engine::inspect::{Finding, inspect};
 use evenkeel_engine::{Engine, EngineError, Event, Options, Record, RecordKind, Sequence};
@@ -123,6 +124,58 @@ fn check_backend(backend: Backend, name: &str) {
             engine.close().await.expect("a sound disk");
         });
         assert_eq!(replayed.0.len(), payloads.len());
+    }
+}
+
+/// Submits all of these at once, every third in the background.
+fn flood(disk: &mut dyn Disk, operations: impl Iterator<Item = Operation>) {
+    for (number, operation) in (0..).zip(operations) {
+        match number % 3 {
+            2 => disk.submit_background(Ticket(number), operation),
+            _ => disk.submit(Ticket(number), operation),
+        }
+    }
+}
+
+/// So many of them, in order of their tickets.
+fn completions(disk: &mut dyn Disk, count: u8) -> Vec<Completion> {
+    let mut ended = Vec::new();
+    while ended.len() < usize::from(count) {
+        block_on(std::future::poll_fn(|context| disk.poll(context, &mut ended)));
+    }
+    ended.sort_by_key(|completion| completion.ticket);
+    ended
+}
+
+/// Goal: whatever is submitted ends, once, also when nobody waits for it any more. Method: more of every class than the
+/// kernel gets at a time; a disk that is dropped with its writes under way; and all of it read back in the same way.
+#[test]
+fn a_flood_of_operations_of_every_class_comes_to_its_end() {
+    const COUNT: u8 = 250;
+    let (area, offset) = (Area::Segment(1), |block: u8| u64::from(block) * BLOCK_SIZE as u64);
+    let write = |block: u8| {
+        let (offset, mut buffer) = (offset(block), Buffer::zeroed(BLOCK_SIZE));
+        buffer.fill(block + 1);
+        match block % 4 {
+            0 => Operation::Commit { area, offset, buffer },
+            _ => Operation::Write { area, offset, buffer },
+        }
+    };
+    let read =
+        |block| Operation::Read { area, offset: offset(block), buffer: Buffer::zeroed(BLOCK_SIZE) };
+    for backend in [Backend::IoUring, Backend::ThreadPool] {
+        let folder = Folder::new(&format!("flood-{backend:?}"));
+        let Some(mut first) = disk(&folder.0, backend) else { continue };
+        first.submit(Ticket(0), Operation::Create { area, size: offset(COUNT) });
+        assert!(completions(&mut *first, 1)[0].result.is_ok());
+        flood(&mut *first, (0..COUNT).map(write));
+        drop(first);
+        let mut again = disk(&folder.0, backend).expect("it was there before");
+        flood(&mut *again, (0..COUNT).map(read));
+        for (block, completion) in (0..COUNT).zip(completions(&mut *again, COUNT)) {
+            let found = completion.buffer.expect("a read gives its buffer back");
+            assert!(found.iter().all(|&byte| byte == block + 1), "{backend:?}: block {block}");
+        }
     }
 }
 

@@ -152,6 +152,14 @@ fn stale_pages_are_granted_room_only_where_there_is_none_for_them() {
 }
 
 #[test]
+fn room_is_granted_if_less_than_half_of_what_is_stale_can_be_had_without() {
+    let Log { engine, store } = Log::new(9, 12).needs(2..3, 100).with_page(70_032);
+    let situation = situation(&engine, &store, &NONE, 0);
+    let is_granted = |stale| renewal(&Situation { stale, ..situation }, &store, 0).is_some();
+    assert_eq!([34_999, 35_000].map(is_granted), [true, false]);
+}
+
+#[test]
 fn a_replay_is_long_above_a_limit() {
     let Log { mut engine, .. } = Log::new(0, 0);
     let mut is_long_after = |count| {

@@ -178,3 +178,22 @@ fn auto_is_about_as_good_as_the_best() {
     }
     assert!(winners[0] != winners[1], "{winners:?}: one policy would do");
 }
+
+#[test]
+fn newcomers_are_judged_once_they_have_more_than_their_share() {
+    let next = |young| Policy::of(Eviction::Lfu).next(Filled { young, main: 1 }, 1_050);
+    assert_eq!([210, 211].map(next), [Queue::Main, Queue::Young]);
+}
+
+#[test]
+fn of_newcomer_and_rival_the_one_stays_that_is_asked_for_more_often() {
+    let (newcomer, rival) = (spread(1), spread(2));
+    let verdict = |count| {
+        let mut policy = Policy::of(Eviction::Lfu);
+        policy.admit(newcomer, 100, Filled::default(), 1_000);
+        (0..count).for_each(|_| policy.seen(newcomer));
+        (0..3).for_each(|_| policy.seen(rival));
+        policy.judge(Queue::Young, 0, newcomer, Some(rival), 100)
+    };
+    assert_eq!([3, 4].map(verdict), [Verdict::Out, Verdict::Again(Queue::Main, 0)]);
+}
