@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::binary::{Folder, incompressible, run};
 use crate::cluster::Cluster;
-use crate::resp::{Answer, Resp};
+use crate::resp::Answer;
 
 const VALUES: u64 = 1_500;
 const VALUE_SIZE: usize = 4_000;
