@@ -21,11 +21,11 @@ fn the_queue_does_what_an_ordered_map_does() {
             assert!(timers.take(id).is_none(), "it is cancelled once");
         }
         now_ns += random.below(100);
-        while let Some(entry) = model.first_entry().filter(|entry| entry.key().at_ns <= now_ns) {
+        while let Some(entry) = model.first_entry().filter(|entry| entry.key().at_ns() <= now_ns) {
             assert_eq!(connection(timers.pop_due(now_ns)), Some(entry.remove()));
         }
         assert!(timers.pop_due(now_ns).is_none());
-        assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns));
+        assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
         assert!(timers.queue.len() <= 1_024.max(2 * model.len() + 1), "{}", timers.queue.len());
     }
 }
