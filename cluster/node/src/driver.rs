@@ -83,7 +83,9 @@ impl Node {
     ) {
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
-                self.persist(group, token, hard_state, &entries, commit);
+                let is_again = entries.first().is_some_and(|entry| group.unapplied.has(entry.slot));
+                let persist = || self.persist(group, token, hard_state, &entries, commit);
+                if is_again { self.with_room_for_open(persist) } else { persist() }
             }
             Effect::Send { to, message, after } => match after {
                 Some(token) if group.persisted < token && !planted(Bug::VouchBeforeFlush) => {

@@ -330,6 +330,19 @@ impl Node {
         4 * sizes.sum::<usize>() as u64 <= self.room().to_move.saturating_sub(least)
     }
 
+    /// Who is elected writes all that is open once more, under its ballot, and cannot refuse. That takes the very room
+    /// which is kept for the next checkpoint: so it must be there before, and be there again afterwards.
+    pub(crate) fn with_room_for_open(&self, write: impl FnOnce()) {
+        let keep = || {
+            if self.room().to_move == 0 {
+                self.grant_room();
+            }
+        };
+        keep();
+        write();
+        keep();
+    }
+
     /// What can still be appended, and by whom.
     pub(crate) fn room(&self) -> Room {
         Room::of(&self.engine.borrow(), &self.store.borrow(), self.owed())
