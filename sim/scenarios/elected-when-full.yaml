@@ -1,4 +1,4 @@
-about: A small log is full of large entries that are open, and whoever is elected has to write all of them again.
+about: A small log is full of large open entries, and whoever is elected writes them all again.
 nodes: 3
 lasts: 8s
 clients: 24
