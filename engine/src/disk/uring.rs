@@ -224,6 +224,12 @@ enum Step {
     Flush,
 }
 
+impl Step {
+    fn write_flags(self) -> libc::c_int {
+        if self == Step::Commit { libc::RWF_DSYNC } else { 0 }
+    }
+}
+
 impl Flight {
     /// Takes in what the kernel says. `None` if there is more to ask of it.
     fn advance(&mut self, result: io::Result<usize>) -> Option<io::Result<()>> {
@@ -374,7 +380,7 @@ impl Reactor {
                 .ioprio(priority)
                 .build(),
             Step::Write | Step::Commit => opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
-                .rw_flags(if flight.step == Step::Commit { libc::RWF_DSYNC } else { 0 })
+                .rw_flags(flight.step.write_flags())
                 .offset(offset)
                 .ioprio(priority)
                 .build(),

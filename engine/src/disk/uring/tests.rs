@@ -46,3 +46,9 @@ fn a_kernel_that_moves_nothing_more_is_not_asked_for_ever() {
 fn a_flush_moves_no_bytes() {
     check(Step::Flush, &[0], &[], Ok(()));
 }
+
+/// Goal: a commit asks to be durable. No flush follows it, and only a real power cut would show that it had not.
+#[test]
+fn a_commit_is_a_durable_write() {
+    assert_eq!([Step::Commit, Step::Write].map(Step::write_flags), [libc::RWF_DSYNC, 0]);
+}
