@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! {
-//!  "format": 1, "oracle": "durability", "says": "...", "seed": ..., "commit": "...", "hash": "...",
+//!  "format": 2, "oracle": "durability", "says": "...", "seed": ..., "commit": "...", "hash": "...",
 //!  "plan": { topology, knobs, clocks, duration },
 //!  "faults": [ one line each: when, what, and the same in words ],
 //!  "requests": null, or one line each: when, who asked whom for what
@@ -15,14 +15,15 @@
 //! theirs from the seed, and the replay is the run, event by event. With all of them it is, too; with some
 //! they ask for just these, at these times, and taking one away moves no other.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::clients::Decision;
-use crate::fault::Fault;
+use crate::clients::{Choice, Decision};
+use crate::deed::{Deed, Role};
+use crate::fault::{Fault, node_name};
 use crate::history::{parse_action, print_step};
 use crate::model::Step;
 use crate::plan::{Plan, Planned};
@@ -32,7 +33,7 @@ use crate::workload::{Request, Shape};
 mod tests;
 
 /// Grows when older simulators could misread a capsule.
-const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
 
 /// See the module's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,35 +61,65 @@ pub struct Capsule {
 pub struct Asked {
     /// When it was due, in nanoseconds of true time.
     pub at_ns: u64,
-    /// Who asked.
+    /// Who asked, among those of its role.
     pub client: u32,
     /// Which node was asked.
     pub node: usize,
     /// About which object.
     pub object: usize,
     /// How the steps were put into commands.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub shape: Shape,
-    /// The steps, as `history` writes them; none: the client left the session that it had and
+    /// The steps, as `history` writes them; without these and a deed, the client left the session that it had and
     /// connected to the node.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub steps: String,
+    /// What one of the company did instead.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deed: Option<Deed>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Asked {
     /// Notes a decision.
     pub fn new(decision: &Decision) -> Asked {
         let Decision { due_ns: at_ns, client, node, .. } = *decision;
-        let Some((object, request)) = &decision.request else {
-            let (object, shape, steps) = (0, Shape::Single, String::new());
-            return Asked { at_ns, client, node, object, shape, steps };
-        };
-        let steps: Vec<String> = request.steps.iter().map(print_step).collect();
-        let (shape, steps) = (request.shape, squeezed(&steps.join("; ")));
-        Asked { at_ns, client, node, object: *object, shape, steps }
+        let (shape, steps) = Default::default();
+        let turn = Asked { at_ns, client, node, object: 0, shape, steps, deed: None };
+        match &decision.choice {
+            Choice::Connect => turn,
+            Choice::Ask(object, request) => {
+                let steps: Vec<String> = request.steps.iter().map(print_step).collect();
+                let (shape, steps) = (request.shape, squeezed(&steps.join("; ")));
+                Asked { object: *object, shape, steps, ..turn }
+            }
+            Choice::Do(deed) => {
+                Asked { object: deed.object(client), deed: Some(deed.clone()), ..turn }
+            }
+        }
     }
 
     /// Whether it asks for nothing.
     pub fn is_turn(&self) -> bool {
-        self.steps.is_empty()
+        self.request_count() == 0
+    }
+
+    /// See `Deed::request_count`.
+    pub fn request_count(&self) -> usize {
+        self.deed.as_ref().map_or(usize::from(!self.steps.is_empty()), Deed::request_count)
+    }
+
+    /// Which of the company asked; `None`: a client.
+    pub fn role(&self) -> Option<Role> {
+        self.deed.as_ref().map(Deed::role)
+    }
+
+    /// Entries of different topics have no key in common: the company's oracle, and the object.
+    pub fn topic(&self) -> (Option<&'static str>, usize) {
+        (self.role().map(Role::oracle), self.object)
     }
 
     /// The same with values of so many bytes; what appends does as before, since texts grow.
@@ -113,6 +144,18 @@ impl Asked {
         let steps: Vec<Step> =
             steps.split(';').map(|step| parse_action(step.trim())).collect::<Result<_, _>>()?;
         Ok(Request { steps, shape: self.shape })
+    }
+}
+
+impl fmt::Display for Asked {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let role = self.role().map_or("client".to_owned(), |role| role.to_string());
+        let (client, node) = (self.client, node_name(self.node));
+        match &self.deed {
+            _ if self.is_turn() => write!(formatter, "{role} {client} turns to {node}"),
+            None => write!(formatter, "{role} {client} asks {node}: {}", self.steps),
+            Some(deed) => write!(formatter, "{role} {client} asks {node}: {deed}"),
+        }
     }
 }
 
@@ -176,10 +219,9 @@ impl Capsule {
         }
         let _ = writeln!(text, " \"plan\": {},", in_seconds(plan));
         let _ = writeln!(text, " \"faults\": {},", lines(faults));
-        let requests = self
-            .requests
-            .as_ref()
-            .map_or("null".to_owned(), |requests| lines(requests.iter().map(|asked| json!(asked))));
+        let line = |asked| serde_json::to_string(asked).expect("a request is plain data");
+        let requests = self.requests.as_ref().map(|requests| lines(requests.iter().map(line)));
+        let requests = requests.as_deref().unwrap_or("null");
         let _ = write!(text, " \"requests\": {requests}\n}}\n");
         text
     }
@@ -189,8 +231,16 @@ impl Capsule {
     /// # Errors
     /// What is wrong with it.
     pub fn parse(text: &str) -> Result<Capsule, String> {
-        let file: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let file = from_seconds(file);
+        /// Requests may be very many, and are read as they come.
+        #[derive(Deserialize)]
+        struct File {
+            requests: Option<Vec<Asked>>,
+            #[serde(flatten)]
+            rest: Value,
+        }
+        let File { requests, rest } =
+            serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let file = from_seconds(rest);
         if file["format"] != json!(FORMAT) {
             return Err(format!(
                 "format {} is not {FORMAT}, which this build reads",
@@ -211,7 +261,7 @@ impl Capsule {
             planted: read("planted", file["planted"].clone())?,
             hash: read("hash", file["hash"].clone())?,
             plan,
-            requests: read("requests", file["requests"].clone())?,
+            requests,
             until: read("until", file["until"].clone())?,
         })
     }
@@ -221,7 +271,7 @@ fn read<T: for<'de> Deserialize<'de>>(what: &str, value: Value) -> Result<T, Str
     serde_json::from_value(value).map_err(|error| format!("`{what}`: {error}"))
 }
 
-fn lines(values: impl Iterator<Item = Value>) -> String {
+fn lines(values: impl Iterator<Item: fmt::Display>) -> String {
     let lines: Vec<String> = values.map(|value| format!("\n  {value}")).collect();
     if lines.is_empty() { "[]".to_owned() } else { format!("[{}\n ]", lines.join(",")) }
 }

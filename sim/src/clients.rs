@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 
+use crate::deed::Deed;
 use crate::fault::NodeIndex;
 use crate::ledger::{Ledger, Outcome};
 use crate::model::{Action, Answer, Step};
@@ -58,8 +59,19 @@ pub struct Decision {
     pub client: u32,
     /// Which node it has to do with.
     pub node: NodeIndex,
-    /// What it asks, and about which object; `None`: it leaves the session that it has, and connects to the node.
-    pub request: Option<(usize, Request)>,
+    /// See `Choice`.
+    pub choice: Choice,
+}
+
+/// What it has chosen to do.
+#[derive(Debug, Clone)]
+pub enum Choice {
+    /// To leave the session that it has, and to connect to the node.
+    Connect,
+    /// To ask this about this object.
+    Ask(usize, Request),
+    /// It is of the company.
+    Do(Deed),
 }
 
 /// Lives as a client for as long as the world asks.
@@ -82,7 +94,7 @@ pub async fn live(world: &impl Surroundings, number: u32) {
         runtime::sleep(think).await;
     }
     // Nobody asks any more: this only says when it noticed, and left.
-    client.decide(world, None);
+    client.decide(world, Choice::Connect);
 }
 
 struct Client {
@@ -128,13 +140,13 @@ impl Client {
 
     async fn turn_to(&mut self, world: &impl Surroundings, node: NodeIndex) {
         (self.session, self.node) = (None, node);
-        self.decide(world, None);
+        self.decide(world, Choice::Connect);
         self.session = connect(world, self.number, node).await;
     }
 
-    fn decide(&self, world: &impl Surroundings, request: Option<(usize, Request)>) {
+    fn decide(&self, world: &impl Surroundings, choice: Choice) {
         let Client { due_ns, number: client, node, .. } = *self;
-        world.decided(Decision { due_ns, client, node, request });
+        world.decided(Decision { due_ns, client, node, choice });
     }
 
     /// `None`: the session is over, or there was none.
@@ -145,7 +157,7 @@ impl Client {
         request: &Request,
     ) -> Option<Outcome> {
         if self.session.is_some() {
-            self.decide(world, Some((object, request.clone())));
+            self.decide(world, Choice::Ask(object, request.clone()));
         }
         ask(world, self.session.as_mut()?, self.number, object, request.clone()).await
     }

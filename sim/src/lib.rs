@@ -9,6 +9,7 @@ pub mod capsule;
 pub mod checker;
 pub mod clients;
 pub mod coverage;
+pub mod deed;
 pub mod disk;
 pub mod episodes;
 pub mod execution;

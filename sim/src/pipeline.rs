@@ -6,6 +6,8 @@
 //!
 //! **Invariant.** What is the case is among a key's chances: when an answer leaves none, it was wrong.
 
+use serde::{Deserialize, Serialize};
+
 use crate::ledger::Outcome;
 use crate::model::{Action, Answer, Value, act};
 use crate::random::Random;
@@ -28,6 +30,48 @@ const LOOK_COUNT_MAX: u32 = 8;
 const BUNDLED_SIZE_MAX: usize = 100_000;
 /// One pipeline in so many has large values only.
 const HEAVY_ONE_IN: u64 = 24;
+
+/// One command of a pipeline, as the decision log has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Piped {
+    key: usize,
+    verb: Verb,
+    /// One command with those behind it, as far as they are alike.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    bundles: bool,
+}
+
+/// A value is a number that is never used twice, and so many bytes of padding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Verb {
+    Get,
+    Set(u64, usize),
+    SetIfAbsent(u64, usize),
+    SetNumber(u64),
+    Append(u64),
+    Increment,
+    Delete,
+    Take,
+}
+
+impl Verb {
+    fn wish(self, size_max: usize) -> Wish {
+        let value = |number: u64, size: usize| {
+            Value::from(format!("{number}.{}", "_".repeat(size.min(size_max))))
+        };
+        Wish::Plain(match self {
+            Verb::Get => Action::Get,
+            Verb::Set(number, size) => Action::Set(value(number, size)),
+            Verb::SetIfAbsent(number, size) => Action::SetIfAbsent(value(number, size)),
+            Verb::SetNumber(number) => Action::Set(format!("{number}000").into()),
+            Verb::Append(number) => Action::Append(value(number, 0)),
+            Verb::Increment => Action::Increment(1),
+            Verb::Delete => Action::Delete,
+            Verb::Take => return Wish::Take,
+        })
+    }
+}
 
 /// What is asked of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,10 +184,8 @@ impl Known {
 #[derive(Debug)]
 pub struct Pipeliner {
     prefix: String,
-    random: Random,
-    bundling: Random,
     keys: Vec<Known>,
-    /// Names of keys, and values: none is used twice.
+    /// Values: none is used twice.
     count: u64,
     /// The largest value, in bytes.
     size_max: usize,
@@ -153,46 +195,59 @@ pub struct Pipeliner {
 
 impl Pipeliner {
     /// Its keys begin with this prefix; values have so many bytes at most. `rewrites`: also keys in doubt.
-    pub fn new(prefix: String, random: Random, size_max: usize, rewrites: bool) -> Pipeliner {
+    pub fn new(prefix: String, size_max: usize, rewrites: bool) -> Pipeliner {
         let keys = (0..KEY_COUNT).map(|_| Known::new(0)).collect();
-        let bundling = random.child("bundling");
         let in_doubt_max = if rewrites { REWRITTEN_COUNT_MAX } else { 0 };
-        Pipeliner { prefix, random, bundling, keys, count: 0, size_max, in_doubt_max }
+        Pipeliner { prefix, keys, count: 0, size_max, in_doubt_max }
     }
 
-    /// What it asks for next, all at once: keys by their places, each with what is asked of it.
-    pub fn draw(&mut self) -> Vec<(usize, Wish)> {
-        self.rename();
-        let is_heavy = self.random.below(HEAVY_ONE_IN) == 0;
-        let count =
-            if is_heavy { COMMAND_COUNT_MAX } else { self.random.between(1, COMMAND_COUNT_MAX) };
-        let favourite = self.random.below(KEY_COUNT) as usize;
-        let mut writes = [0; KEY_COUNT as usize];
-        let mut commands = Vec::new();
-        for _ in 0..count {
+    /// What it would like to ask for next, all at once.
+    pub fn draw(&mut self, random: &mut Random) -> Vec<Piped> {
+        let is_heavy = random.below(HEAVY_ONE_IN) == 0;
+        let count = if is_heavy { COMMAND_COUNT_MAX } else { random.between(1, COMMAND_COUNT_MAX) };
+        let favourite = random.below(KEY_COUNT) as usize;
+        let command = |_| {
             // What one command leaves of a key the next one builds upon.
-            let any = self.random.below(KEY_COUNT) as usize;
-            let key = if self.random.coin() { favourite } else { any };
+            let key = if random.coin() { favourite } else { random.below(KEY_COUNT) as usize };
+            Piped { key, verb: self.verb(is_heavy, random), bundles: random.coin() }
+        };
+        (0..count).map(command).collect()
+    }
+
+    fn verb(&mut self, is_heavy: bool, random: &mut Random) -> Verb {
+        self.count += 1;
+        let size = match random.below(16) {
+            _ if is_heavy => self.size_max,
+            0 => self.size_max,
+            1..4 => self.size_max / 16,
+            _ => 0,
+        };
+        match random.below(20) {
+            0..6 => Verb::Set(self.count, size),
+            6 => Verb::SetIfAbsent(self.count, size),
+            7 | 8 => Verb::SetNumber(self.count),
+            9..12 => Verb::Append(self.count),
+            12..14 => Verb::Increment,
+            14 => Verb::Delete,
+            15 | 16 => Verb::Take,
+            _ => Verb::Get,
+        }
+    }
+
+    /// What it does ask for: keys by their places, each with what is asked of it. One that would have too many
+    /// chances is only read.
+    pub fn begin(&mut self, commands: &[Piped]) -> Vec<(usize, Wish)> {
+        self.rename();
+        let mut writes = [0; KEY_COUNT as usize];
+        let wish = |piped: &Piped| {
+            let key = piped.key % self.keys.len();
             let is_clear = self.keys[key].in_doubt.len() <= self.in_doubt_max;
             let may_write = is_clear && writes[key] < WRITE_COUNT_MAX;
-            let wish = if may_write { self.wish(is_heavy) } else { Wish::Plain(Action::Get) };
+            let wish = if may_write { piped.verb } else { Verb::Get }.wish(self.size_max);
             writes[key] += usize::from(wish.writes());
-            commands.push((key, wish));
-        }
-        commands
-    }
-
-    fn wish(&mut self, is_heavy: bool) -> Wish {
-        Wish::Plain(match self.random.below(20) {
-            0..6 => Action::Set(self.value(is_heavy)),
-            6 => Action::SetIfAbsent(self.value(is_heavy)),
-            7 | 8 => Action::Set(self.number()),
-            9..12 => Action::Append(self.short_value()),
-            12..14 => Action::Increment(1),
-            14 => Action::Delete,
-            15 | 16 => return Wish::Take,
-            _ => Action::Get,
-        })
+            (key, wish)
+        };
+        commands.iter().map(wish).collect()
     }
 
     /// A key in doubt is done with when it was looked at for a while.
@@ -203,27 +258,6 @@ impl Pipeliner {
                 *known = Known::new(known.name + 1);
             }
         }
-    }
-
-    fn number(&mut self) -> Value {
-        self.count += 1;
-        (self.count * 1_000).to_string().into()
-    }
-
-    fn short_value(&mut self) -> Value {
-        self.count += 1;
-        format!("{}.", self.count).into()
-    }
-
-    /// Of any size, and seldom a large one.
-    fn value(&mut self, is_heavy: bool) -> Value {
-        let size = match self.random.below(16) {
-            _ if is_heavy => self.size_max,
-            0 => self.size_max,
-            1..4 => self.size_max / 16,
-            _ => 0,
-        };
-        format!("{}{}", self.short_value(), "_".repeat(size)).into()
     }
 
     /// A command as it goes over the wire.
@@ -245,7 +279,7 @@ impl Pipeliner {
 
     /// The commands of a pipeline as they go over the wire, each with how many it is: some say together what several
     /// keys are to have, or what they hold.
-    pub fn bundle(&mut self, wishes: &[(usize, Wish)]) -> Vec<(Command, usize)> {
+    pub fn bundle(&self, commands: &[Piped], wishes: &[(usize, Wish)]) -> Vec<(Command, usize)> {
         let mut bundles: Vec<(Command, usize)> = Vec::new();
         let mut rest = wishes;
         while let Some((key, wish)) = rest.first() {
@@ -257,7 +291,7 @@ impl Pipeliner {
                 is_new
             });
             let (bundled, after) = match count.count() {
-                count @ 2.. if self.bundling.coin() => rest.split_at(count),
+                count @ 2.. if commands[wishes.len() - rest.len()].bundles => rest.split_at(count),
                 _ => rest.split_at(1),
             };
             let command = match bundled.len() {

@@ -40,6 +40,7 @@ use crate::story::{Failure, Summary};
 mod backup;
 mod cache;
 mod clients;
+mod company;
 pub mod costs;
 mod deadlines;
 mod facts;
@@ -56,6 +57,7 @@ mod ranges;
 mod readmission;
 mod renewals;
 mod replicas;
+mod script;
 mod scrub;
 mod series;
 mod signal;
@@ -481,7 +483,7 @@ impl World {
         match &self.script {
             None => (0..self.plan.objects.len()).collect(),
             Some(script) => {
-                let requests = script.iter().filter(|asked| !asked.is_turn());
+                let requests = script.iter().filter(|asked| !asked.steps.is_empty());
                 let mut objects: Vec<usize> = requests.map(|asked| asked.object).collect();
                 objects.push(objects.first().copied().unwrap_or(0));
                 objects.sort_unstable();

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::{Asked, Capsule, is_beyond};
-use crate::clients::Decision;
+use crate::clients::{Choice, Decision};
 use crate::fault::{Cut, Fault};
 use crate::model::Action;
 use crate::plan::{Scenario, plan};
@@ -9,8 +9,8 @@ use crate::random::Random;
 use crate::workload::{Request, Shape, Workload};
 
 fn asked(due_ns: u64, object: usize, request: &Request) -> Asked {
-    let request = Some((object, request.clone()));
-    Asked::new(&Decision { due_ns, client: 3, node: 1, request })
+    let choice = Choice::Ask(object, request.clone());
+    Asked::new(&Decision { due_ns, client: 3, node: 1, choice })
 }
 
 /// Goal: a capsule is the run. Method: write plans of many seeds and requests of all kinds, read them
@@ -84,7 +84,7 @@ fn a_knob_that_is_missing_is_ordinary() {
 fn what_is_no_capsule_says_why() {
     assert!(Capsule::parse("seed 3").is_err());
     assert!(Capsule::parse("{\"format\": 99}").unwrap_err().contains("format 99"));
-    assert!(Capsule::parse("{\"format\": 1, \"plan\": {}}").unwrap_err().contains("`plan`"));
+    assert!(Capsule::parse("{\"format\": 2, \"plan\": {}}").unwrap_err().contains("`plan`"));
 }
 
 /// Goal: padding costs no line. Method: a long value, there and back.

@@ -12,8 +12,8 @@ use evenkeel_sim::random::Random;
 use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 
 use self::edits::{
-    COMPANY, alone, parts, seeds, smaller_cluster, sooner, thinned, until, with_fair_promises,
-    with_small_values,
+    casts, parts, request_count, seeds, send_idlers_home, shorter_pipelines, smaller_cluster,
+    sooner, thinned, until, with_fair_promises, with_small_values,
 };
 use self::leaps::leap;
 use self::trials::{Good, Scratch, Trials, now};
@@ -70,15 +70,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         println!("  {:>9.3}s  {}", planned.at.as_secs_f64(), planned.fault);
     });
     small.requests.iter().flatten().for_each(|asked| {
-        let at_s = asked.at_ns as f64 / 1e9;
-        let node = asked.node + 1;
-        match asked.is_turn() {
-            true => println!("  {at_s:>9.3}s  client {} turns to node-{node}", asked.client),
-            false => println!(
-                "  {at_s:>9.3}s  client {} asks node-{node}: {}",
-                asked.client, asked.steps
-            ),
-        }
+        println!("  {:>9.3}s  {asked}", asked.at_ns as f64 / 1e9);
     });
     if small.requests.is_none() {
         println!("  clients ask all the time, as they did: that nobody answers means nothing else");
@@ -89,8 +81,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
 
 /// Faults and requests.
 fn size(capsule: &Capsule) -> (usize, usize) {
-    let requests = capsule.requests.iter().flatten().filter(|asked| !asked.is_turn());
-    (capsule.plan.faults.len(), requests.count())
+    (capsule.plan.faults.len(), request_count(capsule.requests.iter().flatten()))
 }
 
 /// The failing run with its decision log, and its one line; `None` if nothing fails.
@@ -196,11 +187,7 @@ impl Shrinker {
                 spared = self.goes_on().then(|| size(&small));
             }
         }
-        // What those others ask is not counted, so no world is enough in which they are for nothing.
-        let enough = self.ended.take_if(|ended| ended.is_ok());
         self.allow(100);
-        small = self.leave_alone(small);
-        self.ended = self.ended.take().or(enough);
         small = self.spare(small, 0);
         small = self.simplify(small);
         self.tell("made plainer", &small);
@@ -291,18 +278,10 @@ impl Shrinker {
         small
     }
 
-    /// Without those who live in a world beside its clients, or with one kind of them.
+    /// With the clients alone, with one kind of company alone, or with both.
     fn leave_alone(&mut self, small: Capsule) -> Capsule {
-        let knobs = &small.plan.knobs;
-        let mut candidates: Vec<Capsule> = Vec::new();
-        for keep in COMPANY {
-            let mut few = small.clone();
-            few.plan.knobs = alone(knobs);
-            keep(knobs, &mut few.plan.knobs);
-            if few != small && !candidates.contains(&few) {
-                candidates.extend(seeds(&few, 1));
-            }
-        }
+        let casts = casts(&small).into_iter().filter(|few| *few != small);
+        let candidates = casts.flat_map(|few| seeds(&few, 1)).collect();
         let small = self.prefer(small, candidates);
         self.tell("left alone", &small);
         small
@@ -316,8 +295,8 @@ impl Shrinker {
             small = self.edit_requests(small, 1, |requests, attempt| {
                 let mut candidates = endings(&requests);
                 candidates.extend([2, 4, 8, 16, 32, 64].map(|nth| thinned(&requests, nth)));
-                candidates.extend(parts(&requests, |asked| asked.object as u64));
-                candidates.extend(parts(&requests, |asked| u64::from(asked.client)));
+                candidates.extend(parts(&requests, Asked::topic));
+                candidates.extend(parts(&requests, |asked| (asked.role(), asked.client)));
                 candidates.retain(|few| few.len() < requests.len());
                 candidates.sort_by_key(Vec::len);
                 attempt.first_good(&candidates);
@@ -377,6 +356,9 @@ impl Shrinker {
         small = self.edit_requests(small, more_seeds, |requests, attempt| {
             minimise(requests, attempt);
         });
+        while let Some(good) = self.first_good(shorter_pipelines(&small)) {
+            small = good.capsule;
+        }
         self.tell("spared requests", &small);
         small
     }
@@ -412,7 +394,8 @@ impl Shrinker {
 
     /// Ordinary values instead of extreme ones, and a world that is no larger than it has to be.
     fn simplify(&mut self, mut small: Capsule) -> Capsule {
-        let edits: [fn(&mut Capsule); 11] = [
+        let edits: [fn(&mut Capsule); 12] = [
+            send_idlers_home,
             |capsule| capsule.plan.knobs.whims.clear(),
             |capsule| capsule.plan.clocks.iter_mut().for_each(|clock| *clock = (0, 0)),
             |capsule| {
@@ -434,9 +417,9 @@ impl Shrinker {
             |capsule| capsule.plan.knobs.heartbeat_us = 50_000,
             smaller_cluster,
             |capsule| {
-                let clients =
-                    capsule.requests.iter().flatten().map(|asked| asked.client as usize + 1);
-                let few = clients.max().unwrap_or(1);
+                let asked =
+                    capsule.requests.iter().flatten().filter(|asked| asked.role().is_none());
+                let few = asked.map(|asked| asked.client as usize + 1).max().unwrap_or(1);
                 capsule.plan.client_count = capsule.plan.client_count.min(few);
             },
         ];

@@ -58,10 +58,11 @@ fn the_truth_is_believed() {
 
 fn believe(rewrites: bool) {
     let mut random = Random::new(3, "store");
-    let mut client = Pipeliner::new("p:".to_owned(), random.child("client"), 300, rewrites);
+    let mut client = Pipeliner::new("p:".to_owned(), 300, rewrites);
     let mut store = std::collections::BTreeMap::new();
     for _ in 0..2_000 {
-        for (key, wish) in client.draw() {
+        let commands = client.draw(&mut random);
+        for (key, wish) in client.begin(&commands) {
             let name = client.command(key, &wish)[1].clone();
             let held: &mut Option<Value> = store.entry(name).or_default();
             let outcome = match random.below(40) {

@@ -4,18 +4,15 @@
 //! and bad disks, and never an error. A key whose last write has an unknown end is not asked for any more, so
 //! a client knows exactly what it may hear.
 
-use std::net::IpAddr;
-use std::rc::Rc;
-use std::time::Duration;
-
 use evenkeel_engine::flash::Options;
 use evenkeel_node::config::CacheDisk;
-use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::{World, host_name, hosts, world};
+use super::company::{self, Companion};
+use super::{World, host_name, hosts};
 use crate::clients::Session;
+use crate::deed::{CacheWish, Deed, Role};
 use crate::fault::NodeIndex;
 use crate::random::Random;
 
@@ -47,11 +44,9 @@ pub(super) fn disk(world: &World, index: NodeIndex) -> CacheDisk {
     CacheDisk { disk: Box::new(world.disks_in(index).cache_drive.open()), options }
 }
 
-pub(super) fn start_all(world: &Rc<World>) {
-    let count = if world.plan.knobs.cache_disk { world.hosts.len() } else { 0 };
-    for node in 0..count {
-        let address = IpAddr::from([10, 1, 0, node as u8 + 1]);
-        simulated::create_node(&format!("cacher-{node}"), address, move || live(node));
+pub(super) fn start_all(world: &World) {
+    if world.plan.knobs.cache_disk {
+        company::start::<Client>(world.hosts.len());
     }
 }
 
@@ -66,79 +61,66 @@ type Request = (Vec<Vec<u8>>, Vec<(usize, Option<Name>)>);
 
 struct Client {
     node: NodeIndex,
-    random: Random,
     keys: Vec<Known>,
-    /// Numbers of keys and versions: none is used twice.
-    next: u64,
+    /// The last number of a key, and the next version: none is used twice.
+    number: u64,
+    version: u64,
     /// The place of the key that was asked for last.
     last: usize,
     hits: u64,
 }
 
-async fn live(node: NodeIndex) {
-    let world = world();
-    let random = Random::new(world.plan.seed, &format!("cacher {node}"));
-    let mut client =
-        Client { node, random, keys: vec![(0, None); KEY_COUNT], next: 0, last: 0, hits: 0 };
-    (0..KEY_COUNT).for_each(|index| client.renew(index));
-    let mut session = None;
-    while world.asks.get() {
-        match &mut session {
-            None => session = connect(&world, node).await,
-            Some(open) => {
-                if !client.turn(&world, open).await {
-                    session = None;
-                }
-            }
+impl Companion for Client {
+    const ROLE: Role = Role::Cacher;
+    type Session = Session;
+
+    fn new(_: &World, node: usize) -> Client {
+        let keys = (1..).take(KEY_COUNT).map(|name| (name, None)).collect();
+        Client { node, keys, number: KEY_COUNT as u64, version: 1, last: 0, hits: 0 }
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        Some(self.node)
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        let address = World::client_address(node);
+        let mut session = company::connect(world, node).await?;
+        let replies = session.exchange(&[words(&["SELECT", "1"])]).await;
+        // Meanwhile another node may have got the address.
+        (replies.is_ok() && World::client_address(node) == address).then_some(session)
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
+        let draw = random.below(200);
+        // Else what was just written is read: only such values are worth keeping.
+        if draw < 120 {
+            self.last = random.below(KEY_COUNT as u64) as usize;
         }
-        let think_us = client.random.below(THINK_US);
-        runtime::sleep(Duration::from_micros(think_us)).await;
-    }
-    let status =
-        world.hosts[node].node.borrow().upgrade().and_then(|node| node.status().cache_disk);
-    let (disk_hits, keys) = status.map_or((0, 0), |disk| (disk.hits, disk.keys_at_start));
-    world.note(&format!(
-        "the cache of {} had {} values; in its last life {keys} were on disk, and {disk_hits} came from there",
-        host_name(node),
-        client.hits
-    ));
-}
-
-async fn connect(world: &World, node: NodeIndex) -> Option<Session> {
-    let limit = world.plan.knobs.client_timeout;
-    let address = World::client_address(node);
-    let mut session = Session::connect(address, limit).await?;
-    let replies = session.exchange(&[words(&["SELECT", "1"])]).await;
-    // Meanwhile another node may have got the address.
-    (replies.is_ok() && World::client_address(node) == address).then_some(session)
-}
-
-fn words(words: &[&str]) -> Vec<Vec<u8>> {
-    words.iter().map(|word| word.as_bytes().to_vec()).collect()
-}
-
-impl Client {
-    fn renew(&mut self, index: usize) {
-        self.next += 1;
-        self.keys[index] = (self.next, None);
-    }
-
-    /// Says whose it is; some are much larger than others.
-    fn value(&self, (number, version): Name) -> String {
-        let size = if version.is_multiple_of(16) { 9_000 } else { 300 + version as usize % 1_500 };
-        format!("{}:{number}:{version}:{}", self.node, ".".repeat(size))
-    }
-
-    /// One request. False: the session is over.
-    async fn turn(&mut self, world: &World, session: &mut Session) -> bool {
-        let draw = self.random.below(200);
-        let index = match draw {
-            // What was just written is read: only such values are worth keeping.
-            120.. => self.last,
-            _ => self.random.below(KEY_COUNT as u64) as usize,
+        let wish = match draw {
+            0 => CacheWish::Flush,
+            1..10 => CacheWish::Delete,
+            10..14 => CacheWish::Rename,
+            14..60 => {
+                // Some write more than memory has room for.
+                let count = if draw < 18 { 2 + random.below(60) } else { 1 };
+                let version = self.version;
+                self.version += count;
+                CacheWish::Set { count: count as usize, version }
+            }
+            _ => CacheWish::Get,
         };
-        self.last = index;
-        let (command, changes) = self.request(draw, index);
+        Deed::Cache { key: self.last, wish }
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Cache { key, wish } = *deed else { unreachable!("a deed is of its role") };
+        let index = key % KEY_COUNT;
+        let (command, changes) = self.request(wish, index);
         let reply =
             session.exchange(&[command]).await.ok().and_then(|replies| replies.into_iter().next());
         match &reply {
@@ -155,28 +137,54 @@ impl Client {
             }
             None => changes.into_iter().for_each(|(index, _)| self.renew(index)),
         }
-        reply.is_some()
+        reply.and(Some(session))
     }
 
-    fn request(&mut self, draw: u64, index: usize) -> Request {
+    fn leave(&self, world: &World) {
+        let node = world.hosts[self.node].node.borrow().upgrade();
+        let status = node.and_then(|node| node.status().cache_disk);
+        let (disk_hits, keys) = status.map_or((0, 0), |disk| (disk.hits, disk.keys_at_start));
+        world.note(&format!(
+            "the cache of {} had {} values; in its last life {keys} were on disk, and {disk_hits} came from there",
+            host_name(self.node),
+            self.hits
+        ));
+    }
+}
+
+fn words(words: &[&str]) -> Vec<Vec<u8>> {
+    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+}
+
+impl Client {
+    fn renew(&mut self, index: usize) {
+        self.number += 1;
+        self.keys[index] = (self.number, None);
+    }
+
+    /// Says whose it is; some are much larger than others.
+    fn value(&self, (number, version): Name) -> String {
+        let size = if version.is_multiple_of(16) { 9_000 } else { 300 + version as usize % 1_500 };
+        format!("{}:{number}:{version}:{}", self.node, ".".repeat(size))
+    }
+
+    fn request(&self, wish: CacheWish, index: usize) -> Request {
         let key = |index: usize| format!("cached:{}", self.keys[index].0);
-        match draw {
-            0 => (words(&["FLUSHDB"]), (0..KEY_COUNT).map(|index| (index, None)).collect()),
-            1..10 => (words(&["DEL", &key(index)]), vec![(index, None)]),
-            10..14 => {
+        match wish {
+            CacheWish::Flush => {
+                (words(&["FLUSHDB"]), (0..KEY_COUNT).map(|index| (index, None)).collect())
+            }
+            CacheWish::Delete => (words(&["DEL", &key(index)]), vec![(index, None)]),
+            CacheWish::Rename => {
                 let to = (index + 1) % KEY_COUNT;
                 let changes = vec![(to, self.keys[index].1), (index, None)];
                 (words(&["RENAME", &key(index), &key(to)]), changes)
             }
-            14..60 => {
-                // Some write more than memory has room for.
-                let count = if draw < 18 { 2 + self.random.below(60) as usize } else { 1 };
+            CacheWish::Set { count, version } => {
                 let (mut command, mut changes) = (words(&["MSET"]), Vec::new());
-                for index in (index..KEY_COUNT).take(count) {
-                    self.next += 1;
-                    let (number, _) = self.keys[index];
-                    let name = (number, self.next);
-                    command.extend(words(&[&format!("cached:{number}"), &self.value(name)]));
+                for (index, version) in (index..KEY_COUNT).take(count).zip(version..) {
+                    let name = (self.keys[index].0, version);
+                    command.extend(words(&[&key(index), &self.value(name)]));
                     changes.push((index, Some(name)));
                 }
                 if changes.len() == 1 {
@@ -184,7 +192,7 @@ impl Client {
                 }
                 (command, changes)
             }
-            _ => (words(&["GET", &key(index)]), Vec::new()),
+            CacheWish::Get => (words(&["GET", &key(index)]), Vec::new()),
         }
     }
 

@@ -4,13 +4,11 @@ use std::cell::RefCell;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
-use std::time::Duration;
 
-use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_runtime::simulated::record::record;
 
-use super::{World, world};
+use super::{World, script, world};
 use crate::capsule::Asked;
 use crate::clients::{self, Decision, Session, Surroundings, ask};
 use crate::fault::NodeIndex;
@@ -31,59 +29,19 @@ pub(super) fn start_all(world: &Rc<World>) {
     }
 }
 
-/// Asks what the decision log says, when it says so. A whole log makes the run again, event by event: a
-/// test shows it. Of one with gaps, what comes before delays what comes after, as it does for any client, a
-/// session that is missing is made in time, and what cannot be asked within the client's patience is not asked.
 async fn recite(number: u32) {
-    let world = world();
-    let limit = world.plan.knobs.client_timeout;
-    let own = |asked: &&Asked| asked.client == number;
-    let script: Vec<Asked> = world.script.iter().flatten().filter(own).cloned().collect();
-    let mut connected: Option<(usize, Session)> = None;
-    for asked in script {
-        if asked.is_turn() {
-            sleep_until(asked.at_ns).await;
-            if !world.asks() {
-                return;
-            }
-            drop(connected.take());
-            let session = clients::connect(&*world, number, asked.node).await;
-            connected = session.map(|session| (asked.node, session));
-            continue;
-        }
+    let world = &*world();
+    let is_own = |asked: &Asked| (asked.role(), asked.client) == (None, number);
+    let connect = async |node| clients::connect(world, number, node).await;
+    let ask = async |mut session: Session, asked: &Asked| {
         let Ok(request) = asked.request() else {
             world.fail("capsule", format!("`{}` is no request", asked.steps), Vec::new());
-            return;
+            return None;
         };
-        let late_ns = asked.at_ns + limit.as_nanos() as u64;
-        loop {
-            if connected.as_ref().is_none_or(|(node, _)| *node != asked.node) {
-                let session = clients::connect(&*world, number, asked.node).await;
-                connected = session.map(|session| (asked.node, session));
-            }
-            match &mut connected {
-                Some((_, session)) => {
-                    sleep_until(asked.at_ns).await;
-                    let outcome = ask(&*world, session, number, asked.object, request).await;
-                    if !clients::stays(&*world, outcome.as_ref()) {
-                        connected = None;
-                    }
-                    break;
-                }
-                None if simulated::now_ns() > late_ns => break,
-                None => runtime::sleep(Duration::from_millis(20)).await,
-            }
-        }
-    }
-    // Whoever wrote the log did not leave before the world broke.
-    std::future::pending::<()>().await;
-}
-
-async fn sleep_until(at_ns: u64) {
-    let now_ns = simulated::now_ns();
-    if now_ns < at_ns {
-        simulated::sleep_true(Duration::from_nanos(at_ns - now_ns)).await;
-    }
+        let outcome = ask(world, &mut session, number, asked.object, request).await;
+        clients::stays(world, outcome.as_ref()).then_some(session)
+    };
+    script::recite(world, is_own, connect, ask).await;
 }
 
 async fn live(number: u32) {

@@ -9,16 +9,15 @@
 //! later by the length of an outage at most: a group's time runs on from what its entries have said, but for a
 //! replica that was down or cut off meanwhile.
 
-use std::net::IpAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::{World, host_name, world};
+use super::company::{self, Companion};
+use super::{World, host_name};
 use crate::clients::Session;
+use crate::deed::{Deed, Role, TimeWish as Wish};
 use crate::fault::{Fault, NodeIndex};
 use crate::plan::Plan;
 use crate::random::Random;
@@ -54,58 +53,59 @@ pub(crate) struct Key {
     changed_ns: u64,
 }
 
-/// What its writer asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
-    Set,
-    /// As one takes a lock: only if it is not there.
-    Take,
-    /// Another time to live.
-    Extend,
-    Persist,
-}
-
-pub(super) fn start_all(world: &Rc<World>) {
+pub(super) fn start_all(world: &World) {
     let count = world.plan.knobs.timed_keys;
     if count == 0 {
         return;
     }
     *world.timed.borrow_mut() = (0..count).map(|_| Key::default()).collect();
-    for index in 0..count {
-        let address = IpAddr::from([10, 3, 0, index as u8 + 1]);
-        simulated::create_node(&format!("timer-{index}"), address, move || write(index));
-    }
-    for reader in 0..2 * world.hosts.len() {
-        let address = IpAddr::from([10, 3, 1, reader as u8 + 1]);
-        simulated::create_node(&format!("watcher-{reader}"), address, move || {
-            read(reader / 2, reader % 2 == 1)
-        });
-    }
+    company::start::<Timer>(count);
+    company::start::<Watcher>(2 * world.hosts.len());
 }
 
-async fn write(index: usize) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("timer {index}"));
-    let mut session = None;
-    let mut last = 0;
-    while world.asks.get() {
-        let Some(open) = &mut session else {
-            let node = random.below(world.hosts.len() as u64) as usize;
-            session =
-                Session::connect(World::client_address(node), world.plan.knobs.client_timeout)
-                    .await;
-            runtime::sleep(Duration::from_millis(20)).await;
-            continue;
-        };
-        last += 1;
+/// The writer of one key.
+struct Timer {
+    number: usize,
+    /// The last value.
+    value: u64,
+    /// What it has just given the key to live.
+    ttl_ms: Option<u64>,
+}
+
+impl Companion for Timer {
+    const ROLE: Role = Role::Timer;
+    type Session = Session;
+
+    fn new(_: &World, number: usize) -> Timer {
+        Timer { number, value: 0, ttl_ms: None }
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        let Some(ttl_ms) = self.ttl_ms.take() else { return THINK_US };
+        // Now before its end, now after it, and now long after it.
+        1_000 * random.pick(&[ttl_ms / 2, 2 * ttl_ms, ttl_ms + 300, ttl_ms + 7_000])
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        None
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        company::connect(world, node).await
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
         let wishes = [Wish::Set, Wish::Set, Wish::Take, Wish::Take, Wish::Extend, Wish::Persist];
         let (wish, ttl_ms) = (*random.pick(&wishes), *random.pick(&[20, 150, 700, 2_500]));
-        if !change(&world, open, index, (wish, last, ttl_ms)).await {
-            session = None;
-        }
-        // Now before its end, now after it, and now long after it.
-        let pause_ms = *random.pick(&[ttl_ms / 2, 2 * ttl_ms, ttl_ms + 300, ttl_ms + 7_000]);
-        runtime::sleep(Duration::from_millis(pause_ms)).await;
+        (self.value, self.ttl_ms) = (self.value + 1, Some(ttl_ms));
+        Deed::Time { wish, value: self.value, ttl_ms }
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Time { wish, value, ttl_ms } = *deed else {
+            unreachable!("a deed is of its role")
+        };
+        change(world, &mut session, self.number, (wish, value, ttl_ms)).await.then_some(session)
     }
 }
 
@@ -171,33 +171,57 @@ async fn change(
     replies.is_ok()
 }
 
-async fn read(node: NodeIndex, of_replica: bool) {
-    let world = world();
-    let knobs = &world.plan.knobs;
-    let mut random = Random::new(world.plan.seed, &format!("watcher {node} {of_replica}"));
-    let staleness = if of_replica { knobs.replica_staleness } else { Duration::ZERO };
-    let (mut session, mut there, mut gone) = (None, 0, 0);
-    while world.asks.get() {
-        runtime::sleep(Duration::from_micros(random.below(THINK_US))).await;
-        let Some(open) = &mut session else {
-            session = Session::connect(World::client_address(node), knobs.client_timeout).await;
-            if of_replica && let Some(plain) = session.take() {
-                session = plain.reading_replicas(staleness).await;
-            }
-            continue;
-        };
-        let index = random.below(knobs.timed_keys as u64) as usize;
+/// Each node has two.
+struct Watcher {
+    node: NodeIndex,
+    of_replica: bool,
+    /// How often it was told so.
+    there: usize,
+    gone: usize,
+}
+
+impl Companion for Watcher {
+    const ROLE: Role = Role::Watcher;
+    type Session = Session;
+
+    fn new(_: &World, number: usize) -> Watcher {
+        Watcher { node: number / 2, of_replica: number % 2 == 1, there: 0, gone: 0 }
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        Some(self.node)
+    }
+
+    async fn connect(world: &World, number: usize, node: NodeIndex) -> Option<Session> {
+        let session = company::connect(world, node).await?;
+        match Watcher::new(world, number).of_replica {
+            true => session.reading_replicas(world.plan.knobs.replica_staleness).await,
+            false => Some(session),
+        }
+    }
+
+    fn draw(&mut self, world: &World, random: &mut Random) -> Deed {
+        Deed::Watch { key: random.below(world.plan.knobs.timed_keys as u64) as usize }
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Watch { key } = *deed else { unreachable!("a deed is of its role") };
+        let Watcher { node, of_replica, .. } = *self;
+        let knobs = &world.plan.knobs;
+        let staleness = if of_replica { knobs.replica_staleness } else { Duration::ZERO };
+        let index = key % knobs.timed_keys;
         let (name, changes) = {
             let key = &world.timed.borrow()[index];
             (format!("timed:{index}:{}", key.name), key.changes)
         };
         // What it is told may be as of then.
         let since_ns = simulated::now_ns().saturating_sub(staleness.as_nanos() as u64);
-        let replies = open.exchange(&[vec![b"GET".to_vec(), name.as_bytes().to_vec()]]).await;
-        let Ok(replies) = replies else {
-            session = None;
-            continue;
-        };
+        let command = vec![b"GET".to_vec(), name.as_bytes().to_vec()];
+        let replies = session.exchange(&[command]).await.ok()?;
         let key = &mut world.timed.borrow_mut()[index];
         if !of_replica && matches!(replies[..], [Reply::Bulk(_) | Reply::Null]) {
             key.hear(simulated::now_ns());
@@ -206,22 +230,27 @@ async fn read(node: NodeIndex, of_replica: bool) {
             changes.is_multiple_of(2) && key.changes == changes && key.changed_ns < since_ns;
         let told = match &replies[..] {
             [Reply::Bulk(found)] if is_quiet => {
-                there += 1;
+                self.there += 1;
                 key.there(Some(found), since_ns, apart_ns(&world.plan))
             }
             [Reply::Null] if is_quiet => {
-                gone += 1;
+                self.gone += 1;
                 key.gone(simulated::now_ns(), apart_ns(&world.plan))
             }
             _ => workload::check_errors(&replies),
         };
         let who = if of_replica { "as a replica" } else { "as whoever leads says" };
-        protest(&world, &format!("{name}, says {} {who},", host_name(node)), told);
+        protest(world, &format!("{name}, says {} {who},", host_name(node)), told);
+        Some(session)
     }
-    world.note(&format!(
-        "of keys that end, {} said {there} times that one is there, and {gone} times that it is gone",
-        host_name(node)
-    ));
+
+    fn leave(&self, world: &World) {
+        let Watcher { node, there, gone, .. } = *self;
+        world.note(&format!(
+            "of keys that end, {} said {there} times that one is there, and {gone} times that it is gone",
+            host_name(node)
+        ));
+    }
 }
 
 fn protest(world: &World, what: &str, told: Result<(), String>) {

@@ -3,20 +3,16 @@
 //! **The claim.** Whatever the weather does, the answers are those to the commands one after the other, in the order
 //! in which they were sent (see `pipeline`).
 
-use std::net::IpAddr;
-use std::rc::Rc;
-use std::time::Duration;
-
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_runtime as runtime;
-use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::{World, host_name, world};
+use super::company::{self, Companion};
+use super::{World, host_name};
 use crate::clients::{Session, moved_to};
+use crate::deed::{Deed, Role};
 use crate::fault::NodeIndex;
 use crate::ledger::Outcome;
-use crate::pipeline::{Pipeliner, Wish, short};
+use crate::pipeline::{Piped, Pipeliner, Wish, short};
 use crate::random::Random;
 use crate::workload::{self, Command, Request, Shape};
 
@@ -27,42 +23,61 @@ const THINK_US: u64 = 30_000;
 /// What a value may grow by before it is set again, in bytes.
 const SLACK: usize = 16 << 10;
 
-pub(super) fn start_all(world: &Rc<World>) {
-    let count = if world.plan.knobs.pipelines { world.hosts.len() } else { 0 };
-    for node in 0..count {
-        let address = IpAddr::from([10, 1, 3, node as u8 + 1]);
-        simulated::create_node(&format!("pipeliner-{node}"), address, move || live(node));
+pub(super) fn start_all(world: &World) {
+    if world.plan.knobs.pipelines {
+        company::start::<Client>(world.hosts.len());
     }
 }
 
-async fn live(node: NodeIndex) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("pipeliner {node}"));
-    // A small log is full of a few large values.
-    let size_max = (world.plan.knobs.segment_size / 8).min((VALUE_SIZE_MAX - SLACK) as u64);
-    let prefix = format!("{PREFIX}{node}:");
-    let rewrites = world.plan.knobs.rewrites;
-    let mut client = Pipeliner::new(prefix, random.child("keys"), size_max as usize, rewrites);
-    let (mut session, mut at, mut answer_count) = (None, node, 0);
-    while world.asks.get() {
-        let think_us = random.below(THINK_US);
-        runtime::sleep(Duration::from_micros(think_us)).await;
-        let Some(open) = &mut session else {
-            let limit = world.plan.knobs.client_timeout;
-            session = Session::connect(World::client_address(at), limit).await;
-            at = node;
-            continue;
-        };
-        let outcomes = ask(&world, &mut client, open).await;
-        answer_count +=
-            outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Answered(_))).count();
-        // Whoever leads elsewhere is asked next.
-        let moved = outcomes.iter().find_map(|outcome| moved_to(&*world, outcome));
-        if outcomes.is_empty() || moved.is_some() {
-            (session, at) = (None, moved.unwrap_or(node));
-        }
+struct Client {
+    node: NodeIndex,
+    pipeliner: Pipeliner,
+    /// Whoever leads elsewhere is asked next.
+    moved: Option<NodeIndex>,
+    answer_count: usize,
+}
+
+impl Companion for Client {
+    const ROLE: Role = Role::Pipeliner;
+    type Session = Session;
+
+    fn new(world: &World, node: usize) -> Client {
+        // A small log is full of a few large values.
+        let knobs = &world.plan.knobs;
+        let size_max = (knobs.segment_size as usize / 8).min(VALUE_SIZE_MAX - SLACK);
+        let pipeliner = Pipeliner::new(format!("{PREFIX}{node}:"), size_max, knobs.rewrites);
+        Client { node, pipeliner, moved: None, answer_count: 0 }
     }
-    world.note(&format!("{} has answered {answer_count} piped commands", host_name(node)));
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        self.moved.take().or(Some(self.node))
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        company::connect(world, node).await
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
+        Deed::Pipe(self.pipeliner.draw(random))
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Pipe(piped) = deed else { unreachable!("a deed is of its role") };
+        let outcomes = ask(world, &mut self.pipeliner, &mut session, piped).await;
+        self.answer_count +=
+            outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Answered(_))).count();
+        self.moved = outcomes.iter().find_map(|outcome| moved_to(world, outcome));
+        (!outcomes.is_empty() && self.moved.is_none()).then_some(session)
+    }
+
+    fn leave(&self, world: &World) {
+        let name = host_name(self.node);
+        world.note(&format!("{name} has answered {} piped commands", self.answer_count));
+    }
 }
 
 /// What one reply says of so many commands.
@@ -74,12 +89,17 @@ fn unbundled((count, reply): (usize, Reply)) -> Vec<Reply> {
 }
 
 /// One pipeline; what became of each command. Nothing: the session is over, and nobody knows.
-async fn ask(world: &World, client: &mut Pipeliner, session: &mut Session) -> Vec<Outcome> {
-    let wishes = client.draw();
+async fn ask(
+    world: &World,
+    client: &mut Pipeliner,
+    session: &mut Session,
+    piped: &[Piped],
+) -> Vec<Outcome> {
+    let wishes = client.begin(piped);
     let bundles: Vec<(Command, usize)> = match world.plan.knobs.redirect {
         // There the keys of one command must be led by one node.
         true => wishes.iter().map(|(key, wish)| (client.command(*key, wish), 1)).collect(),
-        false => client.bundle(&wishes),
+        false => client.bundle(piped, &wishes),
     };
     let (commands, counts): (Vec<Command>, Vec<usize>) = bundles.into_iter().unzip();
     let (outcomes, is_over) = match session.exchange(&commands).await {

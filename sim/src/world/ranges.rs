@@ -5,15 +5,16 @@
 
 use std::net::IpAddr;
 use std::ops::Bound;
-use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
+use super::company::{self, Companion};
 use super::{World, host_name, world};
 use crate::clients::Session;
+use crate::deed::{Deed, PageWish, Role};
 use crate::fault::NodeIndex;
 use crate::random::Random;
 use crate::shelf::Page;
@@ -32,22 +33,19 @@ const THINK_US: u64 = 30_000;
 /// And others between two walks, of which each has several pages.
 const REST_US: u64 = 200_000;
 
-pub(super) fn start_all(world: &Rc<World>) {
-    if !world.plan.knobs.ranges {
-        return;
-    }
-    for number in 0..WRITER_COUNT {
-        let address = IpAddr::from([10, 1, 1, number as u8 + 1]);
-        simulated::create_node(&format!("stocker-{number}"), address, move || write(number));
-    }
-    for node in 0..world.hosts.len() {
-        let address = IpAddr::from([10, 1, 2, node as u8 + 1]);
-        simulated::create_node(&format!("pager-{node}"), address, move || page(node));
+pub(super) fn start_all(world: &World) {
+    if world.plan.knobs.ranges {
+        company::start::<Stocker>(WRITER_COUNT);
+        company::start::<Pager>(world.hosts.len());
     }
 }
 
-/// Ends when every node has shown the whole range since the weather ended.
+/// Ends when every node has shown the whole range to a visitor.
 pub(super) async fn are_served(world: &World) {
+    for node in (0..world.hosts.len()).filter(|_| world.plan.knobs.ranges) {
+        let address = IpAddr::from([10, 3, 0, node as u8 + 1]);
+        simulated::create_node(&format!("last-pager-{node}"), address, move || visit(node));
+    }
     while missing(world).next().is_some() {
         simulated::sleep_true(Duration::from_millis(5)).await;
     }
@@ -59,34 +57,70 @@ pub(super) fn missing(world: &World) -> impl Iterator<Item = String> {
     (0..count).filter(move |node| !world.paged.borrow().contains(node)).map(host_name)
 }
 
+async fn visit(node: NodeIndex) {
+    let world = world();
+    let mut random = Random::new(world.plan.seed, &format!("last pager {node}"));
+    let mut pager = Pager::new(&world, node);
+    loop {
+        let mut session = company::connect(&world, node).await;
+        while let Some(open) = session {
+            let deed = pager.draw(&world, &mut random);
+            session = pager.act(&world, open, &deed).await;
+            if session.is_some() && pager.next.is_none() {
+                world.paged.borrow_mut().insert(node);
+                return;
+            }
+        }
+        runtime::sleep(Duration::from_micros(REST_US)).await;
+    }
+}
+
 /// A writer's key: which of its names it has, and whether it is there.
 type Place = (u64, bool);
 
-async fn write(number: usize) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("stocker {number}"));
-    let mut places: Vec<Place> = vec![(0, false); KEY_COUNT];
-    let mut session = None;
-    while world.asks.get() {
-        let think_us = random.below(THINK_US);
-        runtime::sleep(Duration::from_micros(think_us)).await;
-        let Some(open) = &mut session else {
-            let node = random.below(world.hosts.len() as u64) as usize;
-            session = connect(&world, node).await;
-            continue;
-        };
-        // A run of places with keys, or of empty ones.
+struct Stocker {
+    number: usize,
+    places: Vec<Place>,
+}
+
+impl Companion for Stocker {
+    const ROLE: Role = Role::Stocker;
+    type Session = Session;
+
+    fn new(_: &World, number: usize) -> Stocker {
+        Stocker { number, places: vec![(0, false); KEY_COUNT] }
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        None
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        company::connect(world, node).await
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
         let first = random.below(KEY_COUNT as u64) as usize;
-        let is_there = places[first].1;
-        let count = 1 + random.below(CHANGED_COUNT_MAX) as usize;
-        let run =
-            places[first..].iter().take(count).take_while(|place| place.1 == is_there).count();
-        let places = &mut places[first..first + run];
-        let key = |(index, place): (usize, &Place)| name(number, first + index, place.0);
+        Deed::Stock { first, count: random.between(1, CHANGED_COUNT_MAX) as usize }
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Stock { first, count } = *deed else { unreachable!("a deed is of its role") };
+        // A run of places with keys, or of empty ones.
+        let first = first % KEY_COUNT;
+        let places = &mut self.places[first..];
+        let is_there = places[0].1;
+        let run = places.iter().take(count).take_while(|place| place.1 == is_there).count();
+        let places = &mut places[..run];
+        let key = |(index, place): (usize, &Place)| name(self.number, first + index, place.0);
         let keys: Vec<Vec<u8>> = places.iter().enumerate().map(key).collect();
         world.shelf.borrow_mut().change(&keys);
         let is_done = matches!(
-            open.exchange(&[command(&keys, is_there)]).await.as_deref(),
+            session.exchange(&[command(&keys, is_there)]).await.as_deref(),
             Ok([Reply::Integer(_) | Reply::Simple(_)])
         );
         if is_done {
@@ -95,8 +129,8 @@ async fn write(number: usize) {
         } else {
             // Nobody knows what became of them: these names are never used again.
             places.iter_mut().for_each(|place| *place = (place.0 + 1, false));
-            session = None;
         }
+        is_done.then_some(session)
     }
 }
 
@@ -114,103 +148,90 @@ fn command(keys: &[Vec<u8>], is_there: bool) -> Vec<Vec<u8>> {
     [b"MSET".to_vec()].into_iter().chain(pairs).collect()
 }
 
-async fn connect(world: &World, node: NodeIndex) -> Option<Session> {
-    Session::connect(World::client_address(node), world.plan.knobs.client_timeout).await
+/// A client on its way through the range, again and again.
+struct Pager {
+    node: NodeIndex,
+    /// `None` between two walks.
+    next: Option<PageWish>,
+    page_count: usize,
+    key_count: usize,
 }
 
-async fn page(node: NodeIndex) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("pager {node}"));
-    let mut session = None;
-    let (mut page_count, mut key_count) = (0, 0);
-    while world.asks.get() {
-        let rest_us = random.below(REST_US);
-        runtime::sleep(Duration::from_micros(rest_us)).await;
-        let Some(open) = &mut session else {
-            session = connect(&world, node).await;
-            continue;
-        };
-        let is_calm = world.is_healed.get();
-        let mut walk = Walk::draw(&mut random);
-        while let Some(keys) = walk.go_on(&world, node, open).await {
-            (page_count, key_count) = (page_count + 1, key_count + keys);
-            if keys == 0 {
-                if is_calm {
-                    world.paged.borrow_mut().insert(node);
-                }
-                break;
-            }
-        }
-        if !walk.is_over {
-            session = None;
-        }
+impl Companion for Pager {
+    const ROLE: Role = Role::Pager;
+    type Session = Session;
+
+    fn new(_: &World, node: usize) -> Pager {
+        Pager { node, next: None, page_count: 0, key_count: 0 }
     }
-    world.note(&format!("{} has shown {key_count} keys on {page_count} pages", host_name(node)));
-}
 
-/// A client on its way through the range.
-struct Walk {
-    min: Bound<Vec<u8>>,
-    max: Bound<Vec<u8>>,
-    is_reverse: bool,
-    count: u64,
-    is_over: bool,
-}
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        if self.next.is_some() { 0 } else { random.below(REST_US) }
+    }
 
-impl Walk {
-    fn draw(random: &mut Random) -> Walk {
-        Walk {
-            min: Bound::Included(PREFIX.as_bytes().to_vec()),
-            max: Bound::Excluded(BEHIND.as_bytes().to_vec()),
+    fn node(&mut self) -> Option<NodeIndex> {
+        Some(self.node)
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        company::connect(world, node).await
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
+        Deed::Page(self.next.take().unwrap_or_else(|| PageWish {
+            behind: None,
             is_reverse: random.coin(),
             count: *random.pick(&[10, 30, 1_000]),
-            is_over: false,
-        }
+        }))
     }
 
-    /// One page; how many keys it has. `None`: there was no answer.
-    async fn go_on(
-        &mut self,
-        world: &World,
-        node: NodeIndex,
-        session: &mut Session,
-    ) -> Option<usize> {
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Page(wish) = deed else { unreachable!("a deed is of its role") };
         let asked_ns = simulated::now_ns();
-        let replies = session.exchange(&[self.command()]).await.ok()?;
+        let replies = session.exchange(&[question(wish)]).await.ok()?;
         let Some(Reply::Array(words)) = replies.first() else { return None };
         let key = |word: &Reply| match word {
             Reply::Bulk(key) => Some(key.to_vec()),
             _ => None,
         };
         let keys: Vec<Vec<u8>> = words.iter().map(key).collect::<Option<_>>()?;
-        let (min, max) = (slice(&self.min), slice(&self.max));
-        let page = Page { min, max, is_reverse: self.is_reverse, asked_ns, keys: &keys };
+        let (min, max) = ends(wish);
+        let page = Page { min, max, is_reverse: wish.is_reverse, asked_ns, keys: &keys };
         if let Err(problem) = world.shelf.borrow().check(&page) {
-            let claim = format!("a page of {} {problem}", host_name(node));
+            let claim = format!("a page of {} {problem}", host_name(self.node));
             world.fail("range", claim, Vec::new());
         }
-        match keys.last() {
-            None => self.is_over = true,
-            Some(last) if self.is_reverse => self.max = Bound::Excluded(last.clone()),
-            Some(last) => self.min = Bound::Excluded(last.clone()),
-        }
-        Some(keys.len())
+        let behind = keys.last().map(|last| String::from_utf8_lossy(last).into_owned());
+        self.next = behind.is_some().then_some(PageWish { behind, ..*wish });
+        self.page_count += 1;
+        self.key_count += keys.len();
+        Some(session)
     }
 
-    fn command(&self) -> Vec<Vec<u8>> {
-        let end = |bound: &Bound<Vec<u8>>| match bound {
-            Bound::Included(key) => [b"[", &key[..]].concat(),
-            Bound::Excluded(key) => [b"(", &key[..]].concat(),
-            Bound::Unbounded => unreachable!("a walk has two ends"),
-        };
-        let count = self.count.to_string().into_bytes();
-        let (min, max) = (end(&self.min), end(&self.max));
-        let mut words = vec![b"KEYRANGE".to_vec(), min, max, b"COUNT".to_vec(), count];
-        words.extend(self.is_reverse.then(|| b"REV".to_vec()));
-        words
+    fn leave(&self, world: &World) {
+        let Pager { node, page_count, key_count, .. } = *self;
+        let name = host_name(node);
+        world.note(&format!("{name} has shown {key_count} keys on {page_count} pages"));
     }
 }
 
-fn slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
-    bound.as_ref().map(Vec::as_slice)
+fn ends(wish: &PageWish) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    let (min, max) = (Bound::Included(PREFIX.as_bytes()), Bound::Excluded(BEHIND.as_bytes()));
+    match &wish.behind {
+        None => (min, max),
+        Some(last) if wish.is_reverse => (min, Bound::Excluded(last.as_bytes())),
+        Some(last) => (Bound::Excluded(last.as_bytes()), max),
+    }
+}
+
+fn question(wish: &PageWish) -> Vec<Vec<u8>> {
+    let end = |bound: Bound<&[u8]>| match bound {
+        Bound::Included(key) => [b"[", key].concat(),
+        Bound::Excluded(key) => [b"(", key].concat(),
+        Bound::Unbounded => unreachable!("a walk has two ends"),
+    };
+    let ((min, max), count) = (ends(wish), wish.count.to_string().into_bytes());
+    let mut words = vec![b"KEYRANGE".to_vec(), end(min), end(max), b"COUNT".to_vec(), count];
+    words.extend(wish.is_reverse.then(|| b"REV".to_vec()));
+    words
 }

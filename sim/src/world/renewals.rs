@@ -4,16 +4,15 @@
 //! **The claim.** Who sets a key hears of it in the next command, whatever became of the one before: nobody else
 //! deletes it, and it does not end.
 
-use std::net::IpAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
-use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::{World, host_name, world};
+use super::company::{self, Companion};
+use super::{World, host_name};
 use crate::clients::Session;
+use crate::deed::{Deed, Removal, Role};
 use crate::fault::NodeIndex;
 use crate::random::Random;
 use crate::workload::{self, Command};
@@ -29,30 +28,64 @@ const WAIT_US: u64 = 9_000;
 /// What three people do at the same time begins within so long.
 const AT_ONCE_US: u64 = 400;
 
-pub(super) fn start_all(world: &Rc<World>) {
-    let count = if world.plan.knobs.renewals { world.hosts.len() } else { 0 };
-    for node in 0..count {
-        let address = IpAddr::from([10, 1, 6, node as u8 + 1]);
-        simulated::create_node(&format!("renewer-{node}"), address, move || live(node));
+pub(super) fn start_all(world: &World) {
+    if world.plan.knobs.renewals {
+        company::start::<Renewer>(world.hosts.len());
     }
 }
 
-async fn live(node: NodeIndex) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("renewer {node}"));
-    let (mut sessions, mut generation, mut count) = (None, 0, 0);
-    while world.asks.get() {
-        runtime::sleep(Duration::from_micros(random.below(THINK_US))).await;
-        let Some(open) = sessions.take() else {
-            // What became of the last commands nobody knows: they may still come, and end the key.
-            generation += 1;
-            sessions = connect(&world, node).await;
-            continue;
-        };
+struct Renewer {
+    node: NodeIndex,
+    /// Which names its keys have.
+    generation: u64,
+    count: usize,
+}
+
+/// Whoever renews, whoever has a transaction, and whoever has another key come and go.
+type Sessions = [Session; 3];
+
+impl Companion for Renewer {
+    const ROLE: Role = Role::Renewer;
+    type Session = Sessions;
+
+    fn new(_: &World, node: usize) -> Renewer {
+        Renewer { node, generation: 1, count: 0 }
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        Some(self.node)
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Sessions> {
+        let connect = || company::connect(world, node);
+        Some([connect().await?, connect().await?, connect().await?])
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
+        let by = *random.pick(&[Removal::Delete, Removal::Take, Removal::Expire]);
+        if random.coin() {
+            return Deed::RenewBeside { by, waits_us: [AT_ONCE_US; 3].map(|us| random.below(us)) };
+        }
+        Deed::RenewLate {
+            by,
+            ttl_ms: random.between(1, TTL_MS_MAX),
+            wait_us: random.below(WAIT_US),
+        }
+    }
+
+    async fn act(&mut self, world: &World, sessions: Sessions, deed: &Deed) -> Option<Sessions> {
+        let Renewer { node, generation, .. } = *self;
         let keys = Keys { tag: format!("{PREFIX}{{{node}-{generation}}}") };
-        let (rest, replies) = match random.below(2) {
-            0 => renew_late(open, &keys, &mut random).await,
-            _ => renew_beside(open, &keys, &mut random).await,
+        let (rest, replies) = match *deed {
+            Deed::RenewLate { by, ttl_ms, wait_us } => {
+                renew_late(sessions, &keys, by, ttl_ms, wait_us).await
+            }
+            Deed::RenewBeside { by, waits_us } => renew_beside(sessions, &keys, by, waits_us).await,
+            _ => unreachable!("a deed is of its role"),
         };
         if let Err(strange) = workload::check_errors(&replies) {
             world.fail("renewals", format!("{}: {strange}", host_name(node)), Vec::new());
@@ -63,18 +96,15 @@ async fn live(node: NodeIndex) {
                 format!("{} says that {} is not there, just set", host_name(node), keys.tag);
             world.fail("renewals", claim, said);
         }
-        count += u32::from(!replies.is_empty());
-        sessions = rest;
+        self.count += usize::from(!replies.is_empty());
+        // What became of the last commands nobody knows: they may still come, and end the key.
+        self.generation += u64::from(rest.is_none());
+        rest
     }
-    world.note(&format!("{} has renewed {count} keys", host_name(node)));
-}
 
-/// Whoever renews, whoever has a transaction, and whoever has another key come and go.
-type Sessions = [Session; 3];
-
-async fn connect(world: &World, node: NodeIndex) -> Option<Sessions> {
-    let connect = || Session::connect(World::client_address(node), world.plan.knobs.client_timeout);
-    Some([connect().await?, connect().await?, connect().await?])
+    fn leave(&self, world: &World) {
+        world.note(&format!("{} has renewed {} keys", host_name(self.node), self.count));
+    }
 }
 
 /// Names with one tag: all are of one hash slot.
@@ -90,11 +120,11 @@ impl Keys {
     }
 
     /// A key is taken away, set again and read.
-    fn renewal(&self, random: &mut Random) -> [Command; 3] {
-        let first = match random.below(3) {
-            0 => self.command(&["DEL"], "x"),
-            1 => self.command(&["GETDEL"], "x"),
-            _ => self.command(&["EXPIRE", "-1"], "x"),
+    fn renewal(&self, by: Removal) -> [Command; 3] {
+        let first = match by {
+            Removal::Delete => self.command(&["DEL"], "x"),
+            Removal::Take => self.command(&["GETDEL"], "x"),
+            Removal::Expire => self.command(&["EXPIRE", "-1"], "x"),
         };
         [first, self.command(&["SET", "new"], "x"), self.command(&["GET"], "x")]
     }
@@ -104,16 +134,17 @@ impl Keys {
 async fn renew_late(
     sessions: Sessions,
     keys: &Keys,
-    random: &mut Random,
+    by: Removal,
+    ttl_ms: u64,
+    wait_us: u64,
 ) -> (Option<Sessions>, Vec<Reply>) {
     let [mut one, two, three] = sessions;
-    let ttl_ms = random.between(1, TTL_MS_MAX).to_string();
-    let set = keys.command(&["SET", "old", "PX", &ttl_ms], "x");
+    let set = keys.command(&["SET", "old", "PX", &ttl_ms.to_string()], "x");
     if one.exchange(&[set]).await.as_deref() != Ok(&[Reply::OK]) {
         return (None, Vec::new());
     }
-    runtime::sleep(Duration::from_micros(random.below(WAIT_US))).await;
-    match one.exchange(&keys.renewal(random)).await {
+    runtime::sleep(Duration::from_micros(wait_us)).await;
+    match one.exchange(&keys.renewal(by)).await {
         Ok(replies) if is_sound(&replies) => (Some([one, two, three]), replies),
         _ => (None, Vec::new()),
     }
@@ -123,7 +154,8 @@ async fn renew_late(
 async fn renew_beside(
     sessions: Sessions,
     keys: &Keys,
-    random: &mut Random,
+    by: Removal,
+    waits_us: [u64; 3],
 ) -> (Option<Sessions>, Vec<Reply>) {
     let [mut one, mut two, mut three] = sessions;
     let watch = keys.command(&["WATCH"], "lock");
@@ -133,18 +165,18 @@ async fn renew_beside(
     }
     let word = |word: &str| vec![word.as_bytes().to_vec()];
     let transaction = vec![word("MULTI"), keys.command(&["SET", "claimed"], "x"), word("EXEC")];
-    let mut begin = |mut session: Session, commands: Vec<Command>| {
-        let wait = Duration::from_micros(random.below(AT_ONCE_US));
+    let waits = waits_us.map(Duration::from_micros);
+    let begin = |wait: Duration, mut session: Session, commands: Vec<Command>| {
         runtime::spawn(async move {
             runtime::sleep(wait).await;
             let replies = session.exchange(&commands).await;
             (session, replies)
         })
     };
-    let gone = begin(three, vec![keys.command(&["DEL"], "y")]);
-    let claimed = begin(two, transaction);
-    runtime::sleep(Duration::from_micros(random.below(AT_ONCE_US))).await;
-    let replies = one.exchange(&keys.renewal(random)).await;
+    let gone = begin(waits[0], three, vec![keys.command(&["DEL"], "y")]);
+    let claimed = begin(waits[1], two, transaction);
+    runtime::sleep(waits[2]).await;
+    let replies = one.exchange(&keys.renewal(by)).await;
     match (gone.await, claimed.await, replies) {
         (Some((three, Ok(_))), Some((two, Ok(_))), Ok(replies)) if is_sound(&replies) => {
             (Some([one, two, three]), replies)

@@ -5,16 +5,15 @@
 //!
 //! (Of two counters whose shards are led by different nodes it may: both are asked at once.)
 
-use std::net::IpAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::{World, host_name, world};
+use super::company::{self, Companion};
+use super::{World, host_name};
 use crate::clients::Session;
+use crate::deed::{Deed, Role};
 use crate::fault::NodeIndex;
 use crate::random::Random;
 use crate::workload;
@@ -24,7 +23,7 @@ pub(super) const PREFIX: &str = "tally:";
 /// Few: each is asked for more than once in most pipelines.
 const COUNT: usize = 3;
 /// So many count: when a shard has a leader again, some of them have waited for it as readers have.
-const TELLER_COUNT: u8 = 6;
+const TELLER_COUNT: usize = 6;
 /// Each waits up to so long between two requests.
 const THINK_US: u64 = 10_000;
 /// Reads of one pipeline, at most.
@@ -55,108 +54,137 @@ impl Tally {
     }
 }
 
-pub(super) fn start_all(world: &Rc<World>) {
+pub(super) fn start_all(world: &World) {
     if !world.plan.knobs.tallies {
         return;
     }
     world.tallies.borrow_mut().resize_with(COUNT, Tally::default);
-    for teller in 1..=TELLER_COUNT {
-        let address = IpAddr::from([10, 1, 4, teller]);
-        simulated::create_node(&format!("teller-{teller}"), address, move || count_up(teller));
-    }
-    for node in 0..world.hosts.len() {
-        let address = IpAddr::from([10, 1, 5, node as u8 + 1]);
-        simulated::create_node(&format!("tally-reader-{node}"), address, move || read(node));
-    }
+    company::start::<Teller>(TELLER_COUNT);
+    company::start::<Reader>(world.hosts.len());
 }
 
-async fn count_up(teller: u8) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("teller {teller}"));
-    let mut session = None;
-    while world.asks.get() {
-        runtime::sleep(Duration::from_micros(random.below(THINK_US))).await;
-        let Some(open) = &mut session else {
-            let node = random.below(world.hosts.len() as u64) as usize;
-            let limit = world.plan.knobs.client_timeout;
-            session = Session::connect(World::client_address(node), limit).await;
-            continue;
-        };
-        let index = random.below(COUNT as u64) as usize;
+struct Teller;
+
+impl Companion for Teller {
+    const ROLE: Role = Role::Teller;
+    type Session = Session;
+
+    fn new(_: &World, _: usize) -> Teller {
+        Teller
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        None
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        company::connect(world, node).await
+    }
+
+    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
+        Deed::Count { key: random.below(COUNT as u64) as usize }
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::Count { key } = *deed else { unreachable!("a deed is of its role") };
+        let index = key % COUNT;
         world.tallies.borrow_mut()[index].tried_ns.push(simulated::now_ns());
-        let command = vec![b"INCR".to_vec(), name(index)];
-        match open.exchange(&[command]).await.as_deref() {
-            Ok([Reply::Integer(value)]) => {
-                world.tallies.borrow_mut()[index].told(*value as usize, simulated::now_ns());
-            }
-            // Another node may lead, or be there.
-            _ => session = None,
-        }
+        let replies = session.exchange(&[vec![b"INCR".to_vec(), name(index)]]).await.ok()?;
+        // Else another node may lead, or be there.
+        let [Reply::Integer(value)] = replies[..] else { return None };
+        world.tallies.borrow_mut()[index].told(value as usize, simulated::now_ns());
+        Some(session)
     }
 }
 
-async fn read(node: NodeIndex) {
-    let world = world();
-    let mut random = Random::new(world.plan.seed, &format!("tally reader {node}"));
-    let mut gathering = Random::new(world.plan.seed, &format!("tally gatherer {node}"));
-    let (mut session, mut answer_count) = (None, 0);
-    // What it was told last of each was not so before then.
-    let mut latest_ns = [0; COUNT];
-    while world.asks.get() {
-        runtime::sleep(Duration::from_micros(random.below(THINK_US))).await;
-        let Some(open) = &mut session else {
-            let limit = world.plan.knobs.client_timeout;
-            session = Session::connect(World::client_address(node), limit).await;
-            continue;
-        };
+struct Reader {
+    node: NodeIndex,
+    /// What it was told last of each was not so before then.
+    latest_ns: [u64; COUNT],
+    answer_count: usize,
+}
+
+impl Companion for Reader {
+    const ROLE: Role = Role::TallyReader;
+    type Session = Session;
+
+    fn new(_: &World, node: usize) -> Reader {
+        Reader { node, latest_ns: [0; COUNT], answer_count: 0 }
+    }
+
+    fn rest_us(&mut self, random: &mut Random) -> u64 {
+        random.below(THINK_US)
+    }
+
+    fn node(&mut self) -> Option<NodeIndex> {
+        Some(self.node)
+    }
+
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+        company::connect(world, node).await
+    }
+
+    fn draw(&mut self, world: &World, random: &mut Random) -> Deed {
         let count = random.between(2, READ_COUNT_MAX);
-        let wanted: Vec<usize> = (0..count).map(|_| random.below(COUNT as u64) as usize).collect();
         // Some ask for all at once, whoever leads each.
-        let wanted: Vec<Vec<usize>> = wanted
-            .into_iter()
-            .map(|index| match gathering.below(4) {
-                0 if !world.plan.knobs.redirect => (0..COUNT).collect(),
-                _ => vec![index],
-            })
-            .collect();
-        let commands: Vec<_> = wanted.iter().map(|indices| question(indices)).collect();
-        // Whoever takes his time may still wait for an answer when he asks again.
-        let pause = Duration::from_millis(*random.pick(&[0, 1, 3, 40]));
-        let Ok(replies) = open.exchange_slowly(&commands, pause).await else {
-            session = None;
-            continue;
+        let read = |_| match random.below(4) {
+            0 if !world.plan.knobs.redirect => (0..COUNT).collect(),
+            _ => vec![random.below(COUNT as u64) as usize],
         };
+        let keys = (0..count).map(read).collect();
+        // Whoever takes his time may still wait for an answer when he asks again.
+        Deed::ReadTallies { keys, pause_ms: *random.pick(&[0, 1, 3, 40]) }
+    }
+
+    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+        let Deed::ReadTallies { keys, pause_ms } = deed else {
+            unreachable!("a deed is of its role")
+        };
+        let commands: Vec<_> = keys.iter().map(|keys| question(keys)).collect();
+        let pause = Duration::from_millis(*pause_ms);
+        let replies = session.exchange_slowly(&commands, pause).await.ok()?;
         if let Err(strange) = workload::check_errors(&replies) {
-            world.fail("tallies", format!("{}: {strange}", host_name(node)), Vec::new());
+            world.fail("tallies", format!("{}: {strange}", host_name(self.node)), Vec::new());
         }
-        let answers = wanted.into_iter().zip(replies).flat_map(|(indices, reply)| match reply {
-            Reply::Array(values) => indices.into_iter().zip(values).collect(),
-            reply => vec![(indices[0], reply)],
-        });
-        for (index, reply) in answers {
-            let value = match reply {
-                Reply::Null => 0,
-                Reply::Bulk(text) => String::from_utf8_lossy(&text).parse().unwrap_or(usize::MAX),
-                _ => continue,
-            };
-            answer_count += 1;
-            let tallies = world.tallies.borrow();
-            let told = judge(&tallies[index], value, latest_ns[index]);
-            match told {
-                Ok(not_before_ns) => latest_ns[index] = latest_ns[index].max(not_before_ns),
-                Err(wrong) => {
-                    let claim = format!("{PREFIX}{index}, says {}, {wrong}", host_name(node));
-                    world.fail("tallies", claim, Vec::new());
-                }
+        for (keys, reply) in keys.iter().zip(replies) {
+            let values = if let Reply::Array(values) = reply { values } else { vec![reply] };
+            keys.iter().zip(&values).for_each(|(key, value)| self.hear(world, key % COUNT, value));
+        }
+        Some(session)
+    }
+
+    fn leave(&self, world: &World) {
+        let name = host_name(self.node);
+        world.note(&format!("{name} has answered {} reads of tallies", self.answer_count));
+    }
+}
+
+impl Reader {
+    fn hear(&mut self, world: &World, index: usize, reply: &Reply) {
+        let value = match reply {
+            Reply::Null => 0,
+            Reply::Bulk(text) => String::from_utf8_lossy(text).parse().unwrap_or(usize::MAX),
+            _ => return,
+        };
+        self.answer_count += 1;
+        let latest_ns = &mut self.latest_ns[index];
+        match judge(&world.tallies.borrow()[index], value, *latest_ns) {
+            Ok(not_before_ns) => *latest_ns = not_before_ns.max(*latest_ns),
+            Err(wrong) => {
+                let claim = format!("{PREFIX}{index}, says {}, {wrong}", host_name(self.node));
+                world.fail("tallies", claim, Vec::new());
             }
         }
     }
-    world.note(&format!("{} has answered {answer_count} reads of tallies", host_name(node)));
 }
 
 fn question(indices: &[usize]) -> Vec<Vec<u8>> {
     let command = if indices.len() == 1 { "GET" } else { "MGET" };
-    let names = indices.iter().map(|index| name(*index));
+    let names = indices.iter().map(|index| name(index % COUNT));
     std::iter::once(command.as_bytes().to_vec()).chain(names).collect()
 }
 

@@ -2,29 +2,65 @@
 //!
 //! **Invariant.** What stays keeps its order and its place; each of these is pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule, is_beyond};
-use evenkeel_sim::plan::Knobs;
+use evenkeel_sim::deed::Role;
 use evenkeel_sim::written::Promises;
 
-/// Those who may live in a world beside its clients, nobody first: each copies its kind from one world to another.
-pub(super) const COMPANY: [fn(&Knobs, &mut Knobs); 7] = [
-    |_, _| (),
-    |knobs, few| few.timed_keys = knobs.timed_keys,
-    |knobs, few| few.ranges = knobs.ranges,
-    |knobs, few| (few.pipelines, few.rewrites) = (knobs.pipelines, knobs.rewrites),
-    |knobs, few| few.tallies = knobs.tallies,
-    |knobs, few| few.renewals = knobs.renewals,
-    |knobs, few| few.cache_disk = knobs.cache_disk,
-];
+/// See `Deed::request_count`.
+pub(super) fn request_count<'a>(requests: impl IntoIterator<Item = &'a Asked>) -> usize {
+    requests.into_iter().map(Asked::request_count).sum()
+}
 
-/// The same without any of them.
-pub(super) fn alone(knobs: &Knobs) -> Knobs {
-    let mut alone = knobs.clone();
-    COMPANY.iter().for_each(|copy| copy(&Knobs::default(), &mut alone));
-    alone
+/// The oracle that has spoken, if it is one of the company's.
+pub(super) fn witness(capsule: &Capsule) -> Option<&'static str> {
+    let mut oracles = capsule.requests.iter().flatten().filter_map(|asked| asked.topic().0);
+    oracles.find(|oracle| capsule.oracle.as_deref() == Some(oracle))
+}
+
+/// The same world with those alone who have noticed the failure, clients or company; then with one more kind.
+pub(super) fn casts(capsule: &Capsule) -> Vec<Capsule> {
+    let witness = witness(capsule);
+    let mut others: BTreeSet<_> =
+        capsule.requests.iter().flatten().map(|asked| asked.topic().0).collect();
+    others.remove(&witness);
+    let cast = |other| {
+        let mut few = capsule.clone();
+        let stays = |asked: &Asked| [witness, other].contains(&asked.topic().0);
+        few.requests.iter_mut().for_each(|requests| requests.retain(stays));
+        send_idlers_home(&mut few);
+        few
+    };
+    [witness].into_iter().chain(others).map(cast).collect()
+}
+
+/// Without the company of whom the decision log says nothing, and without what nodes do for them.
+pub(super) fn send_idlers_home(capsule: &mut Capsule) {
+    let roles: BTreeSet<Role> = capsule.requests.iter().flatten().filter_map(Asked::role).collect();
+    let is_there = |role: Role| roles.iter().any(|other| other.oracle() == role.oracle());
+    let knobs = &mut capsule.plan.knobs;
+    knobs.cache_disk &= is_there(Role::Cacher);
+    knobs.timed_keys *= usize::from(is_there(Role::Timer));
+    knobs.ranges &= is_there(Role::Stocker);
+    knobs.pipelines &= is_there(Role::Pipeliner);
+    knobs.tallies &= is_there(Role::Teller);
+    knobs.renewals &= is_there(Role::Renewer);
+}
+
+/// Every world in which one pipeline has one command less.
+pub(super) fn shorter_pipelines(capsule: &Capsule) -> impl Iterator<Item = Capsule> + use<> {
+    let (capsule, mut edits) = (capsule.clone(), Vec::new());
+    for (place, asked) in capsule.requests.iter().flatten().enumerate() {
+        let shorter = (0..).map_while(|index| asked.deed.as_ref()?.without(index));
+        edits.extend(shorter.map(|deed| (place, deed)));
+    }
+    edits.into_iter().filter_map(move |(place, deed)| {
+        let mut shorter = capsule.clone();
+        shorter.requests.as_mut()?[place].deed = Some(deed);
+        Some(shorter)
+    })
 }
 
 /// Clients that ask for little are not answered for long, and nobody is to blame. Where that is the failure they go
@@ -89,8 +125,8 @@ pub(super) fn thinned(requests: &[Asked], nth: usize) -> Vec<Asked> {
 }
 
 /// The requests by some property.
-pub(super) fn parts(requests: &[Asked], key: fn(&Asked) -> u64) -> Vec<Vec<Asked>> {
-    let mut parts: BTreeMap<u64, Vec<Asked>> = BTreeMap::new();
+pub(super) fn parts<K: Ord>(requests: &[Asked], key: fn(&Asked) -> K) -> Vec<Vec<Asked>> {
+    let mut parts: BTreeMap<K, Vec<Asked>> = BTreeMap::new();
     requests.iter().for_each(|asked| parts.entry(key(asked)).or_default().push(asked.clone()));
     parts.into_values().collect()
 }

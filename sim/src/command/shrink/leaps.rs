@@ -7,7 +7,7 @@
 //!
 //! **Invariant.** No fault and no request is invented, and sizes and times stay within what seeds and scenarios have.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule};
@@ -16,7 +16,7 @@ use evenkeel_sim::random::Random;
 use evenkeel_sim::whims;
 use evenkeel_sim::workload::KEY_COUNT;
 
-use super::edits::{alone, sooner, until};
+use super::edits::{request_count, send_idlers_home, sooner, until, witness};
 use super::{FAULT_COUNT_AIM, GRACE, REQUEST_COUNT_AIM};
 
 /// One such world.
@@ -43,11 +43,8 @@ pub(super) fn leap(large: &Capsule, random: &mut Random) -> Capsule {
         requests = requests.into_iter().map(large).collect();
     }
     make_rare_moments_common(&mut plan.knobs, random);
-    // What clients are told takes no company, and no finale, both of which take long.
+    // What clients are told takes no finale, which takes long.
     let is_told = matches!(large.oracle.as_deref(), Some("linearizability" | "sessions"));
-    if is_told || random.below(4) != 0 {
-        plan.knobs = alone(&plan.knobs);
-    }
     if random.below(4) != 0 {
         plan.knobs.shard_count = 1;
     }
@@ -59,9 +56,10 @@ pub(super) fn leap(large: &Capsule, random: &mut Random) -> Capsule {
         (Some(requests), (is_told || large.until.is_some()).then_some(end + GRACE));
     let (oracle, planted) = (large.oracle.clone(), large.planted.clone());
     let (says, commit) = (large.says.clone(), large.commit.clone());
-    let small = Capsule { oracle, says, commit, planted, hash: None, plan, requests, until: ends };
-    let is_idle =
-        small.plan.seed != large.plan.seed && small.plan.knobs == alone(&small.plan.knobs);
+    let mut small =
+        Capsule { oracle, says, commit, planted, hash: None, plan, requests, until: ends };
+    send_idlers_home(&mut small);
+    let is_idle = small.plan.seed != large.plan.seed;
     let idle = first.filter(|_| is_idle).unwrap_or_default().min(end).saturating_sub(GRACE);
     sooner(&until(&small, ends.unwrap_or(end)), idle)
 }
@@ -70,13 +68,17 @@ pub(super) fn leap(large: &Capsule, random: &mut Random) -> Capsule {
 fn few_requests(large: &Capsule, random: &mut Random) -> Vec<Asked> {
     let mut all: Vec<&Asked> =
         large.requests.iter().flatten().filter(|asked| !asked.is_turn()).collect();
-    if all.is_empty() {
-        return Vec::new();
+    let total = request_count(all.iter().copied());
+    let witness = witness(large);
+    if random.below(8) != 0 {
+        all.retain(|asked| asked.topic().0 == witness);
     }
-    let count = (random.pick(&[1, 1, 1, 1, 3, 10]) * REQUEST_COUNT_AIM).min(all.len() * 3 / 4);
+    let Some(last) = all.last() else { return Vec::new() };
+    let count = (random.pick(&[1, 1, 1, 1, 3, 10]) * REQUEST_COUNT_AIM).min(total * 3 / 4);
+    let count = count.max(REQUEST_COUNT_AIM);
     if random.coin() {
-        let object = random.pick(&all).object;
-        all.retain(|asked| asked.object == object);
+        let topic = if random.coin() { last } else { random.pick(&all) }.topic();
+        all.retain(|asked| asked.topic() == topic);
     }
     // Of each verb all, or few: mostly what takes room, say, or many deletions.
     let is_rare = |_: &&str| random.below(3) == 0;
@@ -87,7 +89,33 @@ fn few_requests(large: &Capsule, random: &mut Random) -> Vec<Asked> {
             !rare.iter().any(|verb| asked.steps.starts_with(verb)) || random.below(6) == 0
         });
     }
-    few(&all, count.max(REQUEST_COUNT_AIM), random).into_iter().cloned().collect()
+    // Who writes seldom is needed as much as who reads all the time.
+    let mut roles: BTreeMap<_, Vec<&Asked>> = BTreeMap::new();
+    all.into_iter().for_each(|asked| roles.entry(asked.role()).or_default().push(asked));
+    let mut requests = Vec::new();
+    for own in roles.values() {
+        let share = count / roles.len();
+        requests.extend(few_commands(own, share, random));
+    }
+    requests.sort_by_key(|asked| asked.at_ns);
+    requests
+}
+
+/// So many requests at most: few long pipelines, or many short ones.
+fn few_commands(all: &[&Asked], count: usize, random: &mut Random) -> Vec<Asked> {
+    let length = random.pick(all).request_count().min(*random.pick(&[1, 2, 4, 12]));
+    let mut requests: Vec<Asked> =
+        few(all, count.div_ceil(length), random).into_iter().cloned().collect();
+    while count < request_count(&requests) {
+        let longest = (0..requests.len()).max_by_key(|place| requests[*place].request_count());
+        let asked = &mut requests[longest.expect("there are too many")];
+        let index = random.below(asked.request_count() as u64) as usize;
+        match asked.deed.as_ref().and_then(|deed| deed.without(index)) {
+            Some(shorter) => asked.deed = Some(shorter),
+            None => drop(requests.remove(0)),
+        }
+    }
+    requests
 }
 
 /// So many at most, in order: out of a stretch of any length, which is mostly the last one.
