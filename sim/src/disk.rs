@@ -17,9 +17,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
-use evenkeel_runtime::{clock, digest};
+use evenkeel_runtime::clock;
 
-use self::platter::{Change, ChangeId, Cut, Platter, Rot, Tearing};
+use self::platter::{Change, ChangeId, Cut, Platter, Rot, Sheet, Tearing};
 use crate::ascending::Ascending;
 use crate::coverage::Kind;
 use crate::random::{Moments, Random};
@@ -324,8 +324,9 @@ impl State {
             Operation::Remove { area } => Change::Remove { area: *area },
             Operation::Write { area, offset, buffer }
             | Operation::Commit { area, offset, buffer } => {
-                self.note_write(*area, *offset, buffer);
-                Change::Write { area: *area, offset: *offset, bytes: buffer.to_vec() }
+                let sheets = Sheet::all(buffer);
+                self.note_write(*area, *offset, buffer, &sheets);
+                Change::Write { area: *area, offset: *offset, sheets }
             }
             Operation::Flush { area } => Change::Flush { area: *area },
             Operation::Read { .. } => return Ok(None),
@@ -334,15 +335,15 @@ impl State {
     }
 
     /// Whatever became of an earlier write, this is another place, or the same bytes.
-    fn note_write(&mut self, area: Area, offset: u64, bytes: &[u8]) {
+    fn note_write(&mut self, area: Area, offset: u64, bytes: &[u8], sheets: &[Sheet]) {
         if area == Area::Super || self.is_free {
             return;
         }
         let Some(author) = bytes[INCARNATION_AT..].first_chunk() else { return };
         let author = u64::from_le_bytes(*author);
         let written = self.written.entry(area).or_default();
-        for (block, bytes) in (offset / BLOCK_SIZE as u64..).zip(bytes.chunks(BLOCK_SIZE)) {
-            let now = (author, digest(0, bytes));
+        for (block, sheet) in (offset / BLOCK_SIZE as u64..).zip(sheets) {
+            let now = (author, sheet.digest());
             let before = written.insert(block, now).filter(|before| before.0 == author);
             assert!(
                 before.is_none_or(|before| before == now),

@@ -239,8 +239,13 @@ impl Ledger {
     ) -> Result<(), Breach> {
         self.check_sessions()?;
         let judge = if briefly { glance } else { judge };
-        for object in 0..object_count {
-            let all = self.history(object, |_| true);
+        let mut histories = vec![Vec::new(); object_count];
+        let counts = |entry: &&Entry| entry.object < object_count && !entry.is_refused;
+        for entry in self.entries.iter().filter(counts) {
+            histories[entry.object].push(&entry.operation);
+        }
+        for (object, history) in histories.into_iter().enumerate() {
+            let all: Vec<KeysOperation> = history.into_iter().cloned().collect();
             match judge(key_count, &all) {
                 Verdict::Linearizable => (),
                 Verdict::Broken(example) => {

@@ -152,6 +152,9 @@ impl Node {
             }
         };
         let current = group.core.status().configuration;
+        if current == wanted {
+            return;
+        }
         let state = |voter| match self.map.borrow().node(voter) {
             None => Presence::Lost,
             Some(_) if voter == self.replica => Presence::There,

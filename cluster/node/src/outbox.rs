@@ -13,7 +13,7 @@
 //! Answers to the peer's requests are never dropped: what they tell has been done. They are bounded where
 //! requests are taken up (see `admission`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use evenkeel_core::consensus::{Message, Payload, ReplicaId, Slot};
@@ -44,8 +44,8 @@ pub(crate) struct Outgoing {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     messages: Vec<Outgoing>,
-    /// Group → its last message in `messages`.
-    last: BTreeMap<u32, usize>,
+    /// By group, where in `messages` its last one is, if what is there is of that group.
+    last: Vec<usize>,
     message_bytes: usize,
     turns: VecDeque<Turn>,
     answer_bytes: usize,
@@ -70,15 +70,17 @@ impl Outbox {
             return;
         }
         self.message_bytes += size;
+        self.last.resize(self.last.len().max(group as usize + 1), 0);
+        let place = &mut self.last[group as usize];
         if !whim(Whim::Unfolded)
-            && let Some(&place) = self.last.get(&group)
-            && self.messages[place].to == to
-            && fold(&mut self.messages[place].message, &message)
+            && let Some(last) = self.messages.get_mut(*place)
+            && (last.group, last.to) == (group, to)
+            && fold(&mut last.message, &message)
         {
-            self.messages[place].size += size;
+            last.size += size;
             return;
         }
-        self.last.insert(group, self.messages.len());
+        *place = self.messages.len();
         self.messages.push(Outgoing { group, to, message, size });
     }
 
@@ -114,10 +116,14 @@ impl Outbox {
         self.answer_bytes
     }
 
+    /// Whether nothing waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.answer_bytes + self.frame_bytes == 0
+    }
+
     /// Takes the consensus messages out.
     pub(crate) fn take_messages(&mut self) -> Vec<Outgoing> {
         self.message_bytes = 0;
-        self.last.clear();
         std::mem::take(&mut self.messages)
     }
 

@@ -461,6 +461,9 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
 
 /// Encodes what waits in the outbox: all that the cores have to say, and a turn of the rest.
 fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
+    if link.outbox.borrow().is_empty() {
+        return;
+    }
     let messages = link.outbox.borrow_mut().take_messages();
     let mut batch = Vec::with_capacity(messages.len());
     let mut batch_bytes = 0;

@@ -10,16 +10,18 @@
 //! may survive in any part. Reads see the cache, like a page cache or a drive's own would show it.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
+use std::{io, mem};
 
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 
+pub use self::sheet::Sheet;
 pub use self::tearing::Tearing;
 use self::tearing::surviving;
 use crate::ascending::Ascending;
 use crate::random::Random;
 
+mod sheet;
 mod tearing;
 
 /// What a power cut tears apart, in bytes; a sector is written whole or not at all.
@@ -55,8 +57,8 @@ pub enum Change {
         area: Area,
         /// First byte.
         offset: u64,
-        /// Whole blocks.
-        bytes: Vec<u8>,
+        /// Its blocks.
+        sheets: Vec<Sheet>,
     },
     /// As `Operation::Flush`.
     Flush {
@@ -99,34 +101,6 @@ pub enum Rot {
 impl Rot {
     /// All there are.
     pub const ALL: &[Rot] = &[Rot::Flip, Rot::Zero, Rot::Misdirect, Rot::Stale];
-}
-
-type Block = [u8; BLOCK_SIZE];
-
-/// What is written in a block, without the zeros at its end: of a short write those are most of it, and a
-/// world remembers many.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Sheet(Box<[u8]>);
-
-impl Sheet {
-    fn new(block: &Block) -> Sheet {
-        const PIECE_SIZE: usize = 64;
-        let (pieces, _) = block.as_chunks();
-        let last = pieces.iter().rposition(|piece| *piece != [0; PIECE_SIZE]);
-        Sheet(block[..last.map_or(0, |last| (last + 1) * PIECE_SIZE)].into())
-    }
-
-    fn show(&self, block: &mut [u8]) {
-        let (written, blank) = block.split_at_mut(self.0.len());
-        written.copy_from_slice(&self.0);
-        blank.fill(0);
-    }
-
-    fn whole(&self) -> Block {
-        let mut block = [0; BLOCK_SIZE];
-        self.show(&mut block);
-        block
-    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -231,8 +205,8 @@ impl Platter {
                 self.bounds(area, 0, 0)?;
                 Ok(Vec::new())
             }
-            Change::Write { area, offset, ref bytes } => {
-                self.bounds(area, offset, bytes.len())?;
+            Change::Write { area, offset, ref sheets } => {
+                self.bounds(area, offset, sheets.len() * BLOCK_SIZE)?;
                 Ok(Vec::new())
             }
             Change::Flush { area } => {
@@ -249,12 +223,16 @@ impl Platter {
 
     /// This flush is a commit's: of writes elsewhere it says nothing.
     pub fn narrow(&mut self, flush: ChangeId, range: &Range<u64>) {
-        let mut pending = self.pending.remove(&flush).expect("it was begun just now");
-        pending.covers.retain(|id| match &self.pending[id].change {
-            Change::Write { offset, bytes, .. } => overlaps(*offset, bytes, range),
+        let mut covers = mem::take(&mut self.begun(flush).covers);
+        covers.retain(|id| match &self.pending[id].change {
+            Change::Write { offset, sheets, .. } => overlaps(*offset, sheets, range),
             _ => unreachable!("a flush covers writes only"),
         });
-        self.pending.insert(flush, pending);
+        self.begun(flush).covers = covers;
+    }
+
+    fn begun(&mut self, id: ChangeId) -> &mut Pending {
+        self.pending.get_mut(&id).expect("it was begun, and not ended before")
     }
 
     fn bounds(&self, area: Area, offset: u64, size: usize) -> io::Result<()> {
@@ -269,7 +247,8 @@ impl Platter {
 
     /// The change is reported as done.
     pub fn end(&mut self, id: ChangeId) {
-        let pending = self.pending.remove(&id).expect("it was begun, and not ended before");
+        let completed = self.next;
+        let pending = self.begun(id);
         assert_eq!(pending.stage, Stage::InFlight, "a change ends once");
         match pending.change {
             Change::Create { area, size } => {
@@ -279,12 +258,16 @@ impl Platter {
             Change::Rename { area, to } => self.rename(area, to),
             Change::Remove { area } => self.remove(area),
             Change::Write { .. } => {
-                let stage = Stage::Cached(self.next);
+                pending.stage = Stage::Cached(completed);
                 self.next += 1;
-                self.pending.insert(id, Pending { stage, ..pending });
+                return;
             }
-            Change::Flush { .. } => self.settle(pending.covers),
+            Change::Flush { .. } => {
+                let covers = mem::take(&mut pending.covers);
+                self.settle(covers);
+            }
         }
+        self.pending.remove(&id);
     }
 
     /// Writes that no flush has covered go with the area.
@@ -308,24 +291,25 @@ impl Platter {
     }
 
     /// What a flush covered becomes durable, in the order in which it had completed.
-    fn settle(&mut self, covers: Vec<ChangeId>) {
-        let mut settled: Vec<(u64, ChangeId, Change)> = Vec::new();
+    fn settle(&mut self, mut covers: Vec<ChangeId>) {
+        // Another flush may have settled one, or failed on it, in the meantime.
+        let completed = |id: &ChangeId| match self.pending.get(id)?.stage {
+            Stage::Cached(completed) => Some(completed),
+            Stage::InFlight | Stage::Doomed(_) | Stage::Failed => None,
+        };
+        covers.retain(|id| completed(id).is_some());
+        covers.sort_by_key(completed);
+        self.flush_count += u64::from(!covers.is_empty());
         for id in covers {
-            // Another flush may have settled it, or failed on it, in the meantime.
-            if let Some(Pending { stage: Stage::Cached(completed), .. }) = self.pending.get(&id) {
-                let completed = *completed;
-                let pending = self.pending.remove(&id).expect("it was just there");
-                settled.push((completed, id, pending.change));
-            }
-        }
-        settled.sort_by_key(|(completed, ..)| *completed);
-        self.flush_count += u64::from(!settled.is_empty());
-        for (completed, id, change) in settled {
-            let Change::Write { area, offset, bytes } = change else {
-                unreachable!("a flush covers writes only");
+            let Pending { change, stage, .. } =
+                self.pending.remove(&id).expect("it was just there");
+            let (Change::Write { area, offset, sheets }, Stage::Cached(completed)) =
+                (change, stage)
+            else {
+                unreachable!("a flush covers writes only, which have completed");
             };
-            self.put(area, offset, &bytes, |_| true);
-            self.replace(area, offset..offset + bytes.len() as u64, completed, id);
+            self.replace(area, offset..end_of(offset, &sheets), completed, id);
+            self.put(area, offset, sheets, |_| true);
         }
     }
 
@@ -337,8 +321,10 @@ impl Platter {
             Stage::InFlight | Stage::Cached(_) => false,
         };
         let is_below = |id: &ChangeId, pending: &Pending| match &pending.change {
-            Change::Write { area: other, offset, bytes } => {
-                *other == area && overlaps(*offset, bytes, &range) && is_earlier(*id, pending.stage)
+            Change::Write { area: other, offset, sheets } => {
+                *other == area
+                    && overlaps(*offset, sheets, &range)
+                    && is_earlier(*id, pending.stage)
             }
             _ => false,
         };
@@ -346,19 +332,19 @@ impl Platter {
         let below: Vec<ChangeId> = below.map(|(id, _)| *id).collect();
         for id in below {
             let pending = self.pending.get_mut(&id).expect("it was just there");
-            let Change::Write { offset, bytes, .. } = &mut pending.change else {
+            let Change::Write { offset, sheets, .. } = &mut pending.change else {
                 unreachable!("only writes are replaced");
             };
-            let end = *offset + bytes.len() as u64;
+            let end = end_of(*offset, sheets);
             // Nobody writes into the middle of something: one end of it is left, or nothing.
             if range.start <= *offset {
-                let left = end.saturating_sub(range.end) as usize;
-                bytes.drain(..bytes.len() - left);
-                *offset = end - left as u64;
+                let left = end.saturating_sub(range.end);
+                sheets.drain(..sheets.len() - left as usize / BLOCK_SIZE);
+                *offset = end - left;
             } else {
-                bytes.truncate((range.start - *offset) as usize);
+                sheets.truncate((range.start - *offset) as usize / BLOCK_SIZE);
             }
-            if bytes.is_empty() {
+            if sheets.is_empty() {
                 self.pending.remove(&id);
             }
         }
@@ -368,7 +354,7 @@ impl Platter {
     /// safe again, though reads still show it: Linux marks the pages clean.
     pub fn fail(&mut self, id: ChangeId) {
         let mut pending = self.pending.remove(&id).expect("it was begun, and not ended before");
-        for covered in std::mem::take(&mut pending.covers) {
+        for covered in mem::take(&mut pending.covers) {
             if let Some(covered) = self.pending.get_mut(&covered)
                 && let Stage::Cached(completed) = covered.stage
             {
@@ -399,18 +385,18 @@ impl Platter {
                 None => out.fill(0),
             }
         }
-        let mut cached: Vec<(u64, u64, &[u8])> = Vec::new();
+        let mut cached: Vec<(u64, u64, &[Sheet])> = Vec::new();
         for pending in self.pending.values() {
             if let Stage::Cached(completed) | Stage::Doomed(completed) = pending.stage
-                && let Change::Write { area: other, offset, bytes } = &pending.change
+                && let Change::Write { area: other, offset, sheets } = &pending.change
                 && *other == area
             {
-                cached.push((completed, *offset, bytes));
+                cached.push((completed, *offset, sheets));
             }
         }
         cached.sort_unstable_by_key(|(completed, ..)| *completed);
-        for (_, start, bytes) in cached {
-            overlay(buffer, offset, bytes, start);
+        for (_, start, sheets) in cached {
+            overlay(buffer, offset, sheets, start);
         }
         Ok(())
     }
@@ -440,7 +426,7 @@ impl Platter {
     /// The machine loses power. Everything in flight or unflushed is decided, for good.
     pub fn power_cut(&mut self, tearing: Tearing, random: &mut Random) -> Cut {
         let mut cut = Cut::default();
-        for pending in std::mem::take(&mut self.pending).into_values() {
+        for pending in mem::take(&mut self.pending).into_values() {
             match pending.change {
                 Change::Create { area, size } => self.cut_create(area, size, random),
                 Change::Rename { area, to } => {
@@ -453,8 +439,8 @@ impl Platter {
                         self.remove(area);
                     }
                 }
-                Change::Write { area, offset, bytes } => {
-                    let sectors = bytes.len() / SECTOR_SIZE;
+                Change::Write { area, offset, sheets } => {
+                    let sectors = sheets.len() * SECTORS_PER_BLOCK;
                     let kept = surviving(sectors, pending.stage, tearing, random);
                     let count = kept.iter().filter(|kept| **kept).count();
                     cut.reordered += u32::from(count > 0 && cut.lost > 0);
@@ -463,7 +449,7 @@ impl Platter {
                         count if count == sectors => &mut cut.kept,
                         _ => &mut cut.torn,
                     }) += 1;
-                    self.put(area, offset, &bytes, |sector| kept[sector]);
+                    self.put(area, offset, sheets, |sector| kept[sector]);
                 }
                 Change::Flush { .. } => (),
             }
@@ -511,17 +497,15 @@ impl Platter {
         Some((area, block * BLOCK_SIZE as u64 + offset))
     }
 
-    fn put(&mut self, area: Area, offset: u64, bytes: &[u8], keeps: impl Fn(usize) -> bool) {
+    fn put(&mut self, area: Area, offset: u64, sheets: Vec<Sheet>, keeps: impl Fn(usize) -> bool) {
         let flush = self.flush_count;
         let Some(ground) = self.areas.get_mut(&area) else { return };
-        let (blocks, rest) = bytes.as_chunks();
-        assert!(rest.is_empty(), "writes are whole blocks");
-        for (index, (block, bytes)) in (offset / BLOCK_SIZE as u64..).zip(blocks).enumerate() {
+        for (index, (block, sheet)) in (offset / BLOCK_SIZE as u64..).zip(sheets).enumerate() {
             let kept = |sector: &usize| keeps(index * SECTORS_PER_BLOCK + sector);
             match (0..SECTORS_PER_BLOCK).filter(kept).count() {
                 0 => continue,
-                SECTORS_PER_BLOCK => ground.replace(block, bytes),
-                _ => ground.mix(block, bytes, kept),
+                SECTORS_PER_BLOCK => ground.replace(block, sheet),
+                _ => ground.mix(block, &sheet.whole(), kept),
             }
             ground.settled.insert(block, flush);
             ground.bad.remove(&block);
@@ -531,14 +515,14 @@ impl Platter {
 
 impl Ground {
     /// All of a block is written.
-    fn replace(&mut self, block: u64, bytes: &Block) {
-        if let Some(before) = self.durable.insert(block, Sheet::new(bytes)) {
+    fn replace(&mut self, block: u64, sheet: Sheet) {
+        if let Some(before) = self.durable.insert(block, sheet) {
             self.previous.insert(block, before);
         }
     }
 
     /// Some sectors of a block are written.
-    fn mix(&mut self, block: u64, bytes: &Block, kept: impl Fn(&usize) -> bool) {
+    fn mix(&mut self, block: u64, bytes: &[u8], kept: impl Fn(&usize) -> bool) {
         if kept(&0)
             && let Some(before) = self.durable.get(block)
         {
@@ -578,16 +562,19 @@ impl Ground {
     }
 }
 
-fn overlaps(offset: u64, bytes: &[u8], range: &Range<u64>) -> bool {
-    offset < range.end && range.start < offset + bytes.len() as u64
+fn end_of(offset: u64, sheets: &[Sheet]) -> u64 {
+    offset + (sheets.len() * BLOCK_SIZE) as u64
 }
 
-/// Copies the part of `bytes` (which begin at `start`) that lies within `buffer` (at `offset`).
-fn overlay(buffer: &mut [u8], offset: u64, bytes: &[u8], start: u64) {
-    let (end, buffer_end) = (start + bytes.len() as u64, offset + buffer.len() as u64);
-    let (from, to) = (start.max(offset), end.min(buffer_end));
-    if from < to {
-        buffer[(from - offset) as usize..(to - offset) as usize]
-            .copy_from_slice(&bytes[(from - start) as usize..(to - start) as usize]);
+fn overlaps(offset: u64, sheets: &[Sheet], range: &Range<u64>) -> bool {
+    offset < range.end && range.start < end_of(offset, sheets)
+}
+
+/// Copies those of the sheets (which begin at `start`) that lie within `buffer` (at `offset`).
+fn overlay(buffer: &mut [u8], offset: u64, sheets: &[Sheet], start: u64) {
+    let between = |from: u64, to: u64| to.saturating_sub(from) as usize / BLOCK_SIZE;
+    let blocks = buffer.chunks_mut(BLOCK_SIZE).skip(between(offset, start));
+    for (block, sheet) in blocks.zip(sheets.iter().skip(between(start, offset))) {
+        sheet.show(block);
     }
 }

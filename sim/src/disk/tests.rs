@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 
-use super::platter::{Change, Platter, Rot, SECTOR_SIZE, Tearing};
+use super::platter::{Change, Platter, Rot, SECTOR_SIZE, Sheet, Tearing};
 use super::{Drive, INCARNATION_AT, SimDisk, Weather};
 use crate::coverage::Kind;
 use crate::random::Random;
@@ -24,7 +24,7 @@ fn do_all(platter: &mut Platter, change: Change) {
 }
 
 fn write(byte: u8, offset: u64, blocks: usize) -> Change {
-    Change::Write { area: AREA, offset, bytes: vec![byte; blocks * BLOCK_SIZE] }
+    Change::Write { area: AREA, offset, sheets: Sheet::all(&vec![byte; blocks * BLOCK_SIZE]) }
 }
 
 fn contents(platter: &Platter) -> Vec<u8> {
@@ -161,7 +161,7 @@ fn rot_changes_one_place() {
         let mut random = Random::new(4, "rot");
         let mut platter = platter();
         let bytes: Vec<u8> = (0..8 * BLOCK_SIZE).map(|_| random.next_u64() as u8).collect();
-        do_all(&mut platter, Change::Write { area: AREA, offset: 0, bytes });
+        do_all(&mut platter, Change::Write { area: AREA, offset: 0, sheets: Sheet::all(&bytes) });
         do_all(&mut platter, Change::Flush { area: AREA });
         build_upon(&mut platter);
         let before = contents(&platter);

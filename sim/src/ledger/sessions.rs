@@ -35,6 +35,9 @@ struct Writes<'a> {
 
 impl Ledger {
     pub(super) fn check_sessions(&self) -> Result<(), Breach> {
+        if self.entries.iter().all(|entry| entry.staleness_ns == 0) {
+            return Ok(());
+        }
         let writes = Writes::of(&self.entries);
         // Each entry's connection, by the number of its first entry; and what each connection knows of a key.
         let mut connections: Vec<usize> = Vec::with_capacity(self.entries.len());

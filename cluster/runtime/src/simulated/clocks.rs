@@ -144,6 +144,9 @@ impl Clock {
     pub(crate) fn true_ns(&self, awake_ns: u64) -> u64 {
         let count =
             (awake_ns + self.asleep_ns + self.origin_ns).saturating_sub(self.anchor_count_ns);
+        if self.drift_ppm == 0 {
+            return self.anchor_true_ns + count;
+        }
         // Whole turns first, so that nothing overflows.
         let (turns, rest) = (count / self.rate(), count % self.rate());
         self.anchor_true_ns + turns * MILLION + (rest * MILLION).div_ceil(self.rate())

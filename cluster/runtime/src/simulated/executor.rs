@@ -50,6 +50,14 @@ pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
 thread_local! {
     /// The places of those that want a turn.
     static READY: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+    /// Nothing is asked for more often, so it is kept where that takes one instruction.
+    static NOW_NS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// True time in nanoseconds since the run began.
+#[inline]
+pub fn now_ns() -> u64 {
+    NOW_NS.get()
 }
 
 /// Wakes one task. (Only this thread ever does, but a waker may be sent anywhere.)
@@ -207,7 +215,6 @@ struct Tasks {
 
 /// See the module's text.
 pub(crate) struct Executor {
-    now_ns: Cell<u64>,
     pub(crate) timers: RefCell<Timers>,
     tasks: RefCell<Tasks>,
     /// Decides whose turn it is, and how long that takes.
@@ -219,17 +226,11 @@ pub(crate) struct Executor {
 impl Executor {
     pub(crate) fn new(seed: u64) -> Rc<Executor> {
         Rc::new(Executor {
-            now_ns: Cell::new(0),
             timers: RefCell::default(),
             tasks: RefCell::new(Tasks { all: vec![None], free: Vec::new() }),
             random: RefCell::new(Moments::new(seed, Purpose::Turns, 0)),
             current: RefCell::new(Process::new(NodeId(0))),
         })
-    }
-
-    /// True time, in nanoseconds since the run began.
-    pub(crate) fn now_ns(&self) -> u64 {
-        self.now_ns.get()
     }
 
     /// The process whose turn it is.
@@ -288,7 +289,7 @@ impl Executor {
                 };
                 if took_time {
                     let (least, most) = TURN_NS;
-                    let now_ns = self.now_ns();
+                    let now_ns = now_ns();
                     let took_ns = self.random.borrow_mut().at(now_ns).between(least, most);
                     self.pass_to(now_ns + took_ns);
                 }
@@ -296,7 +297,7 @@ impl Executor {
             let next_ns = self.timers.borrow().next_ns();
             self.pass_to(next_ns.expect("everybody waits for ever"));
             // For those who ask the system.
-            let now = Duration::from_nanos(self.now_ns());
+            let now = Duration::from_nanos(now_ns());
             clock.advance(now - told);
             told = now;
         }
@@ -307,14 +308,14 @@ impl Executor {
         READY.with(|ready| {
             let mut ready = ready.borrow_mut();
             let count = ready.len() as u64;
-            let drawn = || self.random.borrow_mut().at(self.now_ns()).below(count) as usize;
+            let drawn = || self.random.borrow_mut().at(now_ns()).below(count) as usize;
             (count != 0).then(|| ready.swap_remove(drawn()))
         })
     }
 
     /// It is later, and whatever is due by now happens, as the supervisor's doing.
     fn pass_to(&self, now_ns: u64) {
-        self.now_ns.set(now_ns);
+        NOW_NS.set(now_ns);
         loop {
             let due = self.timers.borrow_mut().pop_due(now_ns);
             let Some(action) = due else { return };
@@ -356,7 +357,7 @@ impl Executor {
     fn occupy(&self, process: &Rc<Process>) {
         if process.turn_ns.get() != 0 {
             process.is_busy.set(true);
-            let end_ns = self.now_ns() + process.turn_ns.get();
+            let end_ns = now_ns() + process.turn_ns.get();
             let process = Rc::clone(process);
             self.timers.borrow_mut().add(end_ns, Action::Run(Box::new(move || process.end_turn())));
         }

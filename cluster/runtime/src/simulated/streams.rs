@@ -123,11 +123,6 @@ impl Moments {
         }
         &mut self.stream
     }
-
-    /// The stream of the moment that was asked for last.
-    pub(crate) fn last(&mut self) -> &mut Stream {
-        &mut self.stream
-    }
 }
 
 fn split_mix(state: &mut u64) -> u64 {

@@ -3,17 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::future::poll_fn;
-use std::mem;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::network;
 use super::world::{try_world, world};
-
-/// True time in nanoseconds since the run began.
-pub fn now_ns() -> u64 {
-    world().now_ns()
-}
+use super::{network, now_ns};
 
 /// Runs `action` on the supervisor `after` this moment, in true time. It happens even if the node
 /// that asked is dead by then: compare `incarnation` where that matters.
@@ -80,11 +74,18 @@ impl TimerId {
     }
 }
 
-/// **Invariant.** The first of the queue, if there is one, has not been cancelled. Others may have been: of those
+/// Timers for less than this are those of packets and disks, in nanoseconds.
+const SOON_NS: u64 = 4_000_000;
+/// A shorter queue keeps those that were cancelled until they are first.
+const KEPT_COUNT_MIN: usize = 128;
+
+/// **Invariant.** The first of each queue, if there is one, has not been cancelled. Others may have been: of those
 /// the place is empty, or another timer's by now.
 #[derive(Default)]
 pub(crate) struct Timers {
-    queue: BinaryHeap<Reverse<TimerId>>,
+    /// Those that were set for soon, and all others: the first are most of what happens and few at a time, and need
+    /// not make their way past hundreds of time-outs.
+    queues: [BinaryHeap<Reverse<TimerId>>; 2],
     actions: Vec<Option<(u64, Action)>>,
     free: Vec<usize>,
     sequence_next: u64,
@@ -103,19 +104,22 @@ impl Timers {
         let id = TimerId::new(at_ns, self.sequence_next, place);
         self.sequence_next += 1;
         self.actions[place] = Some((id.sequence(), action));
-        self.queue.push(Reverse(id));
+        self.queues[usize::from(now_ns() + SOON_NS < at_ns)].push(Reverse(id));
         id
     }
 
     /// When the next one is due.
     pub(crate) fn next_ns(&self) -> Option<u64> {
-        self.queue.peek().map(|first| first.0.at_ns())
+        self.first().map(TimerId::at_ns)
+    }
+
+    fn first(&self) -> Option<TimerId> {
+        let [soon, later] = &self.queues;
+        soon.peek().max(later.peek()).map(|first| first.0)
     }
 
     pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<Action> {
-        let due = self.next_ns().is_some_and(|at_ns| at_ns <= now_ns);
-        let Reverse(id) = due.then(|| self.queue.pop())??;
-        self.take(id)
+        self.take(self.first().filter(|first| first.at_ns() <= now_ns)?)
     }
 
     fn action(&mut self, id: TimerId) -> Option<&mut Action> {
@@ -128,24 +132,20 @@ impl Timers {
         self.action(id)?;
         let (_, action) = self.actions[id.place()].take()?;
         self.free.push(id.place());
-        while let Some(&Reverse(first)) = self.queue.peek()
-            && self.action(first).is_none()
-        {
-            self.queue.pop();
-        }
-        self.forget_cancelled();
-        Some(action)
-    }
-
-    /// Before they are more than the others: some would have been due in an hour.
-    fn forget_cancelled(&mut self) {
-        const COUNT_MIN: usize = 128;
         let count = self.actions.len() - self.free.len();
-        if COUNT_MIN.max(2 * count) < self.queue.len() {
-            let mut queue = mem::take(&mut self.queue);
-            queue.retain(|id| self.action(id.0).is_some());
-            self.queue = queue;
+        let is_set = |Reverse(id): &Reverse<TimerId>| {
+            self.actions[id.place()].as_ref().is_some_and(|set| set.0 == id.sequence())
+        };
+        for queue in &mut self.queues {
+            while queue.peek().is_some_and(|first| !is_set(first)) {
+                queue.pop();
+            }
+            // Before they are more than the others: some would have been due in an hour.
+            if KEPT_COUNT_MIN.max(2 * count) < queue.len() {
+                queue.retain(is_set);
+            }
         }
+        Some(action)
     }
 }
 

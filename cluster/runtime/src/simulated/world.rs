@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::NodeId;
 use super::clocks::Clock;
-use super::executor::{Executor, Work};
+use super::executor::{Executor, Work, now_ns};
 use super::network::Network;
 use super::nodes::{Failures, Node};
 use super::record::{Brief, Place, Recorder};
@@ -37,7 +37,7 @@ pub(crate) struct World {
 impl World {
     /// True time, in nanoseconds since the run began.
     pub(crate) fn now_ns(&self) -> u64 {
-        self.executor.now_ns()
+        now_ns()
     }
 
     pub(crate) fn timers(&self) -> RefMut<'_, Timers> {
@@ -96,6 +96,16 @@ pub(crate) fn end() -> Option<Rc<World>> {
 
 pub(crate) fn world() -> Rc<World> {
     try_world().expect("a simulated world exists: the code runs inside simulated::run")
+}
+
+/// A short look at the node whose turn it is.
+#[inline]
+pub(crate) fn with_this_node<T>(look: impl FnOnce(&Node) -> T) -> T {
+    WORLD.with_borrow(|world| {
+        let world =
+            world.as_ref().expect("a simulated world exists: the code runs inside simulated::run");
+        look(&world.nodes.borrow()[world.executor.this_node().0 as usize])
+    })
 }
 
 /// For destructors, which may run after the world is gone.

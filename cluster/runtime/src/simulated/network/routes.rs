@@ -2,8 +2,8 @@
 
 use super::tally::Tally;
 use crate::simulated::NodeId;
+use crate::simulated::now_ns;
 use crate::simulated::streams::{Moments, Purpose, Stream};
-use crate::simulated::timers::now_ns;
 
 /// What one directed link does to what is sent over it. Chances are per write, in parts per
 /// million.
@@ -69,14 +69,21 @@ impl Link {
 pub(super) struct Routes {
     seed: u64,
     default: Link,
+    loopback: Link,
     /// By both ends: from, then to.
-    states: Vec<Vec<Option<Box<Route>>>>,
+    states: Vec<Vec<Way>>,
     pub(super) tally: Tally,
+}
+
+/// Each is there only if it was ever needed.
+#[derive(Default)]
+struct Way {
+    settings: Option<Box<Link>>,
+    route: Option<Box<Route>>,
 }
 
 /// One directed link.
 pub(super) struct Route {
-    settings: Option<Link>,
     /// How many want it so that nothing gets through.
     blocks: u32,
     /// How often something was sent and met a block.
@@ -89,25 +96,31 @@ pub(super) struct Route {
 }
 
 impl Route {
-    fn new(seed: u64, from: NodeId, to: NodeId) -> Route {
+    #[cold]
+    fn new(seed: u64, from: NodeId, to: NodeId) -> Box<Route> {
         let random = Moments::new(seed, Purpose::Network, from.0 << 32 | to.0);
-        Route { settings: None, blocks: 0, held_up: 0, sent: 0, free_at_ns: 0, random }
+        Box::new(Route { blocks: 0, held_up: 0, sent: 0, free_at_ns: 0, random })
     }
 
     fn is_blocked(&self) -> bool {
         0 < self.blocks
     }
 
-    /// The link's randomness, of the moment in which the route was asked for.
+    /// The link's randomness.
     pub(super) fn random(&mut self) -> &mut Stream {
-        self.random.last()
+        self.random.at(now_ns())
+    }
+
+    /// See `Stream::chance`; most are 0, and cost nothing.
+    pub(super) fn chance(&mut self, parts_per_million: u32) -> bool {
+        parts_per_million != 0 && self.random().chance(parts_per_million)
     }
 }
 
 impl Routes {
     pub(super) fn new(seed: u64) -> Routes {
         let (default, tally) = (Link::default(), Tally::default());
-        Routes { seed, default, states: Vec::new(), tally }
+        Routes { seed, default, loopback: Link::loopback(), states: Vec::new(), tally }
     }
 
     pub(super) fn set_default(&mut self, link: Link) {
@@ -115,11 +128,11 @@ impl Routes {
     }
 
     pub(super) fn set(&mut self, from: NodeId, to: NodeId, link: Option<Link>) {
-        self.route(from, to).1.settings = link;
+        place(place(&mut self.states, from), to).settings = link.map(Box::new);
     }
 
     pub(super) fn link(&mut self, from: NodeId, to: NodeId) -> Link {
-        self.route(from, to).0
+        *self.route(from, to).0
     }
 
     /// Whether it is the first block of this link.
@@ -141,7 +154,7 @@ impl Routes {
     pub(super) fn unblock_all(&mut self) -> Vec<(NodeId, NodeId)> {
         let mut blocked = Vec::new();
         for (from, routes) in (0..).zip(&mut self.states) {
-            for (to, route) in (0..).zip(routes) {
+            for (to, Way { route, .. }) in (0..).zip(routes) {
                 if let Some(route) = route.as_mut().filter(|route| route.is_blocked()) {
                     route.blocks = 0;
                     blocked.push((NodeId(from), NodeId(to)));
@@ -172,7 +185,7 @@ impl Routes {
 
     /// If anybody has ever used it.
     fn used(&self, from: NodeId, to: NodeId) -> Option<&Route> {
-        self.states.get(from.0 as usize)?.get(to.0 as usize)?.as_deref()
+        self.states.get(from.0 as usize)?.get(to.0 as usize)?.route.as_deref()
     }
 
     /// How long a packet of a few bytes takes, in nanoseconds.
@@ -180,7 +193,7 @@ impl Routes {
         let (link, route) = self.route(from, to);
         let mut latency_us = link.latency_us + route.random().below(link.jitter_us + 1);
         let mut tail_us = 0;
-        if route.random().chance(link.tail_ppm) {
+        if route.chance(link.tail_ppm) {
             let doublings = route.random().next_u64().trailing_zeros().min(4);
             tail_us = route.random().below(link.tail_us + 1) << doublings;
             latency_us += tail_us;
@@ -201,8 +214,8 @@ impl Routes {
         }
         let mut attempt = 0;
         route.sent += 1;
-        while attempt < 8 && route.random().chance(link.loss_ppm) {
-            transfer_ns += backoff_ns(&link, attempt);
+        while attempt < 8 && route.chance(link.loss_ppm) {
+            transfer_ns += backoff_ns(link, attempt);
             attempt += 1;
         }
         self.tally.sent += u64::from(from != to);
@@ -211,12 +224,12 @@ impl Routes {
         transfer_ns
     }
 
-    pub(super) fn route(&mut self, from: NodeId, to: NodeId) -> (Link, &mut Route) {
-        let place = place(place(&mut self.states, from), to);
-        let route = place.get_or_insert_with(|| Box::new(Route::new(self.seed, from, to)));
-        route.random.at(now_ns());
-        let ordinary = if from == to { Link::loopback() } else { self.default };
-        (route.settings.unwrap_or(ordinary), route)
+    #[inline]
+    pub(super) fn route(&mut self, from: NodeId, to: NodeId) -> (&Link, &mut Route) {
+        let Way { settings, route } = place(place(&mut self.states, from), to);
+        let route = route.get_or_insert_with(|| Route::new(self.seed, from, to));
+        let ordinary = if from == to { &self.loopback } else { &self.default };
+        (settings.as_deref().unwrap_or(ordinary), route)
     }
 }
 

@@ -64,7 +64,7 @@ impl Network {
         let spare = buffer.capacity() - buffer.len();
         let mut room = spare;
         let (link, route) = self.routes.route(there, here);
-        if route.random().chance(link.fragment_ppm) {
+        if route.chance(link.fragment_ppm) {
             room = 1 + route.random().below(room as u64) as usize;
         }
         let mut size = 0;
@@ -110,7 +110,7 @@ impl Network {
             side.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        if route.random().chance(link.reset_ppm) {
+        if route.chance(link.reset_ppm) {
             self.routes.tally.resets += 1;
             self.reset(world, end.connection);
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -119,14 +119,14 @@ impl Network {
         side.outbound.outstanding += size;
         let mut data = BytesMut::from(&bytes[..size]);
         let mut corruptions = 0;
-        if connection.framed && route.random().chance(link.corrupt_ppm) {
+        if connection.framed && route.chance(link.corrupt_ppm) {
             let bit = route.random().below(size as u64 * 8);
             data[(bit / 8) as usize] ^= 1 << (bit % 8);
             corruptions = 1;
             world.record("corrupt", from, &end);
         }
         let mut data = data.freeze();
-        let splits = 1 < size && route.random().chance(link.fragment_ppm);
+        let splits = 1 < size && route.chance(link.fragment_ppm);
         let first = splits.then(|| 1 + route.random().below(size as u64 - 1) as usize);
         self.routes.tally.corruptions += corruptions;
         self.routes.tally.short_writes += u64::from(size < bytes.len());
@@ -148,9 +148,9 @@ impl Network {
         let (link, route) = self.routes.route(from, to);
         let outbound = &mut connection.sides[end.side].outbound;
         let mut again = outbound.held.take();
-        if route.random().chance(link.duplicate_ppm) {
+        if route.chance(link.duplicate_ppm) {
             let copy = Bytes::copy_from_slice(bytes);
-            if again.is_none() && route.random().chance(500_000) {
+            if again.is_none() && route.chance(500_000) {
                 again = Some(copy);
             } else {
                 outbound.held = Some(copy);

@@ -26,8 +26,11 @@ fn the_queue_does_what_an_ordered_map_does() {
         }
         assert!(timers.pop_due(now_ns).is_none());
         assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
-        assert!(timers.queue.len() <= 1_024.max(2 * model.len() + 1), "{}", timers.queue.len());
+        for queue in &timers.queues {
+            assert!(queue.len() <= 1_024.max(2 * model.len() + 1), "{}", queue.len());
+        }
     }
+    assert!(SOON_NS < now_ns, "both queues were used");
 }
 
 fn connection(action: Option<Action>) -> Option<u64> {
