@@ -76,6 +76,8 @@ pub enum Bug {
     /// What lies in the right segment is believed, at whatever offset it was meant to be (`format::chunk`,
     /// `format::record`).
     MisdirectedWriteAccepted,
+    /// Chunks are written before the superblock says that the log may get so far (`log::reach`).
+    ReachNotAwaited,
 }
 
 impl Bug {
@@ -111,6 +113,7 @@ impl Bug {
         Bug::EvictedStaysKnown,
         Bug::OrderMissesSplit,
         Bug::MisdirectedWriteAccepted,
+        Bug::ReachNotAwaited,
     ];
 
     /// Whether clients of a cluster can run into it. The others need more keys or more memory than a
@@ -118,6 +121,7 @@ impl Bug {
     /// finds them all.
     pub fn shows_in_a_cluster(self) -> bool {
         let hidden = [
+            Bug::ReachNotAwaited,
             Bug::DataKeyOutlivesProcess,
             Bug::WrongPlaceDecrypted,
             Bug::FieldsNotAuthenticated,
@@ -163,6 +167,7 @@ impl Bug {
             Bug::EvictedStaysKnown => "evicted-stays-known",
             Bug::OrderMissesSplit => "order-misses-split",
             Bug::MisdirectedWriteAccepted => "misdirected-write-accepted",
+            Bug::ReachNotAwaited => "reach-not-awaited",
         }
     }
 }

@@ -41,7 +41,7 @@ pub use self::space::{Mark, Pin};
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, Completion, Disk, Operation, Ticket};
 use crate::error::{EngineError, ReadError};
-use crate::format::superblock::Superblock;
+use crate::format::superblock::{Reach, Superblock};
 use crate::limits::{
     ASIDE_PENDING_SIZE_MAX, CHUNK_HEADER_SIZE, PENDING_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX,
 };
@@ -54,6 +54,7 @@ mod fetch;
 mod gather;
 mod keyring;
 mod open;
+mod reach;
 mod reads;
 mod records;
 mod recovery;
@@ -127,6 +128,8 @@ fn is_planted_between() -> bool {
 pub struct Engine {
     conversation: Conversation,
     superblock: Superblock,
+    /// As the disk has it.
+    reach: Reach,
     segments: Segments,
     keyring: Keyring,
     log: Lane,
@@ -194,6 +197,7 @@ impl Engine {
         let status = EngineStatus { disk: conversation.disk.name(), ..EngineStatus::default() };
         Engine {
             conversation,
+            reach: superblock.reach.unwrap_or_default(),
             superblock,
             segments,
             keyring,
@@ -449,12 +453,15 @@ impl Engine {
         let awaited = side == Side::Log || lane.gather.is_ample() || hurry;
         let ready = lane.gather.ready().filter(|_| awaited && lane.group.is_none());
         let Some(segment) = ready.filter(|&segment| self.segments.exists(segment)) else { return };
-        let recycled = self.segments.is_recycled(segment);
+        let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(side, segment));
         self.groups += 1;
         let number = self.groups;
         let lane = self.lane(side);
         let mut writes = Vec::new();
-        lane.gather.start_group(durable, recycled, &mut writes);
+        lane.gather.start_group(durable, recycled, end_max, &mut writes);
+        if writes.is_empty() {
+            return;
+        }
         let one_step = writes.len() == 1 && !is_planted_between();
         lane.group = Some(Group { number, writes_left: writes.len(), flushing: one_step });
         for write in writes {

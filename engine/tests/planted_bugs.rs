@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use evenkeel_engine::bugs::{Bug, plant};
-use model::{Dress, at_rest, damage, endurance, keep, power, room};
+use model::{Dress, at_rest, damage, endurance, keep, power, reach, room};
 
 type Check = fn(u64) -> Result<(), String>;
 
@@ -29,6 +29,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("lives", |seed| power::check_lives(Dress::of(seed), seed)),
     ("compaction", |seed| keep::check_compaction(Dress::of(seed), seed).map(drop)),
     ("random damage", |seed| damage::check_random_damage(Dress::of(seed), seed).map(drop)),
+    ("holes before the reach", |seed| reach::check_holes(Dress::of(seed), seed)),
     ("key streams", at_rest::check_key_streams),
     ("copies of a folder", at_rest::check_copies),
     ("forged records", at_rest::check_forgery),

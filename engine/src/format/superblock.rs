@@ -28,7 +28,10 @@
 //!    184    12  wrap_nonce
 //!    196    32  wrapped_key        the directory key, encrypted
 //!    228    16  wrap_tag
-//!    244     …  zeros
+//!    244     4  reach_frontier     no later segment was written to; 0: unknown, as older releases leave it
+//!    248     4  reach_segment      no chunk of the log's order ends behind this place
+//!    252     4  reach_offset
+//!    256     …  zeros
 //! ```
 //!
 //! The file has two copies of 4096 bytes, and a write touches one of them; all that is not zero is in
@@ -51,9 +54,10 @@ const START_OFFSET: usize = NAME_OFFSET + NAME_SIZE_MAX;
 const CIPHER_OFFSET: usize = START_OFFSET + 16;
 const CIPHER_AES_256_GCM: u8 = 1;
 const WRAP_OFFSET: usize = CIPHER_OFFSET + 8;
+const REACH_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
 
-const _: () = assert!(WRAP_OFFSET == 176);
-const _: () = assert!(WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE <= super::SECTOR_SIZE);
+const _: () = assert!(WRAP_OFFSET == 176 && REACH_OFFSET == 244);
+const _: () = assert!(REACH_OFFSET + 12 <= super::SECTOR_SIZE);
 
 /// See the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +73,25 @@ pub(crate) struct Superblock {
     pub(crate) start: Option<Start>,
     /// There if the directory is encrypted, from its first record on.
     pub(crate) wrap: Option<Wrap>,
+    /// There if whoever wrote this has kept to it.
+    pub(crate) reach: Option<Reach>,
+}
+
+/// How far anything may have been written: recovery need not look for more.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Reach {
+    /// The last segment, of either lane.
+    pub(crate) frontier: u32,
+    /// With `offset`: where the log's order ends at the latest.
+    pub(crate) segment: u32,
+    pub(crate) offset: u32,
+}
+
+impl Reach {
+    /// Whether a chunk of the log's order may end at this place.
+    pub(crate) fn covers(self, segment: u32, end: u64) -> bool {
+        (segment, end) <= (self.segment, u64::from(self.offset))
+    }
 }
 
 /// Where replay begins.
@@ -140,6 +163,10 @@ impl Superblock {
             put(&mut copy, WRAP_OFFSET + 20, &wrap.sealed);
             put(&mut copy, WRAP_OFFSET + 52, &wrap.tag);
         }
+        let reach = self.reach.unwrap_or_default();
+        put(&mut copy, REACH_OFFSET, &reach.frontier.to_le_bytes());
+        put(&mut copy, REACH_OFFSET + 4, &reach.segment.to_le_bytes());
+        put(&mut copy, REACH_OFFSET + 8, &reach.offset.to_le_bytes());
         let checksum = crc32fast::hash(&copy[4..]);
         put(&mut copy, 0, &checksum.to_le_bytes());
         copy
@@ -185,6 +212,7 @@ impl Superblock {
             sealed: array_at(copy, WRAP_OFFSET + 20),
             tag: array_at(copy, WRAP_OFFSET + 52),
         };
+        let [frontier, segment, offset] = [0, 4, 8].map(|at| u32_at(copy, REACH_OFFSET + at));
         let has_start = start.segment != 0 && start.sequence != 0;
         Ok(Superblock {
             generation: u64_at(copy, 16),
@@ -195,6 +223,7 @@ impl Superblock {
             tail: (copy[14] == 1).then_some(tail),
             start: has_start.then_some(start),
             wrap: (copy[CIPHER_OFFSET] == CIPHER_AES_256_GCM).then_some(wrap),
+            reach: (frontier != 0).then_some(Reach { frontier, segment, offset }),
         })
     }
 }
@@ -213,7 +242,8 @@ pub(crate) fn choose(file: &[u8]) -> Result<(Superblock, usize), SuperblockError
     match copies {
         [Ok(first), Ok(second)] if first.generation < second.generation => Ok((second, 2)),
         [Ok(first), Ok(_)] => Ok((first, 2)),
-        [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => Ok((copy, 1)),
+        // The other one may have reached further.
+        [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => Ok((Superblock { reach: None, ..copy }, 1)),
         [Err(SuperblockError::Blank), Err(SuperblockError::Blank)] => Err(SuperblockError::Blank),
         [Err(_), Err(_)] => Err(SuperblockError::Damaged),
     }

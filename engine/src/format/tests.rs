@@ -87,6 +87,7 @@ fn a_superblock_is_the_bytes_of_the_table() {
         tail: Some(Tail { segment: 7, offset: 4096, number: 8, checksum: 9 }),
         start: Some(Start { segment: 5, offset: 8192, sequence: 4 }),
         wrap: None,
+        reach: None,
     };
     let copy = superblock.encode();
     let mut expected = b"EVENKEEL\x03\x00\x01\x04".to_vec();
@@ -156,7 +157,7 @@ fn an_encrypted_chunk_has_its_salt_in_its_header() {
 }
 
 #[test]
-fn the_superblock_has_the_wrap_of_a_directory_key() {
+fn the_superblock_has_the_wrap_of_a_directory_key_and_the_reach() {
     let superblock = Superblock {
         generation: 3,
         identity: Identity { cluster: 1, node: 2, name: "oslo".to_owned() },
@@ -171,10 +172,15 @@ fn the_superblock_has_the_wrap_of_a_directory_key() {
             sealed: [3; KEY_SIZE],
             tag: [4; 16],
         }),
+        reach: Some(superblock::Reach {
+            frontier: 0x0505_0505,
+            segment: 0x0606_0606,
+            offset: 0x0707_0707,
+        }),
     };
     let mut copy = superblock.encode().to_vec();
     let mut expected = vec![1, 0, 0, 0, 0, 0, 0, 0];
-    for (byte, count) in [(1, 8), (2, 12), (3, 32), (4, 16), (0, 12)] {
+    for (byte, count) in [(1, 8), (2, 12), (3, 32), (4, 16), (5, 4), (6, 4), (7, 4)] {
         expected.extend_from_slice(&vec![byte; count]);
     }
     assert_eq!(copy[168..256], expected);

@@ -1,5 +1,5 @@
-//! What is written to the superblock while the engine runs: how far the log is durable, where replay
-//! begins, and that it ended well. One at a time.
+//! What is written to the superblock while the engine runs: how far the log is durable, how far it may
+//! get, where replay begins, and that it ended well. One at a time.
 //!
 //! Invariant: a checkpoint is written only when all that it refers to is durable, and what it makes
 //! superfluous is given up only when both copies have it.
@@ -29,6 +29,7 @@ pub struct Checkpoint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Errand {
     Watermark,
+    Reach,
     Checkpoint(Vec<u32>),
     Close,
 }
@@ -104,6 +105,9 @@ impl Engine {
             });
             self.errand = Some((Errand::Checkpoint(victims), COPIES));
             self.write_super();
+        } else if self.wants_reach() {
+            self.errand = Some((Errand::Reach, 1));
+            self.write_super();
         } else if self.closing && self.log.gather.is_idle() && self.aside.gather.is_idle() {
             assert!(
                 self.log.durable == self.log.gather.cursor().sequence,
@@ -117,6 +121,7 @@ impl Engine {
 
     pub(super) fn continue_errand(&mut self) {
         let (errand, left) = self.errand.take().expect("somebody wrote the superblock");
+        self.reach = self.superblock.reach.expect("every errand says how far");
         if 1 < left {
             self.errand = Some((errand, left - 1));
             self.write_super();
@@ -124,6 +129,7 @@ impl Engine {
         }
         match errand {
             Errand::Watermark => self.status.watermarks += 1,
+            Errand::Reach => (),
             Errand::Checkpoint(victims) => {
                 self.status.checkpoints += 1;
                 self.segments.settle();
@@ -140,6 +146,7 @@ impl Engine {
     /// Writes the next generation.
     fn write_super(&mut self) {
         self.superblock.durable_upto = self.superblock.durable_upto.max(self.log.durable);
+        self.superblock.reach = Some(self.next_reach());
         self.superblock.generation += 1;
         let (offset, buffer) = (self.superblock.offset(), self.superblock.encode());
         let write = Operation::Write { area: Area::Super, offset, buffer };

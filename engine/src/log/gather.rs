@@ -103,6 +103,11 @@ impl Gather {
         self.cursor
     }
 
+    /// A chunk is closed at so many bytes.
+    pub(super) fn chunk_size_max(&self) -> usize {
+        self.chunk_size_max
+    }
+
     /// What it was given so far.
     pub(super) fn counts(&self) -> Counts {
         self.packer.counts
@@ -203,11 +208,12 @@ impl Gather {
         segment.filter(|_| self.written.is_empty())
     }
 
-    /// Turns the chunks that come next, all of one segment, into writes.
+    /// Turns the chunks that come next, all of one segment, into writes: those that end by `end_max`.
     pub(super) fn start_group(
         &mut self,
         durable: u64,
         recycled: bool,
+        end_max: u64,
         writes: &mut Vec<Operation>,
     ) {
         assert!(self.written.is_empty(), "one group is written at a time");
@@ -215,12 +221,13 @@ impl Gather {
         let group_size_max = if self.author.aside { ASIDE_GROUP_SIZE_MAX } else { GROUP_SIZE_MAX };
         let mut size = 0;
         while let Some(next) = self.filling.front() {
-            size += chunk::chunk_size(next.payload.len());
+            let chunk_size = chunk::chunk_size(next.payload.len());
+            size += chunk_size;
             let same = self.written.last().is_none_or(|last| {
                 let fits = size <= group_size_max && !whim(Whim::ChunkByChunk);
                 last.place.segment == next.place.segment && fits
             });
-            if !same {
+            if !same || end_max < u64::from(next.place.offset) + chunk_size as u64 {
                 break;
             }
             let next = self.filling.pop_front().expect("looked at just now");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conversation::Conversation;
 use super::gather::{Author, Cursor, Gather};
 use super::keyring::Keyring;
-use super::recovery::{Recovered, Recovery};
+use super::recovery::{Recovered, Recovery, tail_of};
 use super::segments::{Segments, is_full};
 use super::{Engine, Opened, Options};
 use crate::bugs::{Bug, planted};
@@ -13,7 +13,7 @@ use crate::disk::{Area, BLOCK_SIZE, Disk};
 use crate::error::{AreaName, EngineError};
 use crate::format::FORMAT;
 use crate::format::pack::Packer;
-use crate::format::superblock::{self, SUPER_SIZE, Superblock, SuperblockError, Tail};
+use crate::format::superblock::{self, Reach, SUPER_SIZE, Superblock, SuperblockError, Tail};
 use crate::keys::{DirectoryKey, Encryption, Salt};
 use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_MAX, SEGMENT_SIZE_MIN};
 use crate::record::{Record, Replay, Sequence};
@@ -55,6 +55,7 @@ pub(super) async fn create(
         tail: Some(Tail { segment: 1, offset: 0, number: 0, checksum: 0 }),
         start: None,
         wrap,
+        reach: None,
     };
     write_superblock(&mut conversation, &mut superblock).await?;
     write_superblock(&mut conversation, &mut superblock).await?;
@@ -176,6 +177,7 @@ async fn establish(
     }
     superblock.durable_upto = superblock.durable_upto.max(cursor.sequence);
     superblock.tail = None;
+    superblock.reach = Some(reach_at(cursor, recovered.used, &recovered.blank));
     write_superblock(&mut conversation, &mut superblock).await?;
     write_superblock(&mut conversation, &mut superblock).await?;
     make_room(&mut conversation, options, &mut segments, cursor).await?;
@@ -200,6 +202,12 @@ async fn establish(
     let aside = Gather::new(aside, packer(), options.chunk_size, nowhere);
     let engine = Engine::new(conversation, superblock, segments, keyring, gather, aside);
     Ok((engine, opened))
+}
+
+/// Before anything is written. Until they have other numbers, `blank` files may hold remains of a write.
+fn reach_at(cursor: Cursor, used: u32, blank: &[u32]) -> Reach {
+    let Tail { segment, offset, .. } = tail_of(cursor);
+    Reach { frontier: blank.iter().copied().fold(used, u32::max), segment, offset }
 }
 
 /// Makes the first segment to write into. Without room for it the engine opens nevertheless: it reads.

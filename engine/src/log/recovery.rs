@@ -14,14 +14,12 @@
 //! the log ends before it.
 //!
 //! Once a checkpoint is in effect the log is read from its start on only, and without the segments
-//! written aside: what lies elsewhere is found by its place.
+//! written aside: what lies elsewhere is found by its place. Nothing is looked for beyond the superblock's reach,
+//! unless something is found there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use super::conversation::Conversation;
-use super::fetch::{self, Fetch, Stretch};
 use super::gather::Cursor;
 use super::keyring::Keyring;
 use super::records::{Found, Taken};
@@ -31,10 +29,14 @@ use crate::Location;
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, BLOCK_SIZE};
 use crate::error::{AreaName, EngineError};
+use crate::format::FORMAT;
 use crate::format::chunk::{self, Extent, Header};
 use crate::format::superblock::{Start, Superblock, Tail};
-use crate::format::{FORMAT, Place, record};
-use crate::record::{Record, Sequence};
+use crate::record::Sequence;
+
+#[cfg(test)]
+mod tests;
+mod wanted;
 
 /// What was found.
 #[derive(Debug)]
@@ -198,16 +200,16 @@ impl<'a> Recovery<'a> {
     /// anything, 0 if none does.
     async fn survey(&mut self) -> u32 {
         let mut used = 0;
-        let mut segments = Vec::new();
+        let (mut segments, mut blank) = (Vec::new(), Vec::new());
         for (segment, size) in std::mem::take(&mut self.segments) {
-            let spare = self.superblock.tail.is_some_and(|tail| tail.segment < segment);
+            let spare = self.superblock.reach.is_some_and(|reach| reach.frontier < segment);
             let first = self.window.first_header(segment, size, !spare).await;
+            // Of a spare file only the first block was looked at: behind it there may be anything.
+            if first.recycled || spare && !first.written {
+                self.recycled.insert(segment);
+            }
             if !first.written {
-                // Of a spare file only the first block was looked at: behind it there may be anything.
-                if first.recycled || spare {
-                    self.recycled.insert(segment);
-                }
-                self.blank.push(segment);
+                blank.push((segment, first.recycled));
                 continue;
             }
             used = segment;
@@ -216,9 +218,6 @@ impl<'a> Recovery<'a> {
                 self.incarnations.insert(segment, header.place.incarnation);
                 self.keyring.learn(&header);
                 self.starts.insert(header.place.incarnation, header.incarnation_start);
-            }
-            if first.recycled {
-                self.recycled.insert(segment);
             }
             if header.is_some_and(|header| header.aside) {
                 self.asides.insert(segment);
@@ -230,8 +229,8 @@ impl<'a> Recovery<'a> {
         self.segments = segments;
         // A header may be lost of a write whose other sectors are there: such a file gets another
         // number, so that no offset is written twice.
-        let recycled = &self.recycled;
-        self.blank.retain(|blank| *blank < used || recycled.contains(blank));
+        blank.retain(|&(segment, recycled)| segment < used || recycled);
+        self.blank = blank.into_iter().map(|(segment, _)| segment).collect();
         used
     }
 
@@ -253,6 +252,9 @@ impl<'a> Recovery<'a> {
             }
             let here = Position { segment, offset };
             let next = match self.examine(segment, size, offset).await {
+                Extent::Blank | Extent::BadBlock { torn: true } if self.is_beyond_reach(here) => {
+                    return Ok(true);
+                }
                 Extent::Blank => Next::Block,
                 Extent::Stale => self.on_bad_block(here, false),
                 Extent::OtherFormat(found) => return Err(newer(segment, found)),
@@ -330,6 +332,16 @@ impl<'a> Recovery<'a> {
         let incarnation = self.incarnations.get(&segment);
         let end = incarnation.and_then(|&incarnation| self.start_after(incarnation));
         end.is_some_and(|end| end <= self.cursor.sequence + 1)
+    }
+
+    /// Whether nothing was written from here on. Not if the superblock is older than the log, as after a write of it
+    /// that was lost, or if records are known to be missing.
+    fn is_beyond_reach(&self, here: Position) -> bool {
+        let Some(reach) = self.superblock.reach else { return false };
+        here.segment == reach.segment
+            && u64::from(reach.offset) <= here.offset
+            && reach.covers(self.cursor.segment, self.cursor.offset)
+            && !self.is_proved(self.cursor.sequence + 1)
     }
 
     fn on_bad_block(&mut self, here: Position, torn: bool) -> Next {
@@ -501,64 +513,6 @@ impl<'a> Recovery<'a> {
                 last,
             );
         }
-    }
-
-    /// Records that the checkpoint refers to, from wherever they are. While some are looked at, the next ones are
-    /// on their way.
-    async fn fetch(&mut self, wanted: &[Location]) {
-        let (mut batch, mut rest) = wanted.split_at(fetch::batch_len(wanted));
-        let mut fetch = self.begin_fetch(batch);
-        while !batch.is_empty() {
-            let fetched = self.window.end_fetch(fetch).await;
-            let (next, others) = rest.split_at(fetch::batch_len(rest));
-            fetch = self.begin_fetch(next);
-            batch.iter().for_each(|location| self.on_fetched(*location, fetched.bytes(*location)));
-            (batch, rest) = (next, others);
-        }
-    }
-
-    fn begin_fetch(&mut self, batch: &[Location]) -> Fetch {
-        let there = batch.iter().copied().filter(|location| self.is_there(*location));
-        let there: Vec<Location> = there.collect();
-        self.window.begin_fetch(&there)
-    }
-
-    fn on_fetched(&mut self, location: Location, bytes: Option<Bytes>) {
-        let Location { segment, offset, .. } = location;
-        let key = self.keyring.key(segment, None).map(|key| &**key);
-        let incarnation = self.incarnations.get(&segment).copied().unwrap_or_default();
-        let place = Place { incarnation, segment, offset };
-        let read = bytes.and_then(|bytes| {
-            let frame = record::decode(&bytes, place).ok()?;
-            let Record { kind, stream, .. } = *frame.stored();
-            Some((kind, stream, frame.fold(key, &bytes).ok()?))
-        });
-        match read {
-            Some((kind, stream, payload)) => {
-                self.replay.fetched(kind, stream, payload, location);
-            }
-            None => self.lost.push(location),
-        }
-    }
-
-    /// Records that were wanted, are damaged, and are needed still.
-    fn report_lost(&mut self) {
-        let needed = self.lost.drain(..).filter(|location| self.replay.needs(*location));
-        self.damaged.extend(needed.map(|Location { segment, offset, size }| DamagedRange {
-            segment,
-            offset: u64::from(offset),
-            size: u64::from(size),
-            first: Sequence(0),
-            last: Sequence(0),
-            acknowledged: true,
-        }));
-    }
-
-    /// Whether the log has such a place, and it is known who wrote there.
-    fn is_there(&self, location: Location) -> bool {
-        let end = Stretch::of(location).end;
-        let has_end = self.sizes.get(&location.segment).is_some_and(|&size| end <= size);
-        has_end && location.size != 0 && self.incarnations.contains_key(&location.segment)
     }
 
     /// Nothing follows. Is that all there was?

@@ -21,6 +21,9 @@ use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
 use crate::error::EngineError;
 use crate::whims::{Whim, whim};
 
+#[cfg(test)]
+mod tests;
+
 /// Files kept for reuse where nothing limits the log, beyond the eighth part of it; more are removed.
 const FREE_COUNT_MIN: usize = 4;
 /// The disk may fill up without notice, and before the log's limit: segments kept in reserve, one for two that are in
@@ -400,6 +403,11 @@ impl Segments {
     /// Numbers up to this one may have been claimed in an earlier life.
     pub(super) fn pass(&mut self, segment: u32) {
         self.frontier = self.frontier.max(segment);
+    }
+
+    /// The highest number claimed.
+    pub(super) fn frontier(&self) -> u32 {
+        self.frontier
     }
 
     pub(super) fn has_spare(&self) -> bool {

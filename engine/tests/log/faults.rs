@@ -114,6 +114,23 @@ fn what_is_written_aside_first_leaves_the_log_its_first_segment() {
     assert_eq!(replayed.0.len(), 20);
 }
 
+/// Goal: one lost block does not cost a segment. Method: the first one of what was written aside, behind the log's
+/// last segment, after a clean stop.
+#[test]
+fn a_segment_behind_the_log_is_not_taken_for_spare() {
+    let (disk, mut life) = fresh();
+    life.append_payload(b"first").expect("room");
+    let (kind, stamp, payload) = (RecordKind::Moved, [0, 0], &[7; 6000]);
+    let record = Record { kind, stream: 1, position: 0, stamp, commit: 0, payload };
+    let [_, last] = [(); 2].map(|()| life.engine.append_aside(&record).expect("room").1);
+    drive(life.engine.close()).expect("there is power").expect("a sound disk");
+    disk.overwrite(Area::Segment(last.segment), 0, &[0; BLOCK_SIZE]);
+    let (mut engine, ..) = open(&disk, options()).expect("there is power").expect("a sound log");
+    let ticket = engine.read(last);
+    let events = settle(&mut engine).expect("a sound disk");
+    assert_eq!(events, [Event::Read { ticket, result: Ok(payload.to_vec().into()) }]);
+}
+
 #[test]
 fn records_wait_for_one_flush_together() {
     let mut random = Random::new(3);

@@ -4,7 +4,7 @@ use evenkeel_engine::Engine;
 use evenkeel_engine::disk::Area;
 
 use crate::model::damage::{self, check_account, holes, sound_log};
-use crate::model::{Dress, Random, Replayed, at_rest, drive, keep, power};
+use crate::model::{Dress, Random, Replayed, at_rest, drive, keep, power, reach};
 
 fn seeds(count: u64, check: impl Fn(Dress, u64) -> Result<(), String>) {
     for seed in 1..=count {
@@ -89,6 +89,11 @@ fn random_damage_is_reported_and_nothing_is_ever_wrong() {
         reported += found.unwrap_or_else(|error| panic!("{error}"));
     }
     assert!(300 < reported, "the damage hits something, not {reported} times");
+}
+
+#[test]
+fn no_hole_hides_anything_beyond_the_reach() {
+    seeds(60, reach::check_holes);
 }
 
 #[test]

@@ -18,6 +18,7 @@ pub(crate) mod damage;
 pub(crate) mod endurance;
 pub(crate) mod keep;
 pub(crate) mod power;
+pub(crate) mod reach;
 pub(crate) mod room;
 pub(crate) mod upkeep;
 

@@ -10,6 +10,9 @@
 use super::shadow::{ITEM_BYTES, Shadow};
 use super::{LFU_YOUNG_PERCENT, Rule, S3_YOUNG_PERCENT};
 
+#[cfg(test)]
+mod tests;
+
 /// Who may rule.
 const CANDIDATES: [Rule; 4] =
     [Rule::S3Fifo(S3_YOUNG_PERCENT), Rule::S3Fifo(30), Rule::Lru, Rule::Lfu(LFU_YOUNG_PERCENT)];

@@ -1,0 +1,57 @@
+//! What the superblock says of how far the log may have got.
+
+use evenkeel_engine::disk::memory::MemoryDisk;
+use evenkeel_engine::disk::{Area, BLOCK_SIZE};
+
+use super::damage::holes;
+use super::{Dress, Ledger, Life, Random, open, options};
+
+/// Goal: a restart that stops at the reach finds all that one does which reads everything. Method: power fails at
+/// any moment of any life; every stretch of blocks in turn is lost from each segment; the log is opened with its
+/// reach and without.
+pub(crate) fn check_holes(dress: Dress, seed: u64) -> Result<(), String> {
+    let random = &mut Random::new(seed);
+    let mut disk = MemoryDisk::new();
+    for _ in 0..=random.below(2) {
+        let opened = open(&disk, options(dress)).expect("there is power");
+        let (engine, ..) = opened.map_err(|error| error.to_string())?;
+        disk.shuffle(random.next());
+        disk.fail_power_after(random.below(30));
+        Life::new(engine, Ledger::default()).work(random, 10)?;
+        disk = disk.power_cut(|area, _| area != Area::Super);
+    }
+    for (area, _) in disk.sizes().into_iter().filter(|(area, _)| *area != Area::Super) {
+        let bytes = disk.bytes(area);
+        let end = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        let blocks = || (0..end).step_by(BLOCK_SIZE);
+        for (from, to) in blocks().flat_map(|from| blocks().map(move |to| (from, to))) {
+            let found = |knows_reach: bool| {
+                let disk = disk.power_cut(|_, _| true);
+                disk.overwrite(area, from, &vec![0; to - from]);
+                if !knows_reach {
+                    forget_reach(&disk);
+                }
+                let opened = open(&disk, holes(dress)).expect("there is power");
+                opened.map(|(_, opened, _)| opened).map_err(|error| error.to_string())
+            };
+            if from <= to && found(true)? != found(false)? {
+                let (with, without) = (found(true), found(false));
+                return Err(format!(
+                    "seed {seed}, {area:?} {from}..{to}: {with:?}, not {without:?}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// As a release would leave it that knows of none.
+fn forget_reach(disk: &MemoryDisk) {
+    let mut file = disk.bytes(Area::Super);
+    for copy in file.chunks_mut(BLOCK_SIZE) {
+        copy[244..256].fill(0);
+        let checksum = crc32fast::hash(&copy[4..]);
+        copy[..4].copy_from_slice(&checksum.to_le_bytes());
+    }
+    disk.overwrite(Area::Super, 0, &file);
+}
