@@ -2,6 +2,7 @@
 //! run. Builds the simulated world once, as `cargo sim` does, and runs its binary.
 #![cfg(not(madsim))]
 
+use evenkeel_sim::capsule::{Asked, Capsule};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -55,10 +56,12 @@ fn a_capsule_replays() {
 fn by_its_decision_log_a_run_is_the_same() {
     let path = scratch("log.json");
     let path = path.to_str().unwrap();
-    for (seed, scenario) in [("3", "swarm"), ("1", "redirect"), ("1", "hung-followers")] {
+    let plain = [("3", "swarm"), ("1", "redirect"), ("1", "hung-followers")];
+    let company = ["cache-on-disk", "short-lives", "ranges", "late-copies", "tallies", "renewals"];
+    for (seed, scenario) in plain.into_iter().chain(company.map(|scenario| ("1", scenario))) {
         let world = ["run", seed, "--scenario", scenario, "--planted", "canary"];
         let (_, first) = sim(&[&world[..], &["--requests", "--capsule", path]].concat());
-        assert!(std::fs::read_to_string(path).unwrap().contains("\"shape\":"), "no requests");
+        assert!(std::fs::read_to_string(path).unwrap().contains("\"steps\":"), "no requests");
         let (_, again) = sim(&["replay", path]);
         assert_eq!(value(&first, "hash"), value(&again, "hash"), "{scenario}:\n{again}");
     }
@@ -90,6 +93,27 @@ fn a_failure_shrinks() {
     let (is_ok, again) = sim(&["replay", path]);
     assert!(!is_ok, "{again}");
     assert_eq!(value(&first, "oracle"), value(&again, "oracle"), "{again}");
+}
+
+/// Goal: the company asks for what the file says and for nothing else, and that is counted. Method: a failure that only
+/// those see who renew keys, shrunk; then the same file without its requests.
+#[test]
+fn what_the_company_asks_shrinks_too() {
+    let path = scratch("company.json");
+    let path = path.to_str().unwrap();
+    let world = ["2", "--scenario", "renewals", "--planted", "node/unsure-place-counts"];
+    let (is_ok, text) = sim(&[&["shrink"], &world[..], &["--out", path, "--enough"]].concat());
+    assert!(is_ok, "{text}");
+    let mut small = Capsule::parse(&std::fs::read_to_string(path).unwrap()).unwrap();
+    let count: usize = small.requests.iter().flatten().map(Asked::request_count).sum();
+    assert!(
+        (4..=20).contains(&count) && text.contains(&format!(" requests={count} of ")),
+        "{text}"
+    );
+    small.requests = Some(Vec::new());
+    std::fs::write(path, small.print()).unwrap();
+    let (is_ok, text) = sim(&["replay", path]);
+    assert!(is_ok && small.plan.knobs.renewals, "{text}");
 }
 
 /// Goal: what is left fails for the bug's sake, and so lives once that is mended. Method: a scenario that promises

@@ -81,6 +81,8 @@ pub(crate) struct RecoveredGroup {
     /// The voters, by the slot that named them.
     configurations: BTreeMap<Slot, Configuration>,
     entries: BTreeMap<Slot, (Ballot, Bytes, Location)>,
+    /// Those that were read since `sort_in`, in the log's order: to put them in order can wait for the shard's turn.
+    unsorted: Vec<(Slot, (Ballot, Bytes, Location))>,
     /// Those of the entries that are applied.
     applied_bytes: usize,
     commit: Slot,
@@ -125,7 +127,7 @@ impl<'a> Recovery<'a> {
         }
         group.waiting_bytes += payload.len();
         self.waiting_bytes += payload.len();
-        group.entries.insert(slot, (ballot, payload, location));
+        group.unsorted.push((slot, (ballot, payload, location)));
         Some(())
     }
 
@@ -158,6 +160,7 @@ impl<'a> Recovery<'a> {
                 group.machine.given_up = group.machine.given_up.max(machine.given_up);
             }
             State::Snapshot { id, configuration, machine, map, promised } => {
+                group.sort_in();
                 let mut items = std::mem::take(&mut group.items);
                 (group.listed, group.pages) = Default::default(); // It takes the place of all that was before.
                 self.wanted.remove(&stream);
@@ -314,8 +317,14 @@ impl RecoveredGroup {
         Ok(applied.all(|outcome| outcome.is_some()))
     }
 
+    /// Of two entries of one slot, the later one counts.
+    fn sort_in(&mut self) {
+        self.entries.extend(std::mem::take(&mut self.unsorted));
+    }
+
     /// Applies the next entry, if it is there and known to be chosen.
     fn apply_next(&mut self, store: &mut Store, history_count: usize) -> Option<Outcome> {
+        self.sort_in();
         let slot = self.machine.applied.next();
         let (_, payload, location) = self.entries.get(&slot).filter(|_| slot <= self.commit)?;
         self.history.push(slot, *location, history_count, None);
@@ -338,9 +347,10 @@ impl RecoveredGroup {
     ///
     /// `genesis` are the voters if the log never named any.
     pub(crate) fn into_core(
-        self,
+        mut self,
         genesis: &Configuration,
     ) -> (Recovered, Machine, BTreeMap<Slot, Location>) {
+        self.sort_in();
         let applied = self.machine.applied;
         let first = self.entries.keys().next().map_or(applied.0, |slot| slot.0 - 1);
         let mark = Slot(first.min(applied.0));
