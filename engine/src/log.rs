@@ -128,8 +128,8 @@ fn is_planted_between() -> bool {
 pub struct Engine {
     conversation: Conversation,
     superblock: Superblock,
-    /// As the disk has it.
-    reach: Reach,
+    /// As its older copy on the disk has it, and its newer one.
+    reaches: [Reach; 2],
     segments: Segments,
     keyring: Keyring,
     log: Lane,
@@ -197,7 +197,7 @@ impl Engine {
         let status = EngineStatus { disk: conversation.disk.name(), ..EngineStatus::default() };
         Engine {
             conversation,
-            reach: superblock.reach.unwrap_or_default(),
+            reaches: [superblock.reach.unwrap_or_default(); 2],
             superblock,
             segments,
             keyring,

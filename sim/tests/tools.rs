@@ -2,10 +2,10 @@
 //! run. Builds the simulated world once, as `cargo sim` does, and runs its binary.
 #![cfg(not(madsim))]
 
-use evenkeel_sim::capsule::{Asked, Capsule};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use evenkeel_sim::capsule::{Asked, Capsule};
 use serde_json::Value;
 
 mod simulator;

@@ -31,7 +31,8 @@
 //!    244     4  reach_frontier     no later segment was written to; 0: unknown, as older releases leave it
 //!    248     4  reach_segment      no chunk of the log's order ends behind this place
 //!    252     4  reach_offset
-//!    256     …  zeros
+//!    256     4  reach_fresh        bit n: segment reach_frontier + 1 + n is zeros throughout
+//!    260     …  zeros
 //! ```
 //!
 //! The file has two copies of 4096 bytes, and a write touches one of them; all that is not zero is in
@@ -57,7 +58,7 @@ const WRAP_OFFSET: usize = CIPHER_OFFSET + 8;
 const REACH_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
 
 const _: () = assert!(WRAP_OFFSET == 176 && REACH_OFFSET == 244);
-const _: () = assert!(REACH_OFFSET + 12 <= super::SECTOR_SIZE);
+const _: () = assert!(REACH_OFFSET + 16 <= super::SECTOR_SIZE);
 
 /// See the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,9 +86,16 @@ pub(crate) struct Reach {
     /// With `offset`: where the log's order ends at the latest.
     pub(crate) segment: u32,
     pub(crate) offset: u32,
+    /// A bit for each segment behind the frontier, the lowest for the next: its file has had no other life.
+    pub(crate) fresh: u32,
 }
 
 impl Reach {
+    /// Whether it is known that there are zeros only in this segment.
+    pub(crate) fn is_fresh(self, segment: u32) -> bool {
+        self.frontier < segment && self.fresh.unbounded_shr(segment - self.frontier - 1) & 1 == 1
+    }
+
     /// Whether a chunk of the log's order may end at this place.
     pub(crate) fn covers(self, segment: u32, end: u64) -> bool {
         (segment, end) <= (self.segment, u64::from(self.offset))
@@ -167,6 +175,7 @@ impl Superblock {
         put(&mut copy, REACH_OFFSET, &reach.frontier.to_le_bytes());
         put(&mut copy, REACH_OFFSET + 4, &reach.segment.to_le_bytes());
         put(&mut copy, REACH_OFFSET + 8, &reach.offset.to_le_bytes());
+        put(&mut copy, REACH_OFFSET + 12, &reach.fresh.to_le_bytes());
         let checksum = crc32fast::hash(&copy[4..]);
         put(&mut copy, 0, &checksum.to_le_bytes());
         copy
@@ -212,7 +221,8 @@ impl Superblock {
             sealed: array_at(copy, WRAP_OFFSET + 20),
             tag: array_at(copy, WRAP_OFFSET + 52),
         };
-        let [frontier, segment, offset] = [0, 4, 8].map(|at| u32_at(copy, REACH_OFFSET + at));
+        let [frontier, segment, offset, fresh] =
+            [0, 4, 8, 12].map(|at| u32_at(copy, REACH_OFFSET + at));
         let has_start = start.segment != 0 && start.sequence != 0;
         Ok(Superblock {
             generation: u64_at(copy, 16),
@@ -223,7 +233,7 @@ impl Superblock {
             tail: (copy[14] == 1).then_some(tail),
             start: has_start.then_some(start),
             wrap: (copy[CIPHER_OFFSET] == CIPHER_AES_256_GCM).then_some(wrap),
-            reach: (frontier != 0).then_some(Reach { frontier, segment, offset }),
+            reach: (frontier != 0).then_some(Reach { frontier, segment, offset, fresh }),
         })
     }
 }
@@ -242,7 +252,7 @@ pub(crate) fn choose(file: &[u8]) -> Result<(Superblock, usize), SuperblockError
     match copies {
         [Ok(first), Ok(second)] if first.generation < second.generation => Ok((second, 2)),
         [Ok(first), Ok(_)] => Ok((first, 2)),
-        // The other one may have reached further.
+        // With one copy gone, a lost write of the other would not be made up for.
         [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => Ok((Superblock { reach: None, ..copy }, 1)),
         [Err(SuperblockError::Blank), Err(SuperblockError::Blank)] => Err(SuperblockError::Blank),
         [Err(_), Err(_)] => Err(SuperblockError::Damaged),

@@ -176,14 +176,15 @@ fn the_superblock_has_the_wrap_of_a_directory_key_and_the_reach() {
             frontier: 0x0505_0505,
             segment: 0x0606_0606,
             offset: 0x0707_0707,
+            fresh: 0x0808_0808,
         }),
     };
     let mut copy = superblock.encode().to_vec();
     let mut expected = vec![1, 0, 0, 0, 0, 0, 0, 0];
-    for (byte, count) in [(1, 8), (2, 12), (3, 32), (4, 16), (5, 4), (6, 4), (7, 4)] {
+    for (byte, count) in [(1, 8), (2, 12), (3, 32), (4, 16), (5, 4), (6, 4), (7, 4), (8, 4)] {
         expected.extend_from_slice(&vec![byte; count]);
     }
-    assert_eq!(copy[168..256], expected);
+    assert_eq!(copy[168..260], expected);
     assert_eq!(Superblock::decode(&copy), Ok(superblock.clone()));
     // A cipher that no release knows.
     copy[168] = 2;

@@ -121,7 +121,7 @@ impl Engine {
 
     pub(super) fn continue_errand(&mut self) {
         let (errand, left) = self.errand.take().expect("somebody wrote the superblock");
-        self.reach = self.superblock.reach.expect("every errand says how far");
+        self.reaches = [self.reaches[1], self.superblock.reach.expect("every errand says how far")];
         if 1 < left {
             self.errand = Some((errand, left - 1));
             self.write_super();

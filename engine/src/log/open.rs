@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conversation::Conversation;
 use super::gather::{Author, Cursor, Gather};
 use super::keyring::Keyring;
-use super::recovery::{Recovered, Recovery, tail_of};
+use super::reach::reach;
+use super::recovery::{Recovered, Recovery};
 use super::segments::{Segments, is_full};
 use super::{Engine, Opened, Options};
 use crate::bugs::{Bug, planted};
@@ -13,7 +14,7 @@ use crate::disk::{Area, BLOCK_SIZE, Disk};
 use crate::error::{AreaName, EngineError};
 use crate::format::FORMAT;
 use crate::format::pack::Packer;
-use crate::format::superblock::{self, Reach, SUPER_SIZE, Superblock, SuperblockError, Tail};
+use crate::format::superblock::{self, SUPER_SIZE, Superblock, SuperblockError, Tail};
 use crate::keys::{DirectoryKey, Encryption, Salt};
 use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_MAX, SEGMENT_SIZE_MIN};
 use crate::record::{Record, Replay, Sequence};
@@ -177,7 +178,9 @@ async fn establish(
     }
     superblock.durable_upto = superblock.durable_upto.max(cursor.sequence);
     superblock.tail = None;
-    superblock.reach = Some(reach_at(cursor, recovered.used, &recovered.blank));
+    // Until they have other numbers, these may hold remains of a write.
+    let blank_last = recovered.blank.last().copied().unwrap_or(0);
+    superblock.reach = Some(reach(cursor, 0, blank_last, &segments));
     write_superblock(&mut conversation, &mut superblock).await?;
     write_superblock(&mut conversation, &mut superblock).await?;
     make_room(&mut conversation, options, &mut segments, cursor).await?;
@@ -202,12 +205,6 @@ async fn establish(
     let aside = Gather::new(aside, packer(), options.chunk_size, nowhere);
     let engine = Engine::new(conversation, superblock, segments, keyring, gather, aside);
     Ok((engine, opened))
-}
-
-/// Before anything is written. Until they have other numbers, `blank` files may hold remains of a write.
-fn reach_at(cursor: Cursor, used: u32, blank: &[u32]) -> Reach {
-    let Tail { segment, offset, .. } = tail_of(cursor);
-    Reach { frontier: blank.iter().copied().fold(used, u32::max), segment, offset }
 }
 
 /// Makes the first segment to write into. Without room for it the engine opens nevertheless: it reads.

@@ -202,10 +202,11 @@ impl<'a> Recovery<'a> {
         let mut used = 0;
         let (mut segments, mut blank) = (Vec::new(), Vec::new());
         for (segment, size) in std::mem::take(&mut self.segments) {
-            let spare = self.superblock.reach.is_some_and(|reach| reach.frontier < segment);
-            let first = self.window.first_header(segment, size, !spare).await;
+            let beyond = self.superblock.reach.filter(|reach| reach.frontier < segment);
+            let first = self.window.first_header(segment, size, beyond.is_none()).await;
             // Of a spare file only the first block was looked at: behind it there may be anything.
-            if first.recycled || spare && !first.written {
+            let is_unknown = beyond.is_some_and(|reach| !reach.is_fresh(segment));
+            if first.recycled || is_unknown && !first.written {
                 self.recycled.insert(segment);
             }
             if !first.written {

@@ -222,11 +222,12 @@ impl Segments {
         self.owed = owed;
         let least = ROOM_DELETE_SEGMENTS * self.size_new + owed;
         let works = self.works_with_limit();
-        let refused = std::mem::take(&mut self.refused); // Room is what the limit allows for, here.
+        let mut refused = std::mem::take(&mut self.refused); // Room is what the limit allows for, here.
         let room = self.room_within(self.size_limit);
         if works && room < least {
             let short = (least - room).next_multiple_of(self.size_new);
             self.size_limit = self.size_limit.max(self.bytes()) + short;
+            refused &= self.is_disk_full; // Else it was the limit, and the next append must find the room.
             self.retry |= refused;
         }
         self.refused = refused;
@@ -408,6 +409,11 @@ impl Segments {
     /// The highest number claimed.
     pub(super) fn frontier(&self) -> u32 {
         self.frontier
+    }
+
+    /// Those that are spare, and zeros throughout.
+    pub(super) fn fresh(&self) -> impl Iterator<Item = u32> {
+        self.spares().map(|(segment, _)| segment).filter(|segment| !self.is_recycled(*segment))
     }
 
     pub(super) fn has_spare(&self) -> bool {

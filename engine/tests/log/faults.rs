@@ -114,6 +114,24 @@ fn what_is_written_aside_first_leaves_the_log_its_first_segment() {
     assert_eq!(replayed.0.len(), 20);
 }
 
+/// Goal: a restart does not forget that a spare segment is zeros, by which damage is told from a torn tail. Method: two
+/// crashes, and a wrong bit in the last commit.
+#[test]
+fn a_spare_segment_stays_fresh_through_a_crash() {
+    let (disk, mut life) = fresh();
+    life.append_payload(&[1; 30_000]).expect("room");
+    life.settle().expect("a sound disk");
+    let disk = disk.power_cut(|_, _| false);
+    assert_eq!(disk.sizes().len(), 3, "one is spare");
+    let (engine, ..) = open(&disk, options()).expect("there is power").expect("a sound log");
+    let mut life = Life::new(engine, life.ledger);
+    let last = life.append_payload(b"precious").expect("room");
+    life.settle().expect("a sound disk");
+    let disk = disk.power_cut(|_, _| false);
+    disk.overwrite(Area::Segment(last.segment), (last.offset + last.size - 1) as usize, b"r");
+    assert!(matches!(open_error(&disk), EngineError::Damaged { .. }));
+}
+
 /// Goal: one lost block does not cost a segment. Method: the first one of what was written aside, behind the log's
 /// last segment, after a clean stop.
 #[test]

@@ -98,7 +98,7 @@ pub(crate) fn check_key_streams(seed: u64) -> Result<(), String> {
         let fail = |error: String| format!("seed {seed}, life {life}: {error}");
         let dark = random.one_in(2);
         if dark {
-            disk.fail_power_after(random.below(90));
+            disk.fail_power_after(random.below(120));
         }
         if let Some(opened) = open(&disk, encrypted(1, 2)) {
             let (mut engine, ..) = opened.map_err(|error| fail(error.to_string()))?;

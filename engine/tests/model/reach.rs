@@ -7,7 +7,8 @@ use super::damage::holes;
 use super::{Dress, Ledger, Life, Random, open, options};
 
 /// Goal: a restart that stops at the reach finds all that one does which reads everything. Method: power fails at
-/// any moment of any life; every stretch of blocks in turn is lost from each segment; the log is opened with its
+/// any moment of any life, and the last write of the superblock may be lost;
+/// every stretch of blocks in turn is lost from each segment; the log is opened with its
 /// reach and without.
 pub(crate) fn check_holes(dress: Dress, seed: u64) -> Result<(), String> {
     let random = &mut Random::new(seed);
@@ -16,9 +17,12 @@ pub(crate) fn check_holes(dress: Dress, seed: u64) -> Result<(), String> {
         let opened = open(&disk, options(dress)).expect("there is power");
         let (engine, ..) = opened.map_err(|error| error.to_string())?;
         disk.shuffle(random.next());
-        disk.fail_power_after(random.below(30));
+        disk.fail_power_after(random.below(50));
         Life::new(engine, Ledger::default()).work(random, 10)?;
         disk = disk.power_cut(|area, _| area != Area::Super);
+    }
+    if random.one_in(2) {
+        lose_last_write(&disk);
     }
     for (area, _) in disk.sizes().into_iter().filter(|(area, _)| *area != Area::Super) {
         let bytes = disk.bytes(area);
@@ -45,11 +49,19 @@ pub(crate) fn check_holes(dress: Dress, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
+/// Both copies of the superblock are as the older one is.
+fn lose_last_write(disk: &MemoryDisk) {
+    let file = disk.bytes(Area::Super);
+    let generation = |copy: &&[u8]| copy[16..].first_chunk().copied().map(u64::from_le_bytes);
+    let older = file.chunks(BLOCK_SIZE).min_by_key(generation).expect("there are two");
+    disk.overwrite(Area::Super, 0, &older.repeat(2));
+}
+
 /// As a release would leave it that knows of none.
 fn forget_reach(disk: &MemoryDisk) {
     let mut file = disk.bytes(Area::Super);
     for copy in file.chunks_mut(BLOCK_SIZE) {
-        copy[244..256].fill(0);
+        copy[244..260].fill(0);
         let checksum = crc32fast::hash(&copy[4..]);
         copy[..4].copy_from_slice(&checksum.to_le_bytes());
     }

@@ -343,10 +343,12 @@ fn other_bytes_at_a_place_of_the_same_incarnation_are_seen() {
         bytes[INCARNATION_AT] = incarnation;
         bytes
     };
-    state.note_write(Area::Super, 0, &chunk(6, 1));
-    state.note_write(Area::Super, 0, &chunk(6, 2));
-    state.note_write(Area::Segment(1), 0, &chunk(6, 1));
-    state.note_write(Area::Segment(1), 0, &chunk(6, 1));
-    state.note_write(Area::Segment(1), 0, &chunk(7, 2)); // A later one, where nothing survived.
-    state.note_write(Area::Segment(1), 0, &chunk(7, 3));
+    let mut write =
+        |area, offset, bytes: &[u8]| state.note_write(area, offset, bytes, &Sheet::all(bytes));
+    write(Area::Super, 0, &chunk(6, 1));
+    write(Area::Super, 0, &chunk(6, 2));
+    write(Area::Segment(1), 0, &chunk(6, 1));
+    write(Area::Segment(1), 0, &chunk(6, 1));
+    write(Area::Segment(1), 0, &chunk(7, 2)); // A later one, where nothing survived.
+    write(Area::Segment(1), 0, &chunk(7, 3));
 }

@@ -16,6 +16,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("engine/full-for-good", "full-disks"),
     ("engine/misdirected-write-accepted", "writes-astray"),
     ("engine/victim-freed-early", "killed-again"),
+    ("engine/wrong-tail-decision", "rot"),
     ("node/another-version-given", "stale-witness"),
     ("node/applied-holds-segments", "killed-in-a-small-log"),
     ("node/backup-not-pinned", "stale-backup"),

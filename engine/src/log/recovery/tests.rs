@@ -95,7 +95,10 @@ impl Drawing {
                 (superblock.tail, superblock.durable_upto) = (Some(tail), self.cursor.sequence)
             }
             "start" => superblock.start = Some(Start { segment, offset, sequence: number }),
-            "reach" => superblock.reach = Some(Reach { frontier: segment, segment, offset }),
+            "reach" => {
+                superblock.reach =
+                    Some(Reach { frontier: segment, segment, offset, fresh: number as u32 })
+            }
             _ => {
                 let blocks = self.blocks(word, number);
                 self.segments.last_mut().unwrap().extend(blocks);
@@ -163,6 +166,7 @@ impl Drawing {
         text.extend(found.clean.then_some(", clean"));
         text.extend(found.recycled.iter().map(|segment| format!(", {segment} recycled")));
         text.extend(found.blank.iter().map(|segment| format!(", {segment} free")));
+        text.extend(found.asides.iter().map(|segment| format!(", {segment} aside")));
         text
     }
 }

@@ -50,6 +50,8 @@ fn it_knows_what_there_is() {
     segments.mark_recycled(4);
     segments.reclaim(&[1, 2]);
     segments.add(10);
+    segments.mark_recycled(9);
+    assert!(segments.fresh().eq([8, 10]));
     assert!(segments.claimed().eq((3..=6).map(|segment| (segment, SIZE))));
     assert!(segments.used().eq(3..=7) && segments.newest().eq([7, 6, 5, 4]));
     assert_eq!((segments.count(), segments.free_count(), segments.bytes()), (10, 2, 1_000));
@@ -168,7 +170,8 @@ fn the_limit_is_exceeded_by_what_is_needed_and_for_as_long() {
     let mut segments = files(20, 20, 2_000);
     segments.refuse(false);
     segments.exceed_limit(200);
-    assert_eq!(rest(&mut segments), "make 21", "at once");
+    assert_eq!(segments.room(), least + 200, "at once");
+    assert_eq!(work(&mut segments, 99, || Ok(())), "make 21");
     segments.reclaim(&[1, 2, 3, 4]);
     assert_eq!((rest(&mut segments), segments.excess()), (String::new(), least + 200));
     segments.settle();
