@@ -302,6 +302,10 @@ async fn attend_failures(world: Rc<World>) {
         let host = &world.hosts[index];
         host.is_outcast.set(failure.reason.contains("was removed from the cluster"));
         world.cut_power(index, Tearing::Shuffled);
+        if simulated::is_running(failure.node) {
+            // The keeper was quicker, and that life has just lost its disk.
+            simulated::kill(failure.node, simulated::Kill::Process);
+        }
         hold(&world, index, RESTART_AFTER);
     }
 }

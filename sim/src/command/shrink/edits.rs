@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule, is_beyond};
 use evenkeel_sim::deed::Role;
+use evenkeel_sim::plan::Knobs;
 use evenkeel_sim::written::Promises;
 
 /// See `Deed::request_count`.
@@ -23,24 +24,30 @@ pub(super) fn witness(capsule: &Capsule) -> Option<&'static str> {
 /// The same world with those alone who have noticed the failure, clients or company; then with one more kind.
 pub(super) fn casts(capsule: &Capsule) -> Vec<Capsule> {
     let witness = witness(capsule);
-    let mut others: BTreeSet<_> =
-        capsule.requests.iter().flatten().map(|asked| asked.topic().0).collect();
-    others.remove(&witness);
-    let cast = |other| {
+    let kinds =
+        [Role::Cacher, Role::Timer, Role::Stocker, Role::Pipeliner, Role::Teller, Role::Renewer];
+    let mut casts = Vec::new();
+    for other in [witness, None].into_iter().chain(kinds.map(|role| Some(role.oracle()))) {
         let mut few = capsule.clone();
-        let stays = |asked: &Asked| [witness, other].contains(&asked.topic().0);
-        few.requests.iter_mut().for_each(|requests| requests.retain(stays));
-        send_idlers_home(&mut few);
-        few
-    };
-    [witness].into_iter().chain(others).map(cast).collect()
+        let stays = |oracle| [witness, other].contains(&oracle);
+        few.requests.iter_mut().for_each(|all| all.retain(|asked| stays(asked.topic().0)));
+        keep_company(&mut few.plan.knobs, |role| stays(Some(role.oracle())));
+        if !casts.contains(&few) {
+            casts.push(few);
+        }
+    }
+    casts
 }
 
-/// Without the company of whom the decision log says nothing, and without what nodes do for them.
+/// Without the company of whom the decision log says nothing.
 pub(super) fn send_idlers_home(capsule: &mut Capsule) {
-    let roles: BTreeSet<Role> = capsule.requests.iter().flatten().filter_map(Asked::role).collect();
-    let is_there = |role: Role| roles.iter().any(|other| other.oracle() == role.oracle());
-    let knobs = &mut capsule.plan.knobs;
+    let oracles: BTreeSet<_> =
+        capsule.requests.iter().flatten().filter_map(|asked| asked.topic().0).collect();
+    keep_company(&mut capsule.plan.knobs, |role| oracles.contains(role.oracle()));
+}
+
+/// All others go, and so does what nodes do for them.
+fn keep_company(knobs: &mut Knobs, is_there: impl Fn(Role) -> bool) {
     knobs.cache_disk &= is_there(Role::Cacher);
     knobs.timed_keys *= usize::from(is_there(Role::Timer));
     knobs.ranges &= is_there(Role::Stocker);
