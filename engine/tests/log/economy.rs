@@ -81,16 +81,15 @@ fn write_amplification(key_count: usize) -> f64 {
 
 /// Groups of keys that are written about equally often: how many, and what part of all writes goes to each.
 fn groups(key_count: usize) -> Vec<(f64, f64)> {
-    let Zipf(sums) = Zipf::new(key_count, 0.99);
     let (mut groups, mut start) = (Vec::new(), 0);
     while start < key_count {
         let end = key_count.min(start + 1 + start / 20);
-        let before = if start == 0 { 0.0 } else { sums[start - 1] };
-        let count = (end - start) as f64;
-        groups.push((count, (sums[end - 1] - before) / sums[key_count - 1] / count));
+        let rank = (start + 1 + end) as f64 / 2.0;
+        groups.push(((end - start) as f64, rank.powf(-0.99)));
         start = end;
     }
-    groups
+    let sum: f64 = groups.iter().map(|(count, weight)| count * weight).sum();
+    groups.into_iter().map(|(count, weight)| (count, weight / sum)).collect()
 }
 
 /// Where `grow` comes to `wanted`, from 0 on.
@@ -120,18 +119,24 @@ fn moved_at_least(groups: &[(f64, f64)], room: f64, lane: f64) -> f64 {
     sums((exponent - 35.0).exp()).1
 }
 
-/// Goal: know what is possible in a log that is 80 % full, without segments, headers and checkpoints: 1.5 is not,
-/// and where all that is new goes into one lane, as one flush for everybody wants it, neither is 1.9.
+/// Goal: know what is possible in a log that is 80 % full, without segments, headers and checkpoints. Where all that is
+/// new goes into one lane, as one flush for everybody wants it, 1.5 is not, with any number of keys that a node can have.
+/// With very many keys it would be for who knew each key's rate, and had a lane for each.
 #[test]
 fn a_write_amplification_of_one_and_a_half_is_out_of_reach() {
-    let (key_count, room) = (80_000, 100_000.0);
-    let groups = groups(key_count);
-    let apart = moved_at_least(&groups, room, 0.0);
-    let lanes = (1..=20).map(|percent| room / 100.0 * f64::from(percent));
-    let one_lane = lanes.map(|lane| 1.0 + moved_at_least(&groups, room, lane));
-    let one_lane = one_lane.fold(f64::INFINITY, f64::min);
-    println!("apart from the first write on {apart:.3}, behind one lane {one_lane:.3}");
-    assert!(1.51 < apart && apart < 1.53 && 1.89 < one_lane && one_lane < 1.91);
+    let least = [80_000, 10_000_000, 1_000_000_000].map(|key_count| {
+        let (groups, room) = (groups(key_count), key_count as f64 / 0.8);
+        let apart = moved_at_least(&groups, room, 0.0);
+        let lanes = (1..=12).map(|percent| room / 100.0 * f64::from(percent));
+        let one_lane = lanes.map(|lane| 1.0 + moved_at_least(&groups, room, lane));
+        let one_lane = one_lane.fold(f64::INFINITY, f64::min);
+        println!("{key_count} keys: apart from the first write on {apart:.3}, behind one lane {one_lane:.3}");
+        [apart, one_lane]
+    });
+    let known = [1.52, 1.90, 1.38, 1.71, 1.30, 1.59];
+    assert!(
+        least.as_flattened().iter().zip(known).all(|(least, known)| (least - known).abs() < 0.01)
+    );
 }
 
 /// Goal: know the write amplification in logs that are 80 % full, under Zipf 0.99. What bounds it is in
