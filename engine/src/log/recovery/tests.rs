@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use super::*;
-use crate::Identity;
 use crate::disk::Operation;
 use crate::disk::memory::{MemoryDisk, finish};
 use crate::format::SECTOR_SIZE;
@@ -11,6 +10,7 @@ use crate::format::pack::Packer;
 use crate::format::superblock::Reach;
 use crate::log::gather::{Author, Gather};
 use crate::record::{Record, RecordKind};
+use crate::{Folded, Identity};
 
 const STORIES: &str = include_str!("../../../testdata/recovery.txt");
 const BLOCK: u64 = BLOCK_SIZE as u64;
@@ -37,6 +37,7 @@ struct Drawing {
     is_recycled: bool,
     /// Behind the last chunk.
     cursor: Cursor,
+    wanted: Vec<Location>,
 }
 
 impl Drawing {
@@ -64,6 +65,7 @@ impl Drawing {
                 salt: None,
             },
             is_recycled: false,
+            wanted: Vec::new(),
             cursor: Cursor { segment: 1, offset: 0, number: 0, checksum: 0, sequence: 0 },
         }
     }
@@ -84,6 +86,7 @@ impl Drawing {
                 (self.is_recycled, author.aside) = (false, false);
             }
             "recycled" => self.is_recycled = true,
+            "nothing" => self.wanted.push(Location { segment, offset, size: 0 }),
             "aside" => author.aside = true,
             "life" => {
                 (author.incarnation, author.incarnation_start) = (author.incarnation + 1, number);
@@ -127,7 +130,10 @@ impl Drawing {
         gather.open_chunk(cursor.segment);
         let payload = &vec![1; if has('+') || has('/') { 5_000 } else { 1_500 }];
         let (kind, stamp) = (RecordKind::Item, [0, 0]);
-        gather.push(&Record { kind, stream: 1, position: sequence, stamp, commit: 0, payload });
+        let record =
+            Record { kind, stream: sequence as u32, position: 0, stamp, commit: 0, payload };
+        let location = gather.push(&record);
+        self.wanted.extend(has('w').then_some(location));
         let (durable, mut writes) = (if has('?') { 0 } else { sequence - 1 }, Vec::new());
         gather.start_group(durable, self.is_recycled, u64::MAX, &mut writes);
         if !author.aside {
@@ -149,14 +155,15 @@ impl Drawing {
             disk.overwrite(Area::Segment(segment), 0, bytes);
             sizes.push((segment, bytes.len() as u64));
         }
-        let (mut conversation, mut told) = (Conversation::new(Box::new(disk)), Told::default());
+        let mut conversation = Conversation::new(Box::new(disk));
+        let mut told = Told { wanted: self.wanted.clone(), ..Told::default() };
         let keyring = Keyring::open(&self.superblock, None).unwrap();
         let recovery =
             Recovery::new(&mut conversation, &self.superblock, sizes, keyring, &mut told);
         let found = finish(recovery.run()).unwrap();
-        assert_eq!(found.records, told.0.len() as u64);
+        assert_eq!(found.records, told.replayed_count);
         let Cursor { segment, offset, sequence, .. } = found.cursor;
-        let mut text = format!("{:?} {sequence} at {segment}:{}", told.0, offset / BLOCK);
+        let mut text = format!("{:?} {sequence} at {segment}:{}", told.records, offset / BLOCK);
         for DamagedRange { segment, offset, size, first, last, acknowledged } in found.damaged {
             let what = if acknowledged { "lost" } else { "unexplained" };
             let (block, count) = (offset / BLOCK, size / BLOCK);
@@ -172,10 +179,23 @@ impl Drawing {
 }
 
 #[derive(Default)]
-struct Told(Vec<u64>);
+struct Told {
+    wanted: Vec<Location>,
+    records: Vec<u32>,
+    replayed_count: u64,
+}
 
 impl Replay for Told {
     fn record(&mut self, record: &Record<'_>, _: Location) {
-        self.0.push(record.position);
+        self.records.push(record.stream);
+        self.replayed_count += 1;
+    }
+
+    fn wanted(&mut self, _: bool) -> Vec<Location> {
+        std::mem::take(&mut self.wanted)
+    }
+
+    fn fetched(&mut self, _: RecordKind, stream: u32, _: Folded, _: Location) {
+        self.records.push(stream);
     }
 }

@@ -140,6 +140,12 @@ fn a_full_disk_is_tried_again_and_sooner_if_somebody_waits() {
     assert!(segments.is_full(), "another name says nothing of the room");
     assert_eq!(looks(&mut segments, || Ok(())), Some((64, "make 4".to_owned())));
     assert_eq!((segments.is_full(), looks(&mut segments, full)), (false, None));
+    let mut limited = files(20, 20, 2_000);
+    limited.refuse(true);
+    limited.exceed_limit(0);
+    assert_eq!((limited.room(), work(&mut limited, 0, full)), (0, "make 21".to_owned()));
+    limited.exceed_limit(0);
+    assert_eq!(rest(&mut limited), "", "only if more is granted");
     let mut young = files(1, 1, 0);
     young.refuse(true);
     assert_eq!(
