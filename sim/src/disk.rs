@@ -106,7 +106,8 @@ struct State {
     times: Moments,
     /// What goes wrong.
     faults: Random,
-    counts: Counts,
+    /// As `Counts`; there are a handful.
+    counts: Vec<(&'static str, u64)>,
     felt: BTreeMap<Kind, u64>,
     /// By then all that was to be written so far is written.
     busy_until_ns: u64,
@@ -130,7 +131,7 @@ impl Drive {
             weather: Weather::default(),
             times: Moments::new(random.child("times")),
             faults: random.child("faults"),
-            counts: Counts::new(),
+            counts: Vec::new(),
             felt: BTreeMap::new(),
             busy_until_ns: 0,
             serves: false,
@@ -164,13 +165,13 @@ impl Drive {
 
     /// How many operations have ended so far.
     pub fn operation_count(&self) -> u64 {
-        let counts = &self.0.borrow().counts;
+        let counts = self.counts();
         ["create", "read", "write", "flush"].iter().filter_map(|what| counts.get(what)).sum()
     }
 
     /// How many operations that change something have ended so far.
     pub fn write_count(&self) -> u64 {
-        let counts = &self.0.borrow().counts;
+        let counts = self.counts();
         ["create", "write"].iter().filter_map(|what| counts.get(what)).sum()
     }
 
@@ -205,7 +206,7 @@ impl Drive {
         state.incarnation += 1;
         let cut = state.platter.power_cut(tearing, &mut state.faults);
         for (name, count) in [("lost", cut.lost), ("torn", cut.torn), ("kept", cut.kept)] {
-            *state.counts.entry(name).or_default() += u64::from(count);
+            state.add(name, count.into());
         }
         cut
     }
@@ -223,7 +224,7 @@ impl Drive {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
         let place = state.platter.rot(rot, &mut state.faults);
-        *state.counts.entry("rotten").or_default() += u64::from(place.is_some());
+        state.add("rotten", place.is_some().into());
         place
     }
 
@@ -248,7 +249,7 @@ impl Drive {
 
     /// See `Counts`.
     pub fn counts(&self) -> Counts {
-        self.0.borrow().counts.clone()
+        self.0.borrow().counts.iter().copied().collect()
     }
 
     /// See `Listener`.
@@ -263,8 +264,15 @@ impl Drive {
 }
 
 impl State {
+    fn add(&mut self, what: &'static str, more: u64) {
+        match self.counts.iter_mut().find(|(name, _)| *name == what) {
+            Some((_, count)) => *count += more,
+            None => self.counts.push((what, more)),
+        }
+    }
+
     fn count(&mut self, what: &'static str, area: Option<Area>, worked: bool, took: Duration) {
-        *self.counts.entry(what).or_default() += 1;
+        self.add(what, 1);
         if let Some(listener) = &mut self.listener {
             listener(what, area, worked, took);
         }

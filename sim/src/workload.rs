@@ -165,18 +165,18 @@ impl Names {
     }
 
     fn words(self, object: usize, (key, action): &Step) -> Command {
-        let key = self.key(object, *key);
-        let words: Vec<&str> = match action {
-            Action::Get => vec!["GET", &key],
-            Action::Set(value) | Action::CompareAndSet(_, value) => vec!["SET", &key, value],
-            Action::SetIfAbsent(value) => vec!["SET", &key, value, "NX"],
-            Action::Delete => vec!["DEL", &key],
-            Action::Append(value) => vec!["APPEND", &key, value],
-            Action::Increment(by) => {
-                return command(&["INCRBY", &key, &by.to_string()]);
+        let key = self.key(object, *key).into_bytes();
+        let word = |word: &str| word.as_bytes().to_vec();
+        match action {
+            Action::Get => vec![word("GET"), key],
+            Action::Set(value) | Action::CompareAndSet(_, value) => {
+                vec![word("SET"), key, word(value)]
             }
-        };
-        command(&words)
+            Action::SetIfAbsent(value) => vec![word("SET"), key, word(value), word("NX")],
+            Action::Delete => vec![word("DEL"), key],
+            Action::Append(value) => vec![word("APPEND"), key, word(value)],
+            Action::Increment(by) => vec![word("INCRBY"), key, by.to_string().into_bytes()],
+        }
     }
 
     /// The commands of a request to an object, to be sent at once. (For `Guarded`: the second half.)

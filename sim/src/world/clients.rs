@@ -101,7 +101,7 @@ struct Asking<'a> {
 impl fmt::Display for Asking<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "object {}:", self.object)?;
-        self.steps.iter().try_for_each(|step| write!(formatter, " {};", Begin(&print_step(step))))
+        self.steps.iter().try_for_each(|step| begin(&print_step(step), formatter))
     }
 }
 
@@ -114,9 +114,9 @@ impl fmt::Display for Answering<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "object {}:", self.object)?;
         match self.outcome {
-            Outcome::Answered(answers) => answers
-                .iter()
-                .try_for_each(|answer| write!(formatter, " {};", Begin(&print_answer(answer)))),
+            Outcome::Answered(answers) => {
+                answers.iter().try_for_each(|answer| begin(&print_answer(answer), formatter))
+            }
             Outcome::Refused(reason) => write!(formatter, " refused, {reason}"),
             Outcome::Unknown(reason) => write!(formatter, " nobody knows, {reason}"),
         }
@@ -124,13 +124,8 @@ impl fmt::Display for Answering<'_> {
 }
 
 /// How a text begins.
-struct Begin<'a>(&'a str);
-
-impl fmt::Display for Begin<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.0;
-        let end = text.char_indices().nth(VALUE_CHARACTER_COUNT_MAX).map_or(text.len(), |at| at.0);
-        formatter.write_str(&text[..end])?;
-        if end < text.len() { formatter.write_str("...") } else { Ok(()) }
-    }
+fn begin(text: &str, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let end = text.floor_char_boundary(VALUE_CHARACTER_COUNT_MAX);
+    let parts = [" ", &text[..end], if end < text.len() { "...;" } else { ";" }];
+    parts.into_iter().try_for_each(|part| formatter.write_str(part))
 }

@@ -176,11 +176,17 @@ impl Clock {
         self.drift_ppm = drift_ppm;
     }
 
+    #[inline]
     fn count_ns(&self, now_ns: u64) -> u64 {
         let passed_ns = now_ns - self.anchor_true_ns;
         if self.drift_ppm == 0 {
             return self.anchor_count_ns + passed_ns;
         }
+        self.drifted_count_ns(passed_ns)
+    }
+
+    #[inline(never)]
+    fn drifted_count_ns(&self, passed_ns: u64) -> u64 {
         let (turns, rest) = (passed_ns / MILLION, passed_ns % MILLION);
         self.anchor_count_ns + turns * self.rate() + rest * self.rate() / MILLION
     }

@@ -52,6 +52,8 @@ thread_local! {
     static READY: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
     /// Nothing is asked for more often, so it is kept where that takes one instruction.
     static NOW_NS: Cell<u64> = const { Cell::new(0) };
+    /// The same of the node whose turn it is.
+    static THIS_NODE: Cell<NodeId> = const { Cell::new(NodeId(0)) };
 }
 
 /// True time in nanoseconds since the run began.
@@ -209,7 +211,7 @@ struct Task {
 #[derive(Default)]
 struct Tasks {
     /// By place; nothing where there is none, or where it has its turn.
-    all: Vec<Option<Task>>,
+    all: Vec<Option<Box<Task>>>,
     free: Vec<usize>,
 }
 
@@ -240,7 +242,7 @@ impl Executor {
 
     /// The node whose turn it is.
     pub(crate) fn this_node(&self) -> NodeId {
-        self.current.borrow().node
+        THIS_NODE.get()
     }
 
     /// Adds a task to a process. If that is dead the task never runs.
@@ -253,7 +255,8 @@ impl Executor {
         let signal = Signal::new(place);
         process.remember(&signal);
         let (process, waker) = (Rc::clone(process), Waker::from(Arc::clone(&signal)));
-        tasks.all[place] = Some(Task { work, process, signal: Arc::clone(&signal), waker });
+        tasks.all[place] =
+            Some(Box::new(Task { work, process, signal: Arc::clone(&signal), waker }));
         enqueue(place);
         signal
     }
@@ -262,7 +265,7 @@ impl Executor {
     pub(crate) fn kill(&self, process: &Process) {
         for place in process.waiting.take() {
             let task = self.tasks.borrow_mut().all[place].take();
-            self.bury(task.expect("whoever waits for a turn is there"));
+            self.bury(*task.expect("whoever waits for a turn is there"));
         }
         process.end();
     }
@@ -294,7 +297,7 @@ impl Executor {
                     self.pass_to(now_ns + took_ns);
                 }
             }
-            let next_ns = self.timers.borrow().next_ns();
+            let next_ns = self.timers.borrow_mut().next_ns();
             self.pass_to(next_ns.expect("everybody waits for ever"));
             // For those who ask the system.
             let now = Duration::from_nanos(now_ns());
@@ -304,6 +307,7 @@ impl Executor {
     }
 
     /// One of those that are ready.
+    #[inline]
     fn draw(&self) -> Option<usize> {
         READY.with(|ready| {
             let mut ready = ready.borrow_mut();
@@ -314,13 +318,17 @@ impl Executor {
     }
 
     /// It is later, and whatever is due by now happens, as the supervisor's doing.
+    #[inline]
     fn pass_to(&self, now_ns: u64) {
         NOW_NS.set(now_ns);
-        loop {
-            let due = self.timers.borrow_mut().pop_due(now_ns);
-            let Some(action) = due else { return };
-            action.happen();
-        }
+        while self.timers.borrow().may_be_due(now_ns) && self.let_happen(now_ns) {}
+    }
+
+    /// The next thing that is due; whether there was one.
+    #[inline(never)]
+    fn let_happen(&self, now_ns: u64) -> bool {
+        let due = self.timers.borrow_mut().pop_due(now_ns);
+        due.map(Action::happen).is_some()
     }
 
     /// Whether it took any time.
@@ -336,15 +344,16 @@ impl Executor {
             return false;
         }
         self.occupy(&process);
+        THIS_NODE.set(process.node);
         let _here = Here { executor: self, before: self.current.replace(process) };
         let mut task = task; // Dropped before `_here`, should it panic.
         if is_condemned {
-            self.bury(task);
+            self.bury(*task);
             return true;
         }
         task.signal.set(RUNNING);
         match task.work.as_mut().poll(&mut Context::from_waker(&task.waker)) {
-            Poll::Ready(()) => self.bury(task),
+            Poll::Ready(()) => self.bury(*task),
             Poll::Pending => {
                 task.signal.rest();
                 self.tasks.borrow_mut().all[place] = Some(task);
@@ -380,7 +389,8 @@ struct Here<'a> {
 
 impl Drop for Here<'_> {
     fn drop(&mut self) {
-        *self.executor.current.borrow_mut() = Rc::clone(&self.before);
+        THIS_NODE.set(self.before.node);
+        mem::swap(&mut *self.executor.current.borrow_mut(), &mut self.before);
     }
 }
 

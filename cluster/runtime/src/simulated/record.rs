@@ -4,7 +4,7 @@
 //! depends on a logging level, and recording draws no random numbers.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
+use std::fmt::{self, Write};
 
 use super::NodeId;
 use super::world::world;
@@ -102,7 +102,7 @@ pub(crate) fn keep(event_count: usize) {
 
 /// The last events, oldest first; the last 1,024, unless the run was told to keep more.
 pub fn recent() -> Vec<Event> {
-    world().recorder.borrow().recent.iter().map(Kept::told).collect()
+    world().recorder.borrow().recent()
 }
 
 /// When and where.
@@ -116,29 +116,16 @@ pub(crate) struct Place {
 struct Kept {
     place: Place,
     kind: &'static str,
-    detail: Detail,
-}
-
-enum Detail {
-    Text(String),
-    Brief(Brief),
-}
-
-impl Kept {
-    fn told(&self) -> Event {
-        let Place { at_ns, node } = self.place;
-        let detail = match &self.detail {
-            Detail::Text(text) => text.clone(),
-            Detail::Brief(brief) => brief.to_string(),
-        };
-        Event { at_ns, node, kind: self.kind, detail }
-    }
+    /// Else it has a text. That is kept elsewhere: so nobody has to look at an event to forget it.
+    brief: Option<Brief>,
 }
 
 #[derive(Default)]
 pub(crate) struct Recorder {
     hash: RollingHash,
     recent: VecDeque<Kept>,
+    /// Of the recent events that have one, and of some before, each with the count of events up to it.
+    texts: VecDeque<(u64, String)>,
     event_count_max: usize,
     event_count: u64,
     /// As they stand in the code: a word that stands there twice may be here twice.
@@ -156,11 +143,16 @@ struct Kind {
 
 impl Recorder {
     pub(crate) fn add(&mut self, place: Place, kind: &'static str, detail: &dyn fmt::Display) {
-        let text = detail.to_string();
+        let forgotten = self.event_count - self.recent.len() as u64;
+        let spare = self.texts.pop_front_if(|(count, _)| *count <= forgotten);
+        let (_, mut text) = spare.unwrap_or_default();
+        text.clear();
+        write!(text, "{detail}").expect("a string takes whatever is written");
         let what = self.count(kind, "");
         self.hash.add([place.at_ns, place.node.0, what, text.len() as u64]);
         self.hash.add_bytes(text.as_bytes());
-        self.keep(Kept { place, kind, detail: Detail::Text(text) });
+        self.texts.push_back((self.event_count, text));
+        self.keep(Kept { place, kind, brief: None });
     }
 
     pub(crate) fn add_brief(&mut self, place: Place, kind: &'static str, brief: Brief) {
@@ -168,13 +160,27 @@ impl Recorder {
         let [a, b, c, d, e, f] = brief.numbers;
         self.hash.add([place.at_ns, place.node.0 ^ what, a, b]);
         self.hash.add([c, d, e, f]);
-        self.keep(Kept { place, kind, detail: Detail::Brief(brief) });
+        self.keep(Kept { place, kind, brief: Some(brief) });
+    }
+
+    fn recent(&self) -> Vec<Event> {
+        let text_count = self.recent.iter().filter(|kept| kept.brief.is_none()).count();
+        let mut texts = self.texts.range(self.texts.len() - text_count..);
+        let tell = |&Kept { place: Place { at_ns, node }, kind, brief }| {
+            let detail = match brief {
+                Some(brief) => brief.to_string(),
+                None => texts.next().expect("they were counted").1.clone(),
+            };
+            Event { at_ns, node, kind, detail }
+        };
+        self.recent.iter().map(tell).collect()
     }
 
     /// One more of these; returns what stands for them in the hash.
     fn count(&mut self, name: &'static str, word: &'static str) -> u64 {
         let is_it = |kind: &Kind| std::ptr::eq(kind.word, word) && std::ptr::eq(kind.name, name);
         let at = self.kinds.iter().position(is_it).unwrap_or_else(|| {
+            std::hint::cold_path();
             let digest = digest(digest(0, name.as_bytes()), word.as_bytes());
             self.kinds.push(Kind { name, word, digest, count: 0 });
             self.kinds.len() - 1
@@ -188,6 +194,7 @@ impl Recorder {
         digest
     }
 
+    #[inline]
     fn keep(&mut self, event: Kept) {
         if self.event_count_max.max(EVENT_COUNT_MIN) <= self.recent.len() {
             self.recent.pop_front();
@@ -235,6 +242,29 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    /// Goal: each of the last events has its own particulars, and older ones take no memory. Method: thousands
+    /// that say their number, as texts at first, and then more and more rarely.
+    #[test]
+    fn the_last_events_are_told_as_they_were() {
+        let mut recorder = Recorder::default();
+        for at_ns in 0..9_000 {
+            let place = Place { at_ns, node: NodeId(1) };
+            let tell =
+                |brief: &Brief, to: &mut fmt::Formatter<'_>| write!(to, "{}", brief.numbers[0]);
+            match at_ns % (1 + at_ns / 2_000) {
+                0 => recorder.add(place, "text", &at_ns),
+                _ => recorder.add_brief(
+                    place,
+                    "brief",
+                    Brief { word: "", numbers: [at_ns; 6], tell },
+                ),
+            }
+        }
+        let told = recorder.recent().into_iter().map(|event| event.detail);
+        assert!(told.eq((9_000 - EVENT_COUNT_MIN..9_000).map(|number| number.to_string())));
+        assert!(recorder.texts.len() <= EVENT_COUNT_MIN + 1);
+    }
 
     /// Goal: every bit of an event counts, in every part of the hash. Method: turn each over, in an event that is
     /// followed by another.

@@ -114,14 +114,20 @@ impl Moments {
     }
 
     /// The stream of this moment.
+    #[inline]
     pub(crate) fn at(&mut self, now_ns: u64) -> &mut Stream {
         let moment = now_ns >> Moments::LENGTH;
         if self.moment != moment {
-            self.moment = moment;
-            let seed = self.seed ^ split_mix(&mut moment.clone());
-            self.stream = Stream::new(seed, self.purpose, self.index);
+            self.begin(moment);
         }
         &mut self.stream
+    }
+
+    #[inline(never)]
+    fn begin(&mut self, moment: u64) {
+        self.moment = moment;
+        let seed = self.seed ^ split_mix(&mut moment.clone());
+        self.stream = Stream::new(seed, self.purpose, self.index);
     }
 }
 

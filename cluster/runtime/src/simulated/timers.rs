@@ -54,6 +54,8 @@ struct TimerId(u128);
 
 impl TimerId {
     const PLACE_BITS: u32 = 24;
+    /// Of an empty place: later than all.
+    const NONE: TimerId = TimerId(u128::MAX);
 
     fn new(at_ns: u64, sequence: u64, place: usize) -> TimerId {
         assert!(place < 1 << TimerId::PLACE_BITS, "a world has few timers at a time");
@@ -65,28 +67,25 @@ impl TimerId {
         (self.0 >> u64::BITS) as u64
     }
 
-    fn sequence(self) -> u64 {
-        self.0 as u64 >> TimerId::PLACE_BITS
-    }
-
     fn place(self) -> usize {
         self.0 as usize % (1 << TimerId::PLACE_BITS)
     }
 }
 
-/// Timers for less than this are those of packets and disks, in nanoseconds.
-const SOON_NS: u64 = 4_000_000;
-/// A shorter queue keeps those that were cancelled until they are first.
-const KEPT_COUNT_MIN: usize = 128;
+/// The horizon moves to so far behind the next timer, in nanoseconds: less than time-outs are.
+const HORIZON_NS: u64 = 64_000_000;
 
-/// **Invariant.** The first of each queue, if there is one, has not been cancelled. Others may have been: of those
-/// the place is empty, or another timer's by now.
+/// Only timers before a horizon are kept in order. Most others are time-outs, and cancelled before it gets to them.
+///
+/// **Invariant.** Every timer before the horizon is in the queue. Its first has not been cancelled. Others may have
+/// been: of those the place is empty, or another timer's by now.
 #[derive(Default)]
 pub(crate) struct Timers {
-    /// Those that were set for soon, and all others: the first are most of what happens and few at a time, and need
-    /// not make their way past hundreds of time-outs.
-    queues: [BinaryHeap<Reverse<TimerId>>; 2],
-    actions: Vec<Option<(u64, Action)>>,
+    queue: BinaryHeap<Reverse<TimerId>>,
+    horizon_ns: u64,
+    /// By place.
+    ids: Vec<TimerId>,
+    actions: Vec<Option<Action>>,
     free: Vec<usize>,
     sequence_next: u64,
 }
@@ -96,56 +95,86 @@ impl Timers {
         self.insert(at_ns, action);
     }
 
+    #[inline]
     fn insert(&mut self, at_ns: u64, action: Action) -> TimerId {
+        let id = self.enter(at_ns);
+        self.actions[id.place()] = Some(action);
+        id
+    }
+
+    fn enter(&mut self, at_ns: u64) -> TimerId {
         let place = self.free.pop().unwrap_or_else(|| {
+            self.ids.push(TimerId::NONE);
             self.actions.push(None);
-            self.actions.len() - 1
+            self.ids.len() - 1
         });
         let id = TimerId::new(at_ns, self.sequence_next, place);
         self.sequence_next += 1;
-        self.actions[place] = Some((id.sequence(), action));
-        self.queues[usize::from(now_ns() + SOON_NS < at_ns)].push(Reverse(id));
+        self.ids[place] = id;
+        if at_ns < self.horizon_ns {
+            self.queue.push(Reverse(id));
+        }
         id
     }
 
     /// When the next one is due.
-    pub(crate) fn next_ns(&self) -> Option<u64> {
+    pub(crate) fn next_ns(&mut self) -> Option<u64> {
         self.first().map(TimerId::at_ns)
     }
 
-    fn first(&self) -> Option<TimerId> {
-        let [soon, later] = &self.queues;
-        soon.peek().max(later.peek()).map(|first| first.0)
+    /// If not, none is.
+    #[inline]
+    pub(crate) fn may_be_due(&self, now_ns: u64) -> bool {
+        self.queue.peek().map_or(self.horizon_ns, |first| first.0.at_ns()) <= now_ns
+    }
+
+    fn first(&mut self) -> Option<TimerId> {
+        if self.queue.is_empty() {
+            self.move_horizon();
+        }
+        self.queue.peek().map(|first| first.0)
+    }
+
+    #[cold]
+    fn move_horizon(&mut self) {
+        let Some(next) = self.ids.iter().min().filter(|next| **next != TimerId::NONE) else {
+            return;
+        };
+        self.horizon_ns = next.at_ns() + HORIZON_NS;
+        let near = self.ids.iter().filter(|id| id.at_ns() < self.horizon_ns);
+        self.queue.extend(near.copied().map(Reverse));
     }
 
     pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<Action> {
-        self.take(self.first().filter(|first| first.at_ns() <= now_ns)?)
+        let first = self.first().filter(|first| first.at_ns() <= now_ns)?;
+        self.take(first)
     }
 
     fn action(&mut self, id: TimerId) -> Option<&mut Action> {
-        let (sequence, action) = self.actions[id.place()].as_mut()?;
-        (*sequence == id.sequence()).then_some(action)
+        self.actions[id.place()].as_mut().filter(|_| self.ids[id.place()] == id)
     }
 
     /// The action of a timer, unless that is over.
+    #[inline]
     fn take(&mut self, id: TimerId) -> Option<Action> {
-        self.action(id)?;
-        let (_, action) = self.actions[id.place()].take()?;
-        self.free.push(id.place());
-        let count = self.actions.len() - self.free.len();
-        let is_set = |Reverse(id): &Reverse<TimerId>| {
-            self.actions[id.place()].as_ref().is_some_and(|set| set.0 == id.sequence())
-        };
-        for queue in &mut self.queues {
-            while queue.peek().is_some_and(|first| !is_set(first)) {
-                queue.pop();
-            }
-            // Before they are more than the others: some would have been due in an hour.
-            if KEPT_COUNT_MIN.max(2 * count) < queue.len() {
-                queue.retain(is_set);
-            }
+        if self.ids[id.place()] != id {
+            return None;
         }
-        Some(action)
+        self.leave(id);
+        self.actions[id.place()].take()
+    }
+
+    fn leave(&mut self, id: TimerId) {
+        self.ids[id.place()] = TimerId::NONE;
+        self.free.push(id.place());
+        let is_set = |Reverse(id): &Reverse<TimerId>| self.ids[id.place()] == *id;
+        while self.queue.peek().is_some_and(|first| !is_set(first)) {
+            self.queue.pop();
+        }
+        // Before those that were cancelled are more than the others: the horizon may be far.
+        if 2 * self.ids.len() < self.queue.len() {
+            self.queue.retain(is_set);
+        }
     }
 }
 
@@ -175,7 +204,9 @@ impl Alarm {
 
 impl Drop for Alarm {
     fn drop(&mut self) {
-        if let (Some(id), Some(world)) = (self.timer, try_world()) {
+        if let Some(id) = self.timer
+            && let Some(world) = try_world()
+        {
             world.timers().take(id);
         }
     }

@@ -4,8 +4,6 @@ use std::collections::VecDeque;
 use std::io;
 use std::task::Waker;
 
-use bytes::Bytes;
-
 use crate::simulated::NodeId;
 
 /// All there are, by their numbers, which nobody gets twice.
@@ -80,7 +78,7 @@ pub(super) struct Side {
     pub(super) finished: bool,
     pub(super) outbound: Outbound,
     /// Arrived and not yet read.
-    pub(super) inbox: VecDeque<Bytes>,
+    pub(super) inbox: VecDeque<VecDeque<u8>>,
     /// The other side's end of stream has arrived.
     pub(super) ended: bool,
     /// The connection is broken: what every further call gets, after what is in the inbox.
@@ -104,7 +102,7 @@ pub(super) struct Outbound {
     pub(super) attempts: u32,
     pub(super) stalled_since_ns: Option<u64>,
     /// A copy of an earlier write that will arrive after the next one.
-    pub(super) held: Option<Bytes>,
+    pub(super) held: Option<Vec<u8>>,
 }
 
 pub(super) struct Shipment {
@@ -115,7 +113,7 @@ pub(super) struct Shipment {
 pub(super) enum Load {
     /// SYN-ACK.
     Accepted,
-    Data(Bytes),
+    Data(Vec<u8>),
     /// FIN.
     End,
     /// RST.

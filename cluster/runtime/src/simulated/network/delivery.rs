@@ -88,7 +88,7 @@ impl Network {
         }
         match shipment.load {
             Load::Accepted => receiver.established = true,
-            Load::Data(bytes) => receiver.inbox.push_back(bytes),
+            Load::Data(bytes) => receiver.inbox.push_back(bytes.into()),
             Load::End => receiver.ended = true,
             Load::Reset => receiver.fail(io::ErrorKind::ConnectionReset),
         }

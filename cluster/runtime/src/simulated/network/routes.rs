@@ -237,6 +237,7 @@ impl Routes {
 fn place<T: Default>(list: &mut Vec<T>, node: NodeId) -> &mut T {
     let index = node.0 as usize;
     if list.len() <= index {
+        std::hint::cold_path();
         list.resize_with(index + 1, T::default);
     }
     &mut list[index]

@@ -7,7 +7,7 @@
 use std::io;
 use std::task::{Context, Poll};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::BytesMut;
 
 use super::connection::{Load, Socket};
 use super::delivery::ends;
@@ -72,11 +72,12 @@ impl Network {
             && let Some(first) = side.inbox.front_mut()
         {
             let part = first.len().min(room - size);
-            buffer.extend_from_slice(&first[..part]);
-            first.advance(part);
+            buffer.extend_from_slice(&first.as_slices().0[..part]); // Nothing is added to it: it is one piece.
             size += part;
-            if first.is_empty() {
+            if part == first.len() {
                 side.inbox.pop_front();
+            } else {
+                first.drain(..part);
             }
         }
         let is_short = size < spare && !side.inbox.is_empty();
@@ -117,7 +118,7 @@ impl Network {
         }
         let size = bytes.len().min(room);
         side.outbound.outstanding += size;
-        let mut data = BytesMut::from(&bytes[..size]);
+        let mut data = bytes[..size].to_vec();
         let mut corruptions = 0;
         if connection.framed && route.chance(link.corrupt_ppm) {
             let bit = route.random().below(size as u64 * 8);
@@ -125,14 +126,13 @@ impl Network {
             corruptions = 1;
             world.record("corrupt", from, &end);
         }
-        let mut data = data.freeze();
         let splits = 1 < size && route.chance(link.fragment_ppm);
         let first = splits.then(|| 1 + route.random().below(size as u64 - 1) as usize);
         self.routes.tally.corruptions += corruptions;
         self.routes.tally.short_writes += u64::from(size < bytes.len());
         self.routes.tally.fragments += u64::from(splits);
         if let Some(first) = first {
-            self.ship_load(world, end, Load::Data(data.split_to(first)));
+            self.ship_load(world, end, Load::Data(data.drain(..first).collect()));
         }
         self.ship_load(world, end, Load::Data(data));
         Poll::Ready(Ok(size))
@@ -149,7 +149,7 @@ impl Network {
         let outbound = &mut connection.sides[end.side].outbound;
         let mut again = outbound.held.take();
         if route.chance(link.duplicate_ppm) {
-            let copy = Bytes::copy_from_slice(bytes);
+            let copy = bytes.to_vec();
             if again.is_none() && route.chance(500_000) {
                 again = Some(copy);
             } else {

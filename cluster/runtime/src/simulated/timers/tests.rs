@@ -11,7 +11,7 @@ fn the_queue_does_what_an_ordered_map_does() {
     let mut random = Stream::new(1, Purpose::Turns, 0);
     let mut now_ns = 0;
     for number in 0..100_000 {
-        let at_ns = now_ns + random.below(1_000_000);
+        let at_ns = now_ns + random.below(4 * HORIZON_NS);
         let id = timers.insert(at_ns, Action::Deliver { connection: number, side: 0 });
         model.insert(id, number);
         if random.chance(900_000) {
@@ -20,17 +20,16 @@ fn the_queue_does_what_an_ordered_map_does() {
             assert_eq!(connection(timers.take(id)), model.remove(&id));
             assert!(timers.take(id).is_none(), "it is cancelled once");
         }
-        now_ns += random.below(100);
+        now_ns += random.below(HORIZON_NS / 2_000);
         while let Some(entry) = model.first_entry().filter(|entry| entry.key().at_ns() <= now_ns) {
+            assert!(timers.may_be_due(now_ns));
             assert_eq!(connection(timers.pop_due(now_ns)), Some(entry.remove()));
         }
         assert!(timers.pop_due(now_ns).is_none());
         assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
-        for queue in &timers.queues {
-            assert!(queue.len() <= 1_024.max(2 * model.len() + 1), "{}", queue.len());
-        }
+        assert!(timers.queue.len() <= 2 * timers.ids.len() + 1 && timers.ids.len() < 1_024);
     }
-    assert!(SOON_NS < now_ns, "both queues were used");
+    assert!(10 * HORIZON_NS < now_ns, "the horizon has moved");
 }
 
 fn connection(action: Option<Action>) -> Option<u64> {
