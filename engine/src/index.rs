@@ -76,7 +76,9 @@ impl Tag {
 
 /// See the module's text.
 pub(crate) struct Index {
+    /// None until the first word comes: many a keyspace stays empty.
     slots: Vec<Words>,
+    slot_count: usize,
     len: usize,
     bytes: u64,
 }
@@ -114,8 +116,15 @@ pub(crate) const fn base_bytes(slot_count: usize) -> usize {
 
 impl Index {
     pub(crate) fn new(slot_count: usize) -> Index {
-        let slots = (0..slot_count).map(|_| Words::One(Run::default())).collect();
-        Index { slots, len: 0, bytes: 0 }
+        Index { slots: Vec::new(), slot_count, len: 0, bytes: 0 }
+    }
+
+    fn slot(&self, slot: u16) -> &Words {
+        static NONE: Words = Words::One(Run { words: Vec::new(), parts: [0; PART_COUNT] });
+        self.slots.get(usize::from(slot)).unwrap_or_else(|| {
+            assert!(usize::from(slot) < self.slot_count, "there is such a slot");
+            &NONE
+        })
     }
 
     /// How many words there are.
@@ -137,7 +146,7 @@ impl Index {
 
     /// Something of the memory that `window` will look at.
     pub(crate) fn approach(&self, slot: u16) -> u64 {
-        match &self.slots[usize::from(slot)] {
+        match self.slot(slot) {
             Words::One(run) => run.words.len() as u64,
             Words::Many(many) => many.runs.len() as u64,
         }
@@ -152,6 +161,9 @@ impl Index {
     /// Adds a word. Returns how many words had to move for it.
     pub(crate) fn insert(&mut self, slot: u16, tag: Tag, place: Place) -> usize {
         assert!(place.0 <= PLACE_MASK, "a place has 40 bits");
+        if self.slots.is_empty() {
+            self.slots.resize_with(self.slot_count, || Words::One(Run::default()));
+        }
         let words = &mut self.slots[usize::from(slot)];
         let (run, share) = words.run_mut(tag);
         let before = run.bytes();
@@ -200,7 +212,7 @@ impl Index {
 
     /// The same, each with its tag.
     pub(crate) fn words(&self, slot: u16) -> impl Iterator<Item = (Tag, Place)> {
-        let runs = match &self.slots[usize::from(slot)] {
+        let runs = match self.slot(slot) {
             Words::One(run) => std::slice::from_ref(run),
             Words::Many(many) => &many.runs[..],
         };
@@ -209,7 +221,7 @@ impl Index {
 
     /// How many words a slot has.
     pub(crate) fn len_in(&self, slot: u16) -> usize {
-        match &self.slots[usize::from(slot)] {
+        match self.slot(slot) {
             Words::One(run) => run.words.len(),
             Words::Many(many) => many.runs.iter().map(|run| run.words.len()).sum(),
         }
@@ -217,7 +229,7 @@ impl Index {
 
     /// The run that a tag belongs to, and where in it.
     fn run(&self, slot: u16, tag: Tag) -> (&Run, Share) {
-        match &self.slots[usize::from(slot)] {
+        match self.slot(slot) {
             Words::One(run) => (run, Share::of_all(tag)),
             Words::Many(many) => {
                 let index = many.of(tag);

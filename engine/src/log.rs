@@ -430,8 +430,11 @@ impl Engine {
             self.scans.give_way(size);
             self.status.device_reads += 1;
         }
-        self.start_group(Side::Log);
-        self.start_group(Side::Aside);
+        for side in [Side::Log, Side::Aside] {
+            if let Some(segment) = self.lane(side).gather.ready() {
+                self.start_group(side, segment);
+            }
+        }
         if let Some((scan, operation)) = self.scans.next(self.reads.is_quiet()) {
             let ticket = self.conversation.submit_background(operation);
             self.scans.submitted(ticket, scan);
@@ -446,13 +449,13 @@ impl Engine {
         self.start_errand();
     }
 
-    fn start_group(&mut self, side: Side) {
-        let durable = self.log.durable;
-        let hurry = self.checkpoint.is_some() || self.closing;
+    fn start_group(&mut self, side: Side, segment: u32) {
+        let (durable, hurry) = (self.log.durable, self.checkpoint.is_some() || self.closing);
         let lane = self.lane(side);
         let awaited = side == Side::Log || lane.gather.is_ample() || hurry;
-        let ready = lane.gather.ready().filter(|_| awaited && lane.group.is_none());
-        let Some(segment) = ready.filter(|&segment| self.segments.exists(segment)) else { return };
+        if !awaited || lane.group.is_some() || !self.segments.exists(segment) {
+            return;
+        }
         let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(side, segment));
         self.groups += 1;
         let number = self.groups;

@@ -155,9 +155,9 @@ impl Node {
     /// Puts a request on its way. (Not part of `forward` itself, which would then carry the whole frame for as
     /// long as it waits.)
     fn send_forward(&self, id: u64, leader: ReplicaId, request: &Request, is_copy: bool) -> bool {
-        let forward = to_wire(id, request, self.peers.map_epoch.get());
-        let frame = Frame::Forward(Forward { is_copy: is_copy && 0 < forward.session, ..forward });
-        self.peers.send(leader, &frame)
+        let mut forward = Box::new(to_wire(id, request, self.peers.map_epoch.get()));
+        forward.is_copy = is_copy && 0 < forward.session;
+        self.peers.send(leader, &Frame::Forward(forward))
     }
 
     pub(crate) fn forward_answered(&self, answer: ForwardReply) {

@@ -164,6 +164,7 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
         door.hears(from, number);
     }
     let (mut met, mut requests) = (false, Requests::new());
+    let mut link = None;
     loop {
         let Some(frame) = next_frame(&mut reader, &mut buffer).await? else { return Ok(()) };
         if door.is_given_up(from, number) {
@@ -197,7 +198,8 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
                 answer(&mut writer, reply).await?;
             }
             (frame, Phase::Running(node)) => {
-                node.peers.heard(&hello.name);
+                link = link.or_else(|| node.peers.link(&hello.name));
+                link.iter().for_each(|link| link.heard());
                 node.receive(from, &hello.name, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => {
@@ -280,7 +282,7 @@ impl Node {
     fn receive(self: &Rc<Node>, from: ReplicaId, name: &str, frame: Frame) {
         match frame {
             Frame::Consensus(batch) => self.receive_batch(from, name, batch),
-            Frame::Forward(forward) => self.serve_forward(from, forward),
+            Frame::Forward(forward) => self.serve_forward(from, *forward),
             Frame::ForwardReply(answer) => self.forward_answered(answer),
             Frame::SnapshotBegin(begin) => self.snapshot_begins(from, begin),
             Frame::SnapshotChunk(chunk) => self.snapshot_chunk(from, chunk),

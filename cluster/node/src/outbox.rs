@@ -27,6 +27,8 @@ pub(crate) const OUTBOX_BYTES_MAX: usize = 16 * 1024 * 1024;
 const TURN_BYTES: usize = 256 * 1024;
 /// A buffer for frames that grew larger is given back.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
+/// The same of room for messages.
+const KEPT_COUNT_MAX: usize = 1024;
 /// An `Accept` grows by folding until it holds this much.
 const FOLDED_BYTES_MAX: usize = 1024 * 1024;
 
@@ -122,9 +124,10 @@ impl Outbox {
     }
 
     /// Takes the consensus messages out.
-    pub(crate) fn take_messages(&mut self) -> Vec<Outgoing> {
+    pub(crate) fn take_messages(&mut self) -> impl ExactSizeIterator<Item = Outgoing> {
         self.message_bytes = 0;
-        std::mem::take(&mut self.messages)
+        self.messages.shrink_to(KEPT_COUNT_MAX);
+        self.messages.drain(..)
     }
 
     /// Moves the next turn's frames to the end of `bytes`.
@@ -233,11 +236,8 @@ mod tests {
         outbox.consensus(2, to, accept(9, 1)); // A gap: not folded.
         let Message::Accept { ballot, payloads, .. } = accept(0, 3) else { unreachable!() };
         let folded = Message::Accept { ballot, after: Slot(0), payloads, commit: Slot(1) };
-        let messages: Vec<(u32, Message)> = outbox
-            .take_messages()
-            .into_iter()
-            .map(|outgoing| (outgoing.group, outgoing.message))
-            .collect();
+        let messages: Vec<(u32, Message)> =
+            outbox.take_messages().map(|outgoing| (outgoing.group, outgoing.message)).collect();
         assert_eq!(messages, [(1, folded), (2, accept(3, 1)), (2, accept(9, 1))]);
     }
 
@@ -252,7 +252,7 @@ mod tests {
         outbox.consensus(1, to, accept(1, 1));
         outbox.consensus(1, ReplicaId(3), accept(2, 1)); // Another life of the peer.
         let messages: Vec<Message> =
-            outbox.take_messages().into_iter().map(|outgoing| outgoing.message).collect();
+            outbox.take_messages().map(|outgoing| outgoing.message).collect();
         assert_eq!(messages, [accept(0, 1), heartbeat, accept(1, 1), accept(2, 1)]);
         outbox.consensus(1, to, accept(1, 1)); // What was taken is gone.
         assert_eq!(outbox.take_messages().len(), 1);

@@ -132,6 +132,11 @@ impl Link {
         })
     }
 
+    /// A frame of its has arrived.
+    pub(crate) fn heard(&self) {
+        self.heard_us.set(runtime::clock::monotonic_us());
+    }
+
     fn is_heard(&self) -> bool {
         let (heard, now) = (self.heard_us.get(), runtime::clock::monotonic_us());
         heard != 0 && now.saturating_sub(heard) < SILENCE_US_MAX
@@ -230,7 +235,7 @@ impl Peers {
         self.map_epoch.set(map.epoch());
     }
 
-    fn link(&self, name: &str) -> Option<Rc<Link>> {
+    pub(crate) fn link(&self, name: &str) -> Option<Rc<Link>> {
         self.links.borrow().iter().find(|link| link.name == name).cloned()
     }
 
@@ -319,8 +324,8 @@ impl Peers {
 
     /// A member has introduced itself.
     pub(crate) fn met(&self, hello: &Hello) {
-        self.heard(&hello.name);
         let Some(link) = self.link(&hello.name) else { return };
+        link.heard();
         if !link.connected.get() {
             link.called.notify_one();
         }
@@ -345,12 +350,6 @@ impl Peers {
     /// See [`Pace::hear`].
     pub(crate) fn hear_clock(&self, name: &str, heard: Reading, ppm_max: u32) -> Option<i64> {
         self.link(name)?.pace.borrow_mut().hear(heard, ppm_max)
-    }
-
-    pub(crate) fn heard(&self, name: &str) {
-        if let Some(link) = self.link(name) {
-            link.heard_us.set(runtime::clock::monotonic_us());
-        }
     }
 
     /// Whether this member has been heard from lately.
@@ -461,10 +460,11 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
 
 /// Encodes what waits in the outbox: all that the cores have to say, and a turn of the rest.
 fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
-    if link.outbox.borrow().is_empty() {
+    let mut outbox = link.outbox.borrow_mut();
+    if outbox.is_empty() {
         return;
     }
-    let messages = link.outbox.borrow_mut().take_messages();
+    let messages = outbox.take_messages();
     let mut batch = Vec::with_capacity(messages.len());
     let mut batch_bytes = 0;
     for Outgoing { group, to, message, size } in messages {
@@ -481,7 +481,7 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
         });
     }
     close_batch(peers, link, &mut batch, bytes);
-    link.outbox.borrow_mut().take_turn(bytes);
+    outbox.take_turn(bytes);
     link.room.notify_one();
 }
 

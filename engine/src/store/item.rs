@@ -280,6 +280,7 @@ impl Target {
     }
 }
 
+#[inline]
 fn read_varint(item: &[u8], at: &mut usize) -> u64 {
     let mut value = 0;
     let mut shift = 0;

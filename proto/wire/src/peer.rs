@@ -16,6 +16,8 @@
 //! before the body is waited for. Any error ends the connection: behind a broken frame there is no
 //! telling where the next one starts.
 
+use alloc::boxed::Box;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
@@ -39,18 +41,14 @@ pub const VERSION: u8 = 1;
 const MAGIC: u16 = 0x4B45;
 
 /// One message to or from a peer.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a message is made, sent and gone; a box would be an allocation for each request"
-)]
 #[derive(Debug, Clone, PartialEq)]
 pub enum Message {
     /// The first one on every connection, in both directions.
     Hello(Hello),
     /// What consensus cores say to each other.
     Consensus(ConsensusBatch),
-    /// A client's command, to the node that leads its shard.
-    Forward(Forward),
+    /// A client's command, to the node that leads its shard. Boxed: it is much larger than any other.
+    Forward(Box<Forward>),
     /// What became of it.
     ForwardReply(ForwardReply),
     /// A shard's state is about to follow.
@@ -199,7 +197,7 @@ fn decode_body(kind: u8, body: Bytes) -> Result<Message, PeerError> {
     match kind {
         1 => Hello::decode(body).map(Message::Hello),
         2 => ConsensusBatch::decode(body).map(Message::Consensus),
-        3 => Forward::decode(body).map(Message::Forward),
+        3 => Box::decode(body).map(Message::Forward),
         4 => ForwardReply::decode(body).map(Message::ForwardReply),
         5 => SnapshotBegin::decode(body).map(Message::SnapshotBegin),
         6 => SnapshotChunk::decode(body).map(Message::SnapshotChunk),

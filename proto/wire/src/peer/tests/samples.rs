@@ -103,7 +103,7 @@ fn forward_samples() -> Vec<Message> {
             is_late: true,
         })
     });
-    let mut samples = vec![Message::Forward(Forward {
+    let mut samples = vec![Message::Forward(alloc::boxed::Box::new(Forward {
         id: 1,
         keyspace: 1,
         map_epoch: 2,
@@ -127,7 +127,7 @@ fn forward_samples() -> Vec<Message> {
         flush_upto: Some(0),
         range_of: vec![3, 70_000],
         is_copy: true,
-    })];
+    }))];
     samples.extend(replies);
     samples
 }
