@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{Consensus, ReplicaId};
 use evenkeel_engine::compaction::{self, Plan};
+use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{Checkpoint, Engine, EngineError, Location, Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
@@ -63,8 +64,9 @@ impl Node {
                     return; // Nothing may be appended to a log that is being closed.
                 }
                 // What a turn appends is not small if much is open, and the log takes only so much at once.
-                let must_wait =
-                    self.groups[number as usize].borrow().installing || self.is_backlogged();
+                let must_wait = self.groups[number as usize].borrow().installing
+                    || self.is_backlogged()
+                    || !self.can_write_open_again(number);
                 match if must_wait { None } else { self.checkpoint_group(number) } {
                     Some(sequence) => {
                         upto = sequence;
@@ -164,6 +166,10 @@ impl Node {
         let bytes = state.encode();
         let part_size = state::part_size(self.engine.borrow().segment_size());
         let parts: Vec<&[u8]> = bytes.chunks(part_size).collect();
+        let sizes = parts.iter().map(|part| (part.len() + 2 * RECORD_OVERHEAD_MAX) as u32);
+        if self.engine.borrow().device_lacks_room_for(sizes.chain(group.unapplied.sizes())) {
+            return None; // The pages may have taken the last segment.
+        }
         let mut upto = None;
         for (index, part) in (0..).zip(&parts) {
             let part = State::Checkpoint { index, count: parts.len() as u32, bytes: part.to_vec() };

@@ -320,14 +320,24 @@ impl Node {
         group.unapplied.has(slot) && group.core.entry(slot).is_some_and(is_older)
     }
 
-    /// Whether there is room for what another replica has accepted, as far as it is not here. A candidate
+    /// Whether there is room for what another replica has accepted, and for what is open here. A candidate
     /// writes all of it if it wins; without room for that it had better not.
     pub(crate) fn has_room_for(&self, number: u32, accepted: &[Entry]) -> bool {
+        if !self.can_write_open_again(number) {
+            return false;
+        }
         let group = self.groups[number as usize].borrow();
         let news = accepted.iter().filter(|entry| !group.unapplied.has(entry.slot));
         let sizes = news.map(|entry| payload_size(&entry.payload) + RECORD_OVERHEAD_MAX);
         let least = compaction::ROOM_MOVE_SEGMENTS * self.engine.borrow().segment_size();
         4 * sizes.sum::<usize>() as u64 <= self.room().to_move.saturating_sub(least)
+    }
+
+    /// Whether a group's open entries can be appended once more. A device that fills up without notice leaves less
+    /// room than was counted on, and an append that is refused ends the process.
+    pub(crate) fn can_write_open_again(&self, number: u32) -> bool {
+        let group = self.groups[number as usize].borrow();
+        !self.engine.borrow().device_lacks_room_for(group.unapplied.sizes())
     }
 
     /// Who is elected writes all that is open once more, under its ballot, and cannot refuse. That takes the very room

@@ -55,7 +55,12 @@ impl Unapplied {
 
     /// Bytes of this group's. Cost: a look at each.
     pub(crate) fn bytes(&self) -> u64 {
-        self.places.values().map(|place| u64::from(place.size)).sum()
+        self.sizes().map(u64::from).sum()
+    }
+
+    /// Of each, in order, in bytes.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = u32> {
+        self.places.values().map(|place| place.size)
     }
 
     pub(crate) fn has(&self, slot: Slot) -> bool {

@@ -233,6 +233,10 @@ impl Segments {
         self.refused = refused;
     }
 
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.is_disk_full
+    }
+
     pub(super) fn may_exceed_limit(&self) -> bool {
         self.works_with_limit() && !self.is_disk_full
     }

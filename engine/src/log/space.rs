@@ -3,7 +3,7 @@
 use super::{Engine, Event, Side};
 use crate::disk::BLOCK_SIZE;
 use crate::error::EngineError;
-use crate::limits::ASIDE_PENDING_SIZE_MAX;
+use crate::limits::{ASIDE_PENDING_SIZE_MAX, CHUNK_HEADER_SIZE};
 use crate::record::Sequence;
 
 /// A place in the log's order between two records.
@@ -59,6 +59,22 @@ impl Engine {
         let cursor = self.log.gather.cursor();
         let rest = self.segments.size(cursor.segment).saturating_sub(cursor.offset);
         self.segments.room().saturating_add(rest)
+    }
+
+    /// Whether the device is known to be full, and what is left in the log's files may not hold records of these
+    /// sizes, in bytes, one behind the other. (What a limit lacks can be granted.)
+    pub fn device_lacks_room_for(&self, mut sizes: impl Iterator<Item = u32>) -> bool {
+        if !self.segments.is_disk_full() {
+            return false;
+        }
+        let segment = self.segment_size();
+        let take = |room: u64, size: u32| {
+            // Its share of what chunks add; and it lies in one segment.
+            let added = (size as usize).min(BLOCK_SIZE + CHUNK_HEADER_SIZE) as u64;
+            let (size, rest) = ((u64::from(size) + added).min(segment), room % segment);
+            room.checked_sub(if size <= rest { size } else { rest + size })
+        };
+        sizes.try_fold(self.room(), take).is_none()
     }
 
     /// The next checkpoint will append so many bytes. If there is no room for them they are granted beyond the

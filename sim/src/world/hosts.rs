@@ -293,7 +293,8 @@ async fn attend_failures(world: Rc<World>) {
                 Fault::DiskFull { .. } | Fault::Series { series: Series::StaleWitness, .. }
             )
         };
-        let has_room = !world.plan.faults.iter().any(fills_up);
+        // Drawn weather may leave a device without room for even a promise; no scenario file does.
+        let has_room = world.plan.written.is_some() || !world.plan.faults.iter().any(fills_up);
         if has_room && failure.reason.contains("the log is full") {
             // Of a log with a limit: clients are refused long before, and so is what other nodes send.
             let claim = format!("{} ends itself: {}", node_name(index), failure.reason);
