@@ -9,11 +9,12 @@ use crate::simulated::streams::{Purpose, Stream};
 fn the_queue_does_what_an_ordered_map_does() {
     let (mut timers, mut model) = (Timers::default(), BTreeMap::new());
     let mut random = Stream::new(1, Purpose::Turns, 0);
-    let mut now_ns = 0;
+    let (mut now_ns, mut count_max) = (0, 0);
     for number in 0..100_000 {
         let at_ns = now_ns + random.below(4 * HORIZON_NS);
         let id = timers.insert(at_ns, Action::Deliver { connection: number, side: 0 });
         model.insert(id, number);
+        count_max = model.len().max(count_max);
         if random.chance(900_000) {
             let chosen = random.below(model.len() as u64) as usize;
             let id = *model.keys().nth(chosen).unwrap();
@@ -27,7 +28,9 @@ fn the_queue_does_what_an_ordered_map_does() {
         }
         assert!(timers.pop_due(now_ns).is_none());
         assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
-        assert!(timers.queue.len() <= 2 * timers.ids.len() + 1 && timers.ids.len() < 1_024);
+        assert_eq!(timers.ids.len(), count_max, "places are used again");
+        // Twice as many when one leaves; until the next does, each place may be taken once.
+        assert!(timers.queue.len() <= 3 * count_max, "{} for {count_max}", timers.queue.len());
     }
     assert!(10 * HORIZON_NS < now_ns, "the horizon has moved");
 }
