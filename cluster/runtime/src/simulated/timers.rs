@@ -74,6 +74,8 @@ impl TimerId {
 
 /// The horizon moves to so far behind the next timer, in nanoseconds: less than time-outs are.
 const HORIZON_NS: u64 = 64_000_000;
+/// A shorter queue keeps those that were cancelled until they are first.
+const KEPT_COUNT_MIN: usize = 128;
 
 /// Only timers before a horizon are kept in order. Most others are time-outs, and cancelled before it gets to them.
 ///
@@ -172,7 +174,7 @@ impl Timers {
             self.queue.pop();
         }
         // Before those that were cancelled are more than the others: the horizon may be far.
-        if 2 * self.ids.len() < self.queue.len() {
+        if KEPT_COUNT_MIN.max(2 * (self.ids.len() - self.free.len())) < self.queue.len() {
             self.queue.retain(is_set);
         }
     }
