@@ -71,6 +71,8 @@ pub enum Bug {
     MarkTakenForKey,
     /// `flash::evict`: the keys of a segment that has gone stay in the index.
     EvictedStaysKnown,
+    /// `flash::stream`: an item that a crash has cut short ends in the footers that were written behind it.
+    FootersTakenForItems,
     /// `store::order`: a page that is full is cut in two, and the upper half forgotten.
     OrderMissesSplit,
     /// What lies in the right segment is believed, at whatever offset it was meant to be (`format::chunk`,
@@ -111,6 +113,7 @@ impl Bug {
         Bug::StaleRingTaken,
         Bug::MarkTakenForKey,
         Bug::EvictedStaysKnown,
+        Bug::FootersTakenForItems,
         Bug::OrderMissesSplit,
         Bug::MisdirectedWriteAccepted,
         Bug::ReachNotAwaited,
@@ -130,6 +133,7 @@ impl Bug {
             Bug::StaleRingTaken,
             Bug::MarkTakenForKey,
             Bug::EvictedStaysKnown,
+            Bug::FootersTakenForItems,
         ];
         !hidden.contains(&self)
     }
@@ -165,6 +169,7 @@ impl Bug {
             Bug::StaleRingTaken => "stale-ring-taken",
             Bug::MarkTakenForKey => "mark-taken-for-key",
             Bug::EvictedStaysKnown => "evicted-stays-known",
+            Bug::FootersTakenForItems => "footers-taken-for-items",
             Bug::OrderMissesSplit => "order-misses-split",
             Bug::MisdirectedWriteAccepted => "misdirected-write-accepted",
             Bug::ReachNotAwaited => "reach-not-awaited",

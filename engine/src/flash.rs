@@ -44,6 +44,7 @@ use crate::store::policy::ghost::Ghost;
 
 mod claim;
 mod evict;
+mod footers;
 mod known;
 mod load;
 mod notes;

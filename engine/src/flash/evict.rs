@@ -9,14 +9,18 @@ use super::page::{Address, PAYLOAD_SIZE};
 use super::position::Position;
 use super::stream::{ITEM_PAGES_MAX, Stream};
 use super::work::Purpose;
-use super::{Flash, State};
+use super::{Flash, State, Status};
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Completion, Operation};
 
 /// What is read at a time, in pages.
 const PIECE_PAGES: u32 = 64;
-/// Of a segment, at most one part in so many goes round again: it is written once more.
-const AGAIN_PARTS: usize = 24;
+/// Of a segment, between one part in so many and one in so many may go round again: it is written once more.
+const AGAIN_PARTS: (u64, u64) = (96, 24);
+/// The lower bound is not below so many bytes, unless the upper one is.
+const AGAIN_SIZE_MIN: u64 = 4 * PAYLOAD_SIZE as u64;
+/// Within that, as much as keeps what is written below so many bytes for a thousand that were admitted.
+const WRITTEN_PER_MILLE: u64 = 1_095;
 
 /// The keys of a segment leave the index in so many steps: it may have a million, and others have work meanwhile.
 const STEP_COUNT: usize = 64;
@@ -38,6 +42,14 @@ pub(super) struct Eviction {
     step: usize,
 }
 
+/// How many of a segment's bytes may go round again. Small items leave less: more is written beside them.
+fn again(size: u64, status: &Status) -> usize {
+    let allowed = status.admitted_bytes / 1_000 * WRITTEN_PER_MILLE;
+    let left = allowed.saturating_sub(status.written_bytes);
+    let least = (size / AGAIN_PARTS.0).max(AGAIN_SIZE_MIN);
+    left.max(least).min(size / AGAIN_PARTS.1) as usize
+}
+
 impl Flash {
     /// The oldest segment that is whole.
     pub(super) fn begin_eviction(&mut self) {
@@ -53,7 +65,7 @@ impl Flash {
             next: (1, PIECE_PAGES),
             is_reading: false,
             marks: Vec::new(),
-            again: end as usize * PAYLOAD_SIZE / AGAIN_PARTS,
+            again: again(u64::from(end) * PAYLOAD_SIZE as u64, &self.status),
             step: 0,
         });
     }

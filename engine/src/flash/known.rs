@@ -21,14 +21,15 @@ use crate::index::{Index, Place, Tag, hash};
 
 /// Runs of the index.
 pub(super) const RUN_COUNT: usize = 1 << 12;
-const MARK_BITS: u32 = 41;
+pub(super) const MARK_BITS: u32 = 41;
 const MORE_BITS: u32 = 5;
 const TAG_BITS: u32 = 24;
-const PAGE_BITS: u32 = 14;
+pub(super) const PAGE_BITS: u32 = 14;
+pub(super) const SPAN_BITS: u32 = 6;
 const SEGMENT_BITS: u32 = 14;
 const SPAN_AT: u32 = PAGE_BITS + SEGMENT_BITS;
-const USED: u64 = 1 << (SPAN_AT + 6);
-const MORE_AT: u32 = SPAN_AT + 7;
+const USED: u64 = 1 << (SPAN_AT + SPAN_BITS);
+const MORE_AT: u32 = SPAN_AT + SPAN_BITS + 1;
 
 const GROUP_BITS: u32 = 25;
 

@@ -8,14 +8,13 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::task::Poll;
 
-use super::known::{Mark, Span};
+use super::footers::{self, Footer, Footers};
+use super::known::{Mark, Span, Spot};
 use super::notes::{self, Noted};
 use super::open::{NOTES, PAGES};
-use super::page::Address;
+use super::page::{self, Address, PAYLOAD_SIZE};
 use super::position::Position;
-use super::segment::{
-    FOOTERS_PER_PAGE, Label, footer, footer_pages, from_footer, last_label, read_footers,
-};
+use super::segment::{Label, footer_pages, last_label};
 use super::stream::{ITEM_PAGES_MAX, Stream};
 use super::{Flash, Slot};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
@@ -180,21 +179,25 @@ impl Flash {
         let key = directory.zip(label);
         let key = key.map(|(directory, label)| directory.data_key(PAGES, &label.salt).into());
         self.slots.insert(segment, Slot { generation, key, ..Slot::default() });
-        if label.is_none() {
+        let Some(Label { is_earlier, .. }) = label else {
             return self.blank(segment).await; // Only its notes are needed.
-        }
+        };
         let (end, footers) = match self.footers(segment, generation, directory).await {
             Some(found) => found,
+            None if is_earlier => return self.blank(segment).await, // Nobody can tell where its items end.
             None => self.survey(segment, generation).await?,
         };
-        for some in footers.chunks(LINKED_COUNT_MAX) {
-            for &word in some {
-                let (mark, spot) = from_footer(word, segment);
-                if floor < Position::new(generation, spot.page.into()) {
-                    self.link(mark, spot);
-                }
+        let footers: &mut dyn Iterator<Item = Footer> = match is_earlier {
+            true => &mut footers::read_earlier(&footers),
+            false => &mut footers::read(&footers),
+        };
+        for (index, Footer { mark, page, span }) in footers.enumerate() {
+            if index.is_multiple_of(LINKED_COUNT_MAX) {
+                let_others_run().await;
             }
-            let_others_run().await;
+            if page < end && floor < Position::new(generation, page) {
+                self.link(mark, Spot { segment, page: page as u16, span, used: false });
+            }
         }
         self.slots.get_mut(&segment).expect("inserted just now").end = end;
         Ok(())
@@ -206,34 +209,37 @@ impl Flash {
         segment: u16,
         generation: u32,
         directory: Option<&DirectoryKey>,
-    ) -> Option<(u32, Vec<u64>)> {
+    ) -> Option<(u32, Vec<u8>)> {
         let (ring, page) = (self.author.ring, self.author.page_count - 1);
         let area = Area::Segment(segment.into());
         let offset = u64::from(page) * BLOCK_SIZE as u64;
         let last = self.conversation.read(area, offset, BLOCK_SIZE).await;
         let label = Label::read(&last, ring, page).filter(|last| last.generation == generation)?;
-        let (end, count) = (label.footers.0, label.footers.1 as usize);
+        let (end, footers_size) = (label.footers.0, label.footers.1 as usize);
         let key = directory.map(|directory| directory.data_key(PAGES, &label.salt));
-        let pages = count.div_ceil(FOOTERS_PER_PAGE).max(1);
-        if page < end + pages as u32 {
+        let pages = footers_size.div_ceil(PAYLOAD_SIZE).max(1);
+        if page < end.saturating_add(pages as u32) {
             return None; // A right checksum over what nobody writes.
         }
-        let mut footers = Vec::with_capacity(count);
+        let mut footers = Vec::with_capacity(pages * PAYLOAD_SIZE);
         for start in (0..pages).step_by(PIECE_PAGES) {
             let size = PIECE_PAGES.min(pages - start) * BLOCK_SIZE;
             let address = Address { ring, generation, page: end }.behind(start);
             let offset = u64::from(address.page) * BLOCK_SIZE as u64;
             let piece = self.conversation.read(area, offset, size).await;
-            footers.extend(read_footers(&piece, address, key.as_ref(), count - footers.len())?);
+            for (index, page) in piece.chunks(BLOCK_SIZE).enumerate() {
+                page::open(page, address.behind(index), key.as_ref(), &mut footers)?;
+            }
         }
+        footers.truncate(footers_size);
         Some((end, footers))
     }
 
     /// Makes footers from what a segment has, up to where it breaks off, and writes them.
-    async fn survey(&mut self, segment: u16, generation: u32) -> Result<(u32, Vec<u64>), Damaged> {
+    async fn survey(&mut self, segment: u16, generation: u32) -> Result<(u32, Vec<u8>), Damaged> {
         let (ring, key) = (self.author.ring, self.slots[&segment].key.clone());
         let (mask, page_count) = (self.options.hash_mask, self.author.page_count);
-        let mut footers: Vec<u64> = Vec::new();
+        let mut found: Vec<Footer> = Vec::new();
         let mut next: Range<u32> = 1..page_count.min(1 + PIECE_PAGES as u32);
         let mut end = 1;
         while !next.is_empty() {
@@ -242,10 +248,13 @@ impl Flash {
                 (u64::from(next.start) * BLOCK_SIZE as u64, next.len() * BLOCK_SIZE);
             let pages = self.conversation.read(Area::Segment(segment.into()), offset, size).await;
             let stream = Stream::read(&pages, address, key.as_deref());
-            // A page that had an item without its end is looked at once more.
-            footers.retain(|footer| u32::from(from_footer(*footer, segment).1.page) < next.start);
+            // A page that had an item without its end is looked at once more. If it cannot be read this time, what it
+            // had counts: it stays before the footers, where the next process might find it.
+            if 0 < stream.page_count() {
+                found.truncate(found.partition_point(|footer| footer.page < next.start));
+            }
             let goes_on = stream.walk(|page, pages, item| {
-                footers.push(footer(Mark::of(item.key, mask), page, Span::of(pages)));
+                found.push(Footer { mark: Mark::of(item.key, mask), page, span: Span::of(pages) });
                 end = end.max(page + pages as u32);
             });
             let pages = match goes_on == next.start {
@@ -255,11 +264,16 @@ impl Flash {
             };
             next = goes_on..page_count.min(goes_on + pages as u32);
         }
+        let mut footers = Footers::default();
+        for some in found.chunks(LINKED_COUNT_MAX) {
+            some.iter().for_each(|footer| footers.push(*footer));
+            let_others_run().await;
+        }
         let author = self.author.clone();
         let address = Address { ring, generation, page: end };
         self.write(segment, end, footer_pages(&footers, address, &author)).await?;
-        let (page, label) = last_label(generation, (end, footers.len() as u32), &author);
+        let (page, label) = last_label(generation, (end, footers.bytes().len() as u32), &author);
         self.write(segment, page, label).await?;
-        Ok((end, footers))
+        Ok((end, footers.bytes().to_vec()))
     }
 }

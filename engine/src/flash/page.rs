@@ -4,7 +4,8 @@
 //! offset  size  field
 //!      0     4  checksum   CRC-32 of the ring's number (8), the segment's generation (4), the page's
 //!                          number in it (4), and bytes 4 to the end
-//!      4     2  first      where the first item that begins here begins in the payload; 65535: none
+//!      4     2  first      where the first item that begins here begins in the payload; 65535: none;
+//!                          65534: it holds footers
 //!      6     2  zeros
 //!      8  4072  payload    encrypted if the ring is
 //!   4080    16  tag        encrypted; else zeros
@@ -23,10 +24,12 @@ const HEADER_SIZE: usize = 8;
 pub(super) const PAYLOAD_SIZE: usize = BLOCK_SIZE - HEADER_SIZE - SEAL_TAG_SIZE;
 /// No item begins here.
 pub(super) const NONE: u16 = u16::MAX;
+/// No item goes on here, either. After a crash footers are written where the end of the last item would have been.
+pub(super) const FOOTERS: u16 = NONE - 1;
 
 const TAG_AT: usize = BLOCK_SIZE - SEAL_TAG_SIZE;
 
-const _: () = assert!(PAYLOAD_SIZE < NONE as usize);
+const _: () = assert!(PAYLOAD_SIZE < FOOTERS as usize);
 
 /// Where a page lies, and in which life of the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! ```text
 //! page   0        label    whose segment it is
 //!        1 …      items    see `stream`
-//!        …        footers  one word of 8 bytes an item: mark, page and span
+//!        …        footers  see `footers`
 //!        the last label    as the first, and where the footers are: there once the segment is full
 //! ```
 //!
@@ -12,17 +12,18 @@
 
 use std::rc::Rc;
 
+use super::footers::{Footer, Footers};
 use super::known::{Mark, Span, Spot};
-use super::page::{self, Address, NONE, PAYLOAD_SIZE};
+use super::page::{self, Address, FOOTERS, NONE, PAYLOAD_SIZE};
 use super::position::Position;
 use super::stream::{ITEM_OVERHEAD_MAX, Item, Stream};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
-use crate::format::{array_at, put, u32_at, u64_at};
+use crate::format::{array_at, put, u32_at};
 use crate::keys::{DataKey, SALT_SIZE, Salt};
 
-const MAGIC: [u8; 8] = *b"EKFLSEGM";
-/// Footers of one page.
-pub(super) const FOOTERS_PER_PAGE: usize = PAYLOAD_SIZE / 8;
+const MAGIC: [u8; 8] = *b"EKFLSEG2";
+/// See `Label::is_earlier`. Those releases take nothing from a segment that has the other one.
+const MAGIC_EARLIER: [u8; 8] = *b"EKFLSEGM";
 /// So many full pages are worth a write that nobody waits for; fewer in small segments.
 const WRITE_PAGES_USUAL: u32 = 32;
 const WRITE_PARTS_MIN: u32 = 8;
@@ -35,11 +36,17 @@ pub(super) struct Label {
     pub(super) generation: u32,
     /// Encrypted: the key of the pages before this one follows from it.
     pub(super) salt: Salt,
-    /// In the last page: where the footers begin, and how many there are.
+    /// In the last page: where the footers begin, and their size in bytes.
     pub(super) footers: (u32, u32),
+    /// An earlier release wrote it: footers are words, in pages that look like those of a long item.
+    pub(super) is_earlier: bool,
 }
 
 impl Label {
+    fn new(generation: u32, footers: (u32, u32), author: &Author) -> Label {
+        Label { generation, salt: author.salt, footers, is_earlier: false }
+    }
+
     pub(super) fn write(&self, target: &mut [u8], ring: u64, page: u32) {
         let mut payload = [0; 48];
         put(&mut payload, 0, &MAGIC);
@@ -54,24 +61,15 @@ impl Label {
     pub(super) fn read(bytes: &[u8], ring: u64, page: u32) -> Option<Label> {
         let mut payload = Vec::new();
         page::open(bytes, Address { ring, generation: 0, page }, None, &mut payload)?;
-        (payload[..8] == MAGIC).then(|| Label {
+        let is_earlier = payload[..8] == MAGIC_EARLIER;
+        let unit = if is_earlier { size_of::<u64>() as u32 } else { 1 };
+        (is_earlier || payload[..8] == MAGIC).then(|| Label {
+            is_earlier,
             generation: u32_at(&payload, 8),
-            footers: (u32_at(&payload, 12), u32_at(&payload, 16)),
+            footers: (u32_at(&payload, 12), u32_at(&payload, 16).saturating_mul(unit)),
             salt: array_at::<SALT_SIZE>(&payload, 24),
         })
     }
-}
-
-/// An item, for a restart: mark, page and span in one word.
-pub(super) fn footer(mark: Mark, page: u32, span: Span) -> u64 {
-    mark.number() << 20 | u64::from(page) << 6 | span.number()
-}
-
-/// What such a word says of an item in this segment.
-pub(super) fn from_footer(word: u64, segment: u16) -> (Mark, Spot) {
-    let page = (word >> 6) as u16 & ((1 << 14) - 1);
-    let spot = Spot { segment, page, span: Span::from_number(word), used: false };
-    (Mark::from_number(word >> 20), spot)
 }
 
 /// Who fills segments.
@@ -92,7 +90,7 @@ pub(super) struct Filling {
     stream: Stream,
     /// How many pages of the stream are on the disk.
     written: usize,
-    footers: Vec<u64>,
+    footers: Footers,
     /// Nothing more comes.
     ended: bool,
     /// The pages of the stream that are being written.
@@ -121,7 +119,7 @@ impl Filling {
             generation,
             stream: Stream::at(1),
             written: 0,
-            footers: Vec::new(),
+            footers: Footers::default(),
             ended: false,
             flying: 0,
             write_pages_min,
@@ -148,7 +146,7 @@ impl Filling {
     pub(super) fn has_room(&self, size: usize, page_count: u32) -> bool {
         let size = size + ITEM_OVERHEAD_MAX;
         let end = self.stream.next_page() as usize + self.stream.span(size);
-        let footers = (self.footers.len() + 1).div_ceil(FOOTERS_PER_PAGE);
+        let footers = self.footers.page_count_with_one_more();
         !self.ended && end + footers < page_count as usize
     }
 
@@ -156,7 +154,7 @@ impl Filling {
         assert!(!self.ended, "nothing comes behind the end");
         let (page, pages) = self.stream.push(item);
         let span = Span::of(pages);
-        self.footers.push(footer(mark, page, span));
+        self.footers.push(Footer { mark, page, span });
         Spot { segment: self.segment, page: page as u16, span, used: false }
     }
 
@@ -197,7 +195,7 @@ impl Filling {
             }
             Stage::Footers => {
                 self.stage = Stage::LastLabel;
-                let footers = (self.end(), self.footers.len() as u32);
+                let footers = (self.end(), self.footers.bytes().len() as u32);
                 last_label(self.generation, footers, author)
             }
             _ => return None,
@@ -229,7 +227,7 @@ impl Filling {
         let labels = usize::from(self.stage == Stage::Beginning);
         let mut buffer = Buffer::zeroed((labels + self.flying) * BLOCK_SIZE);
         if self.stage == Stage::Beginning {
-            let label = Label { generation: self.generation, salt: author.salt, footers: (0, 0) };
+            let label = Label::new(self.generation, (0, 0), author);
             label.write(&mut buffer[..BLOCK_SIZE], author.ring, 0);
         }
         self.stage = Stage::Items;
@@ -244,36 +242,20 @@ impl Filling {
 }
 
 /// Footers in as many pages as they take, at least one.
-pub(super) fn footer_pages(footers: &[u64], address: Address, author: &Author) -> Buffer {
-    let page_count = footers.len().div_ceil(FOOTERS_PER_PAGE).max(1);
-    let mut buffer = Buffer::zeroed(page_count * BLOCK_SIZE);
-    let mut words = footers.chunks(FOOTERS_PER_PAGE);
+pub(super) fn footer_pages(footers: &Footers, address: Address, author: &Author) -> Buffer {
+    let mut payloads = footers.bytes().chunks(PAYLOAD_SIZE);
+    let mut buffer = Buffer::zeroed(payloads.len().max(1) * BLOCK_SIZE);
     for (index, page) in buffer.chunks_exact_mut(BLOCK_SIZE).enumerate() {
-        let words = words.next().unwrap_or_default();
-        let payload: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-        page::seal(page, address.behind(index), NONE, &payload, author.key.as_deref());
+        let payload = payloads.next().unwrap_or_default();
+        page::seal(page, address.behind(index), FOOTERS, payload, author.key.as_deref());
     }
     buffer
-}
-
-/// The footers that these pages hold, at most `count`; `None` if one of them does not hold.
-pub(super) fn read_footers(
-    pages: &[u8],
-    address: Address,
-    key: Option<&DataKey>,
-    count: usize,
-) -> Option<Vec<u64>> {
-    let mut payloads = Vec::new();
-    for (index, page) in pages.chunks(BLOCK_SIZE).enumerate() {
-        page::open(page, address.behind(index), key, &mut payloads)?;
-    }
-    Some(payloads.chunks_exact(8).take(count).map(|word| u64_at(word, 0)).collect())
 }
 
 /// The last page of a segment, and its number.
 pub(super) fn last_label(generation: u32, footers: (u32, u32), author: &Author) -> (u32, Buffer) {
     let page = author.page_count - 1;
     let mut buffer = Buffer::zeroed(BLOCK_SIZE);
-    Label { generation, salt: author.salt, footers }.write(&mut buffer, author.ring, page);
+    Label::new(generation, footers, author).write(&mut buffer, author.ring, page);
     (page, buffer)
 }

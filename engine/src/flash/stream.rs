@@ -12,7 +12,8 @@
 //! A page says where its first item begins, so reading can start at any page.
 
 use super::known::Span;
-use super::page::{self, Address, NONE, PAYLOAD_SIZE};
+use super::page::{self, Address, FOOTERS, NONE, PAYLOAD_SIZE};
+use crate::bugs::{Bug, planted};
 use crate::disk::BLOCK_SIZE;
 use crate::format::{u64_at, varint};
 use crate::keys::DataKey;
@@ -89,15 +90,18 @@ impl Stream {
         Stream { page, ..Stream::default() }
     }
 
-    /// What `pages` hold, the first of which lies at `address`; up to the first that does not hold.
+    /// What `pages` hold, the first of which lies at `address`; up to the first that does not hold, or holds
+    /// footers.
     pub(super) fn read(pages: &[u8], address: Address, key: Option<&DataKey>) -> Stream {
         let mut stream = Stream::at(address.page);
         for (index, page) in pages.chunks(BLOCK_SIZE).enumerate() {
             match page::open(page, address.behind(index), key, &mut stream.bytes) {
+                Some(FOOTERS) if planted(Bug::FootersTakenForItems) => stream.firsts.push(NONE),
+                Some(FOOTERS) | None => break,
                 Some(first) => stream.firsts.push(first),
-                None => break,
             }
         }
+        stream.bytes.truncate(stream.firsts.len() * PAYLOAD_SIZE);
         stream
     }
 

@@ -17,6 +17,8 @@ pub(crate) const CHECKS: &[(&str, Check)] = &[
     ("lives of a ring", |seed| check_lives(seed).map(drop)),
     ("a ring that rots", |seed| check_rot(seed).map(drop)),
     ("a ring that grows", check_growth),
+    ("short lives of a ring", check_short_lives),
+    ("a survey that is misled", check_astray_survey),
     ("keys with one mark", check_marks),
 ];
 
@@ -82,12 +84,15 @@ struct Cache {
 /// The process ends here: its disk does nothing more.
 struct Stuck;
 
+pub(crate) fn settle(flash: &mut Flash) -> Vec<Event> {
+    let mut events = Vec::new();
+    while flash.poll(&mut Context::from_waker(Waker::noop()), &mut events).is_ready() {}
+    events
+}
+
 impl Cache {
     fn settle(&mut self) -> Vec<Event> {
-        let mut events = Vec::new();
-        let mut context = Context::from_waker(Waker::noop());
-        while let Poll::Ready(()) = self.flash.poll(&mut context, &mut events) {}
-        events
+        settle(&mut self.flash)
     }
 
     /// Until none of these keys is in the ring, or all of it is empty.
@@ -217,7 +222,7 @@ enum End {
     Stopped,
 }
 
-fn open(disk: &MemoryDisk, options: Options) -> Flash {
+pub(crate) fn open(disk: &MemoryDisk, options: Options) -> Flash {
     open_on(Box::new(disk.clone()), options)
 }
 
@@ -229,7 +234,7 @@ fn open_on(disk: Box<dyn Disk>, options: Options) -> Flash {
 /// Lives of one ring, each on the disk of the one before. `disturb` sees the disk in between.
 fn lives(
     seed: u64,
-    count: u64,
+    (count, step_count_max): (u64, u64),
     mut disturb: impl FnMut(&MemoryDisk, &mut Random),
 ) -> Result<Work, String> {
     let random = &mut Random::new(seed);
@@ -257,7 +262,7 @@ fn lives(
                 cache.work.warm_hits += u64::from(is_hit);
             }
         }
-        let steps = random.below(5_000);
+        let steps = random.below(step_count_max);
         for _ in 0..steps {
             if random.one_in(4_000) {
                 disk.fail_power_after(random.below(12)); // Its last operations are never heard of.
@@ -304,12 +309,12 @@ fn lives(
 }
 
 pub(crate) fn check_lives(seed: u64) -> Result<Work, String> {
-    lives(seed, 12, |_, _| ())
+    lives(seed, (12, 5_000), |_, _| ())
 }
 
 /// Bits turn over, and sectors become zeros, wherever something lies.
 pub(crate) fn check_rot(seed: u64) -> Result<Work, String> {
-    lives(seed, 12, |disk, random| {
+    lives(seed, (12, 5_000), |disk, random| {
         for _ in 0..random.below(20) {
             let areas = disk.sizes();
             let (area, size) = areas[random.below(areas.len() as u64) as usize];
@@ -326,6 +331,20 @@ pub(crate) fn check_rot(seed: u64) -> Result<Work, String> {
             }
         }
     })
+}
+
+/// A segment sees many lives, and between them whole pages go bad, labels above all: footers are made again and again.
+fn check_short_lives(seed: u64) -> Result<(), String> {
+    let work = lives(seed, (100, 400), |disk, random| {
+        for (area, size) in disk.sizes().into_iter().filter(|(_, size)| *size == SEGMENT_SIZE) {
+            let last = size / 4096 - 1;
+            let page = if random.one_in(2) { last } else { random.below(last) };
+            if random.one_in(2) {
+                disk.overwrite(area, page as usize * 4096, &[0; 512]);
+            }
+        }
+    })?;
+    if work.warm_hits == 0 { Err("no life was warm".to_owned()) } else { Ok(()) }
 }
 
 /// A disk that answers some of its reads with other blocks than it was asked for.
@@ -485,8 +504,34 @@ pub(crate) fn check_lost_notes(seed: u64) -> Result<(), String> {
     if count == 0 { Err("there was no segment".to_owned()) } else { Ok(()) }
 }
 
+/// What a restart has not found, because one read went astray, no later one finds: nobody would note its death.
+fn check_astray_survey(seed: u64) -> Result<(), String> {
+    for left in 0..24 {
+        let disk = killed_while_growing(seed);
+        let mut flash =
+            open_on(Astray::new(&disk, left, After::Blank), options(seed, 1, 0, u64::MAX));
+        settle(&mut flash);
+        let disk = disk.process_killed();
+        for (area, size) in disk.sizes().into_iter().filter(|(_, size)| *size == SEGMENT_SIZE) {
+            disk.overwrite(area, size as usize - 4096, &[0; 512]);
+        }
+        let later = open(&disk, options(seed, 2, 0, u64::MAX));
+        let [before, after] = [flash, later].map(|flash| flash.status().keys_at_start);
+        if before < after {
+            return Err(format!("read {left} went astray: {before} keys, and then {after}"));
+        }
+    }
+    Ok(())
+}
+
 /// How many keys the next process finds.
 fn grown(seed: u64, change: impl FnOnce(&MemoryDisk)) -> u64 {
+    let disk = killed_while_growing(seed);
+    change(&disk);
+    open(&disk, options(seed, 1, 0, u64::MAX)).status().keys_at_start
+}
+
+fn killed_while_growing(seed: u64) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let flash = open(&disk, options(seed, 0, 0, u64::MAX));
     let (latest, resident, work) = (BTreeMap::new(), BTreeSet::new(), Work::default());
@@ -496,9 +541,7 @@ fn grown(seed: u64, change: impl FnOnce(&MemoryDisk)) -> u64 {
         cache.evict(number);
         cache.settle();
     }
-    let disk = disk.process_killed();
-    change(&disk);
-    open(&disk, options(seed, 1, 0, u64::MAX)).status().keys_at_start
+    disk.process_killed()
 }
 
 /// Of a hash only so few bits count that most keys share their mark with another: each has its own value

@@ -5,6 +5,7 @@
 mod model;
 
 mod check;
+mod economy;
 
 /// Goal: whatever becomes of the process and the machine, a value that is found is the last one that was
 /// acknowledged. Method: see `check`; a hundred seeds of twelve lives each.
@@ -65,5 +66,20 @@ fn a_key_has_its_own_value_or_none() {
         for (name, check) in check::CHECKS {
             check(seed).unwrap_or_else(|error| panic!("{name}, seed {seed}: {error}"));
         }
+    }
+}
+
+/// Goal: a ring of the release before is warm, but for the segment that was being filled. Method: one that it wrote:
+/// keys 0 to 29 with 3,000 zeros each and a crash, which cut 27 short; then key 5 deleted, 30 to 39, and a crash.
+#[test]
+fn a_ring_with_footers_of_eight_bytes_opens() {
+    let mut disk = model::dump::disk(include_str!("../../testdata/ring-1.txt"));
+    for _ in 0..2 {
+        let mut flash = economy::open(&disk, 64 << 10);
+        let mut read = |key| Some((key, economy::read(&mut flash, key)?.value));
+        let (keys, values): (Vec<u64>, Vec<_>) = (0..40).filter_map(&mut read).unzip();
+        assert_eq!(keys, (0..5).chain(6..27).collect::<Vec<_>>());
+        assert!(values.iter().all(|value| value[..] == [0; 3_000]));
+        disk = disk.process_killed();
     }
 }

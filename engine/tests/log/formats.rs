@@ -5,38 +5,17 @@ use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::{EngineError, Event, Location, Options};
 
 use crate::model::at_rest::encryption;
+use crate::model::dump::disk;
 use crate::model::{Dress, Ledger, Life, Random, open, settle};
 
 /// A crash, then a clean stop, in format 2: records 1 to 3 in the first segment, record 4 in the second,
-/// and one aside. Each line is an area and its size, or an offset in it and 32 bytes that are not all zero.
+/// and one aside.
 const FORMAT_2: &str = include_str!("../../testdata/format-2.txt");
 
 const ASIDE: Location = Location { segment: 3, offset: 128, size: 17 };
 
 fn options() -> Options {
     Options { segment_size: 16 * 1024, chunk_size: 8 * 1024, ..Options::default() }
-}
-
-fn disk(text: &str) -> MemoryDisk {
-    let disk = MemoryDisk::new();
-    let mut area = Area::Super;
-    for line in text.lines().filter(|line| !line.starts_with('#')) {
-        let (first, second) = line.split_once(' ').expect("two words a line");
-        match first {
-            "SUPER" => area = Area::Super,
-            _ if first.len() < 6 => area = Area::Segment(first.parse().expect("a number")),
-            offset => {
-                let offset = usize::from_str_radix(offset, 16).expect("an offset");
-                let bytes: Vec<u8> = (0..second.len() / 2)
-                    .map(|at| u8::from_str_radix(&second[2 * at..2 * at + 2], 16).expect("hex"))
-                    .collect();
-                disk.overwrite(area, offset, &bytes);
-                continue;
-            }
-        }
-        disk.put(area, second.parse().expect("a size"));
-    }
-    disk
 }
 
 #[test]

@@ -15,6 +15,7 @@ use evenkeel_engine::{
 
 pub(crate) mod at_rest;
 pub(crate) mod damage;
+pub(crate) mod dump;
 pub(crate) mod endurance;
 pub(crate) mod keep;
 pub(crate) mod power;
