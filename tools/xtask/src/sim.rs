@@ -18,6 +18,7 @@ mod real;
 mod rotation;
 mod simulator;
 mod soak;
+mod tuned;
 
 const USAGE: &str = "\
 cargo sim                      fresh seeds until one fails, or the time is up; one line each
@@ -50,6 +51,7 @@ options
   --out FILE       what is written goes here     (below target/sim; shrunk ones: sim/testdata/shrunk;
                    bugs and coverage: their table, nowhere else)
   --jobs N         at a time                     (one for each core)
+  --tuned          with a faster simulator, which takes two more builds and llvm-profdata
   --keep-going     past the first failure
 exit status: 0 all is well, 1 a seed failed (or a bug was not found), 2 the command makes no sense";
 
@@ -77,6 +79,7 @@ struct Options {
     faults: Option<String>,
     jobs: usize,
     keep_going: bool,
+    is_tuned: bool,
     is_real: bool,
     older: Option<PathBuf>,
 }
@@ -97,7 +100,8 @@ pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
     let result = if options.is_real {
         real::real(&options)
     } else {
-        Simulator::build().and_then(|simulator| act(&simulator, &options))
+        let built = if options.is_tuned { tuned::build() } else { Simulator::build() };
+        built.and_then(|simulator| act(&simulator, &options))
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -252,6 +256,7 @@ impl Options {
             || self.out.is_some()
             || self.shrinks
             || self.keep_going
+            || self.is_tuned
     }
 
     fn run(&self, seed: u64) -> Run {
@@ -282,6 +287,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
         faults: None,
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
         keep_going: false,
+        is_tuned: false,
         is_real: false,
         older: None,
     };
@@ -301,6 +307,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
             "--hours" => options.hours = number(&value()?)?,
             "--out" => options.out = Some(value()?),
             "--shrink" => options.shrinks = true,
+            "--tuned" => options.is_tuned = true,
             "--real" => options.is_real = true,
             "--older" => options.older = Some(binary(&value()?)?),
             "--help" | "-h" => options.subject = Some("help".to_owned()),
@@ -384,6 +391,8 @@ mod tests {
         assert_eq!(options.out.as_deref(), Some("a.json"));
         assert_eq!(parsed("check a b c").unwrap().files, ["b", "c"]);
         assert_eq!(parsed("soak --hours 3").unwrap().hours, 3);
+        assert!(parsed("soak --tuned").unwrap().is_tuned);
+        assert!(parsed("--real --tuned").unwrap_err().contains("--real knows"));
         assert!(parsed("bugs --shrink").unwrap().shrinks);
         assert!(parsed("--real --scenario ring").unwrap().is_real);
         assert!(parsed("--real --planted x").unwrap_err().contains("--real knows"));

@@ -121,21 +121,26 @@ const NONSENSE: i32 = 2;
 impl Simulator {
     /// Builds it, in `sim` below the usual target folder: the two worlds share no artifact.
     pub(crate) fn build() -> Result<Simulator, Error> {
+        Simulator::build_with(&target(&root()), &[])
+    }
+
+    /// The same below another folder, with more flags for the compiler.
+    pub(crate) fn build_with(folder: &Path, flags: &[&str]) -> Result<Simulator, Error> {
         let root = root();
         let target = target(&root).join("sim");
         let status = Command::new(cargo_path())
             .args(["build", "--quiet", "--package", "evenkeel-sim", "--bin", "evenkeel-sim"])
             .args(["--profile", "sim"])
             .current_dir(&root)
-            .env("RUSTFLAGS", "--cfg madsim")
-            .env_remove("CARGO_ENCODED_RUSTFLAGS")
+            .env("CARGO_TARGET_DIR", folder)
+            .env("CARGO_ENCODED_RUSTFLAGS", [&["--cfg", "madsim"], flags].concat().join("\x1f"))
             .env_remove("CARGO_BUILD_TARGET")
             .status()
             .map_err(|error| Error(format!("cargo cannot be started: {error}")))?;
         if !status.success() {
             return Err(Error("the simulator does not build; see above".to_owned()));
         }
-        let binary = target.join("evenkeel-sim");
+        let binary = folder.join("sim/evenkeel-sim");
         Ok(Simulator { binary, root, target })
     }
 
