@@ -3,7 +3,6 @@
 //! `None` on the way back: a peer left out what no release leaves out. The message is dropped, as the
 //! network might have.
 
-use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, Entry, Message, Payload, ReplicaId, Slot};
 use evenkeel_wire::peer::consensus as wire;
 use evenkeel_wire::peer::consensus::{ConsensusMessage, PayloadKind};
@@ -151,18 +150,14 @@ fn payload_to(payload: Payload) -> wire::Payload {
     wire::Payload { kind }
 }
 
-/// An application payload is copied out of its frame: kept for long, it must not keep a whole frame's
-/// memory. One that is not an entry of ours is refused here, before it can enter any log.
+/// An application payload that is not an entry of ours is refused here, before it can enter any log.
 fn payload_from(payload: wire::Payload) -> Option<Payload> {
     match payload.kind {
         None => Some(Payload::Noop),
-        Some(PayloadKind::Application(bytes)) => {
-            let bytes = Bytes::copy_from_slice(&bytes);
-            match crate::entry::decode(&bytes)? {
-                Payload::Application(bytes) => Some(Payload::Application(bytes)),
-                Payload::Noop | Payload::Configuration(_) => None,
-            }
-        }
+        Some(PayloadKind::Application(bytes)) => match crate::entry::decode(&bytes)? {
+            Payload::Application(bytes) => Some(Payload::Application(bytes)),
+            Payload::Noop | Payload::Configuration(_) => None,
+        },
         Some(PayloadKind::Configuration(voters)) => voters_from(voters).map(Payload::Configuration),
     }
 }

@@ -60,8 +60,8 @@ impl Node {
     }
 
     pub(crate) fn step_group(self: &Rc<Node>, group: &mut Group, input: Input) {
-        let (mut next, mut inputs) = (Some(input), VecDeque::new());
-        let mut effects = self.effects.take();
+        let (mut effects, mut inputs) = self.scratch.take();
+        let mut next = Some(input);
         while let Some(input) = next {
             group.core.step(now(), input, &mut effects);
             if whim(Whim::SendsFirst) {
@@ -72,7 +72,7 @@ impl Node {
             }
             next = inputs.pop_front();
         }
-        self.effects.replace(effects);
+        self.scratch.set((effects, inputs));
     }
 
     fn execute_effect(
@@ -278,11 +278,10 @@ impl Node {
     }
 
     /// The disk has everything up to `sequence`: tell the cores, release what waited for it. A core hears once
-    /// of all its records that were flushed together.
-    fn durable(self: &Rc<Node>, sequence: Sequence) {
+    /// of all its records that were flushed together. `flushed` is empty, and room for their numbers.
+    fn durable(self: &Rc<Node>, sequence: Sequence, flushed: &mut Vec<u32>) {
         let now = now();
         self.disk_reported.set(now);
-        let mut flushed = Vec::new();
         while let Some(done) = self.next_flushed(sequence) {
             self.metrics.commit_us.borrow_mut().record(now.since(done.since).0);
             for fact in done.facts {
@@ -293,7 +292,7 @@ impl Node {
         }
         flushed.sort_unstable();
         flushed.dedup();
-        for number in flushed {
+        for number in flushed.drain(..) {
             let mut group = self.groups[number as usize].borrow_mut();
             let token = group.persisted;
             while group.held.front().is_some_and(|(held, ..)| *held <= token) {
@@ -313,7 +312,7 @@ impl Node {
 
     /// Runs for as long as the node: the engine's completions.
     pub(crate) async fn run_engine(self: Rc<Node>) {
-        let mut events = Vec::new();
+        let (mut events, mut flushed) = (Vec::new(), Vec::new());
         loop {
             let polled =
                 std::future::poll_fn(|context| self.engine.borrow_mut().poll(context, &mut events));
@@ -323,7 +322,7 @@ impl Node {
             for event in events.drain(..) {
                 match event {
                     Event::Durable(sequence) => {
-                        self.durable(sequence);
+                        self.durable(sequence, &mut flushed);
                         self.wake_durable(sequence);
                     }
                     Event::Scanned { ticket, piece } => {
@@ -404,10 +403,7 @@ impl Node {
 
     fn wake_durable(&self, sequence: Sequence) {
         let mut waiters = self.durable_waiters.borrow_mut();
-        let (ready, waiting) = waiters.drain(..).partition(|(upto, _)| *upto <= sequence);
-        *waiters = waiting;
-        let ready: Vec<(Sequence, tokio::sync::oneshot::Sender<()>)> = ready;
-        for (_, sender) in ready {
+        for (_, sender) in waiters.extract_if(.., |(upto, _)| *upto <= sequence) {
             let _gone = sender.send(());
         }
     }

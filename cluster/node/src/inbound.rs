@@ -225,8 +225,9 @@ pub(crate) async fn next_frame(
             return Ok(Some(frame));
         }
         // What was read keeps its memory until the last frame of it is done with; new memory for each
-        // read would be a waste.
-        if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
+        // read would be a waste. Its beginning is what the processor has at hand.
+        let is_rewound = buffer.is_empty() && buffer.try_reclaim(READ_BYTES);
+        if !is_rewound && buffer.capacity() - buffer.len() < READ_BYTES_MIN {
             buffer.reserve(READ_BYTES);
         }
         if reader.read(buffer).await.map_err(|error| error.to_string())? == 0 {

@@ -77,7 +77,8 @@ pub struct Node {
     /// Those whose record is not durable yet.
     pub(crate) meeting: RefCell<Vec<(String, ReplicaId)>>,
     pub(crate) peers: Rc<Peers>,
-    pub(crate) effects: RefCell<Vec<Effect>>,
+    /// Empty between two steps; its memory is used again.
+    pub(crate) scratch: Cell<(Vec<Effect>, VecDeque<Input>)>,
     pub(crate) unflushed: RefCell<VecDeque<Unflushed>>,
     /// When the disk last reported that anything is written.
     pub(crate) disk_reported: Cell<Micros>,
@@ -430,7 +431,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         met: RefCell::new(met),
         meeting: RefCell::default(),
         peers,
-        effects: RefCell::default(),
+        scratch: Cell::default(),
         unflushed: RefCell::default(),
         disk_reported: Cell::default(),
         durable_waiters: RefCell::default(),

@@ -25,9 +25,12 @@ use evenkeel_wire::peer::messages::{Hello, MapReply};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
+use self::bell::Bell;
 use crate::codec;
 use crate::outbox::{Outbox, Outgoing};
 use crate::pace::{Pace, Reading, TELLS_EVERY_US};
+
+mod bell;
 
 /// How long a dial may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,6 +41,8 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 const DIAL_PATIENCE: Duration = Duration::from_millis(100);
 /// A member that we keep writing to and never hear from: the connection may be half open.
 const SILENCE_US_MAX: u64 = 1_500_000;
+/// A link that has written nothing for so many beats says that it is there; twice as many are `SILENCE_US_MAX`.
+const QUIET_BEATS_MAX: u64 = 3;
 /// Answers that wait for one peer, or are still to come, in bytes; a single one may be larger. More would be late:
 /// who has asked waits for a second.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -64,7 +69,9 @@ pub(crate) struct Link {
     /// Where the map says that it is.
     mapped: Cell<Option<SocketAddr>>,
     outbox: RefCell<Outbox>,
-    wake: Notify,
+    bell: Bell,
+    /// Beats since anything was written.
+    quiet_beats: Cell<u64>,
     /// Bytes of answers that are still to come: requests of its that are being served.
     promised: Cell<usize>,
     /// Some answers have left, or there is less to come.
@@ -120,7 +127,8 @@ impl Link {
             told: Cell::new(None),
             mapped: Cell::new(None),
             outbox: RefCell::default(),
-            wake: Notify::new(),
+            bell: Bell::new(),
+            quiet_beats: Cell::new(0),
             promised: Cell::new(0),
             room: Notify::new(),
             connected: Cell::new(false),
@@ -145,7 +153,7 @@ impl Link {
     /// It is dialled anew.
     fn hang_up(&self) {
         self.dialled_us.set(0);
-        self.wake.notify_one();
+        self.bell.ring();
     }
 
     /// An error if who was dialled is no more.
@@ -255,7 +263,7 @@ impl Peers {
             let is_there = link.connected.get();
             if is_there || !matches!(message, Message::Heartbeat { .. }) {
                 link.outbox.borrow_mut().consensus(group, to, message);
-                link.wake.notify_one();
+                link.bell.ring();
             } // Whoever is away need not hear all of them when he comes back.
         }
     }
@@ -265,7 +273,7 @@ impl Peers {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&to) else { return false };
         let queued = link.outbox.borrow_mut().frame(frame);
-        link.wake.notify_one();
+        link.bell.ring();
         queued.unwrap_or_else(|error| {
             tracing::error!(%error, "a frame was too large to be sent");
             false
@@ -298,7 +306,7 @@ impl Peers {
     /// It is too large for any peer.
     pub(crate) fn answer(&self, promise: &Promise, answer: &Frame) -> Result<(), PeerError> {
         promise.link.outbox.borrow_mut().answer(answer)?;
-        promise.link.wake.notify_one();
+        promise.link.bell.ring();
         Ok(())
     }
 
@@ -309,7 +317,7 @@ impl Peers {
         if let Err(error) = link.outbox.borrow_mut().frame(frame) {
             tracing::error!(%error, "a frame was too large to be sent");
         }
-        link.wake.notify_one();
+        link.bell.ring();
     }
 
     /// What a connection to this member says first.
@@ -340,7 +348,7 @@ impl Peers {
             link.told.set(Some(address));
         }
         // Where an earlier process of it was, nobody may be left who would say that it is gone.
-        let age_us = hello.age_us + hello.age_us / CLOCK_PARTS;
+        let age_us = hello.age_us.saturating_add(hello.age_us / CLOCK_PARTS);
         let begun_us = runtime::clock::monotonic_us().saturating_sub(age_us);
         if hello.age_us != 0 && (1..begun_us).contains(&link.dialled_us.get()) {
             link.hang_up();
@@ -370,6 +378,7 @@ impl Peers {
 
     pub(crate) fn start(self: &Rc<Peers>) {
         self.started.set(true);
+        drop(runtime::spawn(beat(Rc::clone(self))));
         for link in &*self.links.borrow() {
             drop(runtime::spawn(run_link(Rc::clone(self), Rc::clone(link))));
         }
@@ -377,7 +386,20 @@ impl Peers {
 
     pub(crate) fn stop(&self) {
         self.stopped.set(true);
-        self.links.borrow().iter().for_each(|link| link.wake.notify_one());
+        self.links.borrow().iter().for_each(|link| link.bell.ring());
+    }
+}
+
+/// One timer for all links: else each would set and cancel one for everything that it sends.
+async fn beat(peers: Rc<Peers>) {
+    while !peers.stopped.get() {
+        runtime::sleep(Duration::from_micros(SILENCE_US_MAX / 2 / QUIET_BEATS_MAX)).await;
+        for link in &*peers.links.borrow() {
+            link.quiet_beats.update(|beats| beats + 1);
+            if QUIET_BEATS_MAX <= link.quiet_beats.get() {
+                link.bell.ring();
+            }
+        }
     }
 }
 
@@ -437,6 +459,7 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
                 .await
                 .map_err(|_| std::io::ErrorKind::TimedOut)??;
             bytes.clear();
+            link.quiet_beats.set(0);
             link.check()?;
             fill(peers, link, &mut bytes);
         }
@@ -447,11 +470,10 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
         if silent_since + SILENCE_US_MAX < runtime::clock::monotonic_us() {
             return Err(std::io::ErrorKind::TimedOut.into());
         }
-        let wait = Duration::from_micros(SILENCE_US_MAX / 2);
-        let woken = runtime::timeout(wait, link.wake.notified()).await;
+        link.bell.rung().await;
         link.check()?;
         fill(peers, link, &mut bytes);
-        if woken.is_err() && bytes.is_empty() {
+        if QUIET_BEATS_MAX <= link.quiet_beats.get() && bytes.is_empty() {
             // Who has nothing to say, votes nowhere for instance, is there nevertheless.
             encode(&peers.hello(&link.name), &mut bytes);
         }
@@ -481,8 +503,10 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
         });
     }
     close_batch(peers, link, &mut batch, bytes);
+    if 0 < outbox.answer_bytes() {
+        link.room.notify_one();
+    }
     outbox.take_turn(bytes);
-    link.room.notify_one();
 }
 
 fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mut BytesMut) {
@@ -502,78 +526,4 @@ pub(crate) fn encode(frame: &Frame, bytes: &mut BytesMut) {
 }
 
 #[cfg(test)]
-mod tests {
-    use evenkeel_core::placement::MapCommand;
-
-    use super::*;
-
-    fn node(replica: u64, name: &str) -> NodeInfo {
-        let address = "127.0.0.1:1".parse().expect("an address");
-        let (replica, name) = (ReplicaId(replica), name.to_owned());
-        NodeInfo { replica, name, peer_address: address, client_address: address }
-    }
-
-    /// Goal: the vote of a removed node counts until the voters have changed, so it is still sent to; but
-    /// not when another has its name.
-    #[test]
-    fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
-        let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
-        let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let peers = Rc::new(Peers::new(me, address, Vec::new()));
-        let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
-        let mut change = |command: MapCommand| {
-            map.apply(&command).expect("it may be changed so");
-            peers.update(&map);
-            map.epoch()
-        };
-        let name = || "other".to_owned();
-        let admit = |at_epoch, replica| {
-            let NodeInfo { replica, name, peer_address, client_address } = node(replica, "other");
-            MapCommand::Admit { at_epoch, name, replica, peer_address, client_address }
-        };
-        let is_known = |replica| peers.by_replica.borrow().contains_key(&ReplicaId(replica));
-        let epoch = change(MapCommand::Expect { at_epoch: 1, name: name() });
-        let epoch = change(admit(epoch, 2));
-        assert!(is_known(2));
-        let epoch = change(MapCommand::Remove { at_epoch: epoch, name: name() });
-        assert!(is_known(2), "removed, and still sent to");
-        let epoch = change(MapCommand::Expect { at_epoch: epoch, name: name() });
-        change(admit(epoch, 3));
-        assert!(!is_known(2) && is_known(3), "the name is another's");
-    }
-
-    #[test]
-    fn what_it_says_and_what_the_map_says_is_tried_when_the_configuration_is_wrong() {
-        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let link = Link::new("other".to_owned(), Some(address(1)));
-        let tried = || [0, 1, 2, 3].map(|failures| link.address(failures).port());
-        assert_eq!(tried(), [1, 1, 1, 1]);
-        link.mapped.set(Some(address(2)));
-        assert_eq!(tried(), [1, 2, 1, 2]);
-        link.told.set(Some(address(3)));
-        assert_eq!(tried(), [3, 1, 2, 3]);
-        link.mapped.set(Some(address(3)));
-        assert_eq!(tried(), [3, 1, 3, 1]);
-    }
-
-    /// Goal: a node says where it is for as long as the map has it elsewhere. Method: a map that follows.
-    #[test]
-    fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
-        let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
-        let address = SocketAddr::from(([127, 0, 0, 1], 2));
-        let peers = Rc::new(Peers::new(me, address, Vec::new()));
-        let said = || match peers.hello("other") {
-            Frame::Hello(hello) => hello.peer_address,
-            frame => panic!("a greeting, not {frame:?}"),
-        };
-        let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
-        peers.update(&map);
-        assert_eq!(said(), "127.0.0.1:2");
-        let node = ReplicaId(1);
-        let (peer_address, client_address) = (address, address);
-        let follow = MapCommand::SetAddresses { at_epoch: 1, node, peer_address, client_address };
-        map.apply(&follow).expect("it may be changed so");
-        peers.update(&map);
-        assert_eq!(said(), "");
-    }
-}
+mod tests;

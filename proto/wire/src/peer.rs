@@ -39,6 +39,8 @@ pub const HEADER_SIZE: usize = 16;
 pub const VERSION: u8 = 1;
 
 const MAGIC: u16 = 0x4B45;
+/// The kind of `Message::Consensus`.
+const CONSENSUS: u8 = 2;
 
 /// One message to or from a peer.
 #[derive(Debug, Clone, PartialEq)]
@@ -125,7 +127,7 @@ pub enum PeerError {
 pub fn encode(message: &Message, target: &mut BytesMut) -> Result<(), PeerError> {
     match message {
         Message::Hello(body) => encode_body(1, body, target),
-        Message::Consensus(body) => encode_body(2, body, target),
+        Message::Consensus(body) => encode_body(CONSENSUS, body, target),
         Message::Forward(body) => encode_body(3, body, target),
         Message::ForwardReply(body) => encode_body(4, body, target),
         Message::SnapshotBegin(body) => encode_body(5, body, target),
@@ -145,7 +147,7 @@ pub fn encode(message: &Message, target: &mut BytesMut) -> Result<(), PeerError>
 /// room for the rest of it has been reserved.
 ///
 /// Byte fields of the message are views of the frame's own memory: nothing is copied, and one kept
-/// value keeps the memory of its whole frame.
+/// value keeps the memory of its whole frame. Only entries of a consensus log, which are kept for long, are copies.
 ///
 /// # Errors
 ///
@@ -160,12 +162,19 @@ pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
         source.reserve(size - source.len());
         return Ok(None);
     }
-    let mut frame = source.split_to(size).freeze();
-    frame.advance(HEADER_SIZE);
-    if crc32fast::hash(&frame) != body_checksum {
+    let body = &source[HEADER_SIZE..size];
+    if crc32fast::hash(body) != body_checksum {
         return Err(PeerError::Checksum { part: "body" });
     }
-    decode_body(kind, frame).map(Some)
+    if kind == CONSENSUS {
+        let batch = ConsensusBatch::decode(body);
+        source.advance(size);
+        return Ok(Some(Message::Consensus(
+            batch.map_err(|source| PeerError::Body { kind, source })?,
+        )));
+    }
+    source.advance(HEADER_SIZE);
+    decode_body(kind, source.split_to(body_size).freeze()).map(Some)
 }
 
 fn encode_body<M: prost::Message>(
@@ -196,7 +205,6 @@ fn encode_body<M: prost::Message>(
 fn decode_body(kind: u8, body: Bytes) -> Result<Message, PeerError> {
     match kind {
         1 => Hello::decode(body).map(Message::Hello),
-        2 => ConsensusBatch::decode(body).map(Message::Consensus),
         3 => Box::decode(body).map(Message::Forward),
         4 => ForwardReply::decode(body).map(Message::ForwardReply),
         5 => SnapshotBegin::decode(body).map(Message::SnapshotBegin),

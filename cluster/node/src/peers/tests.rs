@@ -1,0 +1,73 @@
+use evenkeel_core::placement::MapCommand;
+
+use super::*;
+
+fn node(replica: u64, name: &str) -> NodeInfo {
+    let address = "127.0.0.1:1".parse().expect("an address");
+    let (replica, name) = (ReplicaId(replica), name.to_owned());
+    NodeInfo { replica, name, peer_address: address, client_address: address }
+}
+
+/// Goal: the vote of a removed node counts until the voters have changed, so it is still sent to; but
+/// not when another has its name.
+#[test]
+fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
+    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    let peers = Rc::new(Peers::new(me, address, Vec::new()));
+    let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
+    let mut change = |command: MapCommand| {
+        map.apply(&command).expect("it may be changed so");
+        peers.update(&map);
+        map.epoch()
+    };
+    let name = || "other".to_owned();
+    let admit = |at_epoch, replica| {
+        let NodeInfo { replica, name, peer_address, client_address } = node(replica, "other");
+        MapCommand::Admit { at_epoch, name, replica, peer_address, client_address }
+    };
+    let is_known = |replica| peers.by_replica.borrow().contains_key(&ReplicaId(replica));
+    let epoch = change(MapCommand::Expect { at_epoch: 1, name: name() });
+    let epoch = change(admit(epoch, 2));
+    assert!(is_known(2));
+    let epoch = change(MapCommand::Remove { at_epoch: epoch, name: name() });
+    assert!(is_known(2), "removed, and still sent to");
+    let epoch = change(MapCommand::Expect { at_epoch: epoch, name: name() });
+    change(admit(epoch, 3));
+    assert!(!is_known(2) && is_known(3), "the name is another's");
+}
+
+#[test]
+fn what_it_says_and_what_the_map_says_is_tried_when_the_configuration_is_wrong() {
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let link = Link::new("other".to_owned(), Some(address(1)));
+    let tried = || [0, 1, 2, 3].map(|failures| link.address(failures).port());
+    assert_eq!(tried(), [1, 1, 1, 1]);
+    link.mapped.set(Some(address(2)));
+    assert_eq!(tried(), [1, 2, 1, 2]);
+    link.told.set(Some(address(3)));
+    assert_eq!(tried(), [3, 1, 2, 3]);
+    link.mapped.set(Some(address(3)));
+    assert_eq!(tried(), [3, 1, 3, 1]);
+}
+
+/// Goal: a node says where it is for as long as the map has it elsewhere. Method: a map that follows.
+#[test]
+fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
+    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let address = SocketAddr::from(([127, 0, 0, 1], 2));
+    let peers = Rc::new(Peers::new(me, address, Vec::new()));
+    let said = || match peers.hello("other") {
+        Frame::Hello(hello) => hello.peer_address,
+        frame => panic!("a greeting, not {frame:?}"),
+    };
+    let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
+    peers.update(&map);
+    assert_eq!(said(), "127.0.0.1:2");
+    let node = ReplicaId(1);
+    let (peer_address, client_address) = (address, address);
+    let follow = MapCommand::SetAddresses { at_epoch: 1, node, peer_address, client_address };
+    map.apply(&follow).expect("it may be changed so");
+    peers.update(&map);
+    assert_eq!(said(), "");
+}
