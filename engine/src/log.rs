@@ -20,6 +20,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::mem;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -48,6 +49,7 @@ use crate::limits::{
 use crate::record::{Record, RecordKind, Replay, Sequence};
 use crate::{Identity, Location};
 
+mod commit;
 pub(crate) mod conversation;
 mod errand;
 mod fetch;
@@ -116,13 +118,6 @@ enum Purpose {
     SuperFlush,
 }
 
-/// A bug is planted between a group's writes and its flush.
-fn is_planted_between() -> bool {
-    [Bug::FlushErrorIgnored, Bug::CompletionsOutOfOrder, Bug::DurableBeforeFlush]
-        .into_iter()
-        .any(planted)
-}
-
 /// See the module's text. Single-threaded: whoever appends and whoever polls take turns.
 #[derive(Debug)]
 pub struct Engine {
@@ -152,7 +147,11 @@ pub struct Engine {
     read_ticket: u64,
     /// Not yet handed out.
     events: Vec<Event>,
-    waker: Option<Waker>,
+    /// Empty between two polls; its memory is used again.
+    completions: Vec<Completion>,
+    /// Of whoever polls, and whether he waits.
+    waker: Waker,
+    is_awaited: bool,
     closing: bool,
     failed: bool,
     status: EngineStatus,
@@ -216,7 +215,9 @@ impl Engine {
             purposes: BTreeMap::new(),
             read_ticket: 0,
             events: Vec::new(),
-            waker: None,
+            completions: Vec::new(),
+            waker: Waker::noop().clone(),
+            is_awaited: false,
             closing: false,
             failed: false,
             status,
@@ -347,7 +348,7 @@ impl Engine {
         if self.failed {
             return Poll::Ready(Err(EngineError::Failed));
         }
-        let (mut completions, mut count) = (Vec::new(), 0);
+        let (mut completions, mut count) = (mem::take(&mut self.completions), 0);
         loop {
             self.start_work();
             if self.conversation.disk.poll(context, &mut completions).is_pending() {
@@ -365,8 +366,10 @@ impl Engine {
                 break;
             }
         }
+        self.completions = completions;
         if self.events.is_empty() {
-            self.waker = Some(context.waker().clone());
+            self.waker.clone_from(context.waker());
+            self.is_awaited = true;
             return Poll::Pending;
         }
         events.append(&mut self.events);
@@ -404,8 +407,8 @@ impl Engine {
     }
 
     fn wake(&mut self) {
-        if let Some(waker) = self.waker.take() {
-            waker.wake();
+        if mem::take(&mut self.is_awaited) {
+            self.waker.wake_by_ref();
         }
     }
 
@@ -447,43 +450,6 @@ impl Engine {
             self.submit(operation, Purpose::Arrange { segment });
         }
         self.start_errand();
-    }
-
-    fn start_group(&mut self, side: Side, segment: u32) {
-        let (durable, hurry) = (self.log.durable, self.checkpoint.is_some() || self.closing);
-        let lane = self.lane(side);
-        let awaited = side == Side::Log || lane.gather.is_ample() || hurry;
-        if !awaited || lane.group.is_some() || !self.segments.exists(segment) {
-            return;
-        }
-        let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(side, segment));
-        self.groups += 1;
-        let number = self.groups;
-        let lane = self.lane(side);
-        let mut writes = Vec::new();
-        lane.gather.start_group(durable, recycled, end_max, &mut writes);
-        if writes.is_empty() {
-            return;
-        }
-        let one_step = writes.len() == 1 && !is_planted_between();
-        lane.group = Some(Group { number, writes_left: writes.len(), flushing: one_step });
-        for write in writes {
-            if let Operation::Write { buffer, .. } = &write {
-                let (chunks, bytes) = match side {
-                    Side::Log => (&mut self.status.chunks, &mut self.status.chunk_bytes),
-                    Side::Aside => (&mut self.status.aside_chunks, &mut self.status.aside_bytes),
-                };
-                *chunks += 1;
-                *bytes += buffer.len() as u64;
-            }
-            match write {
-                Operation::Write { area, offset, buffer } if one_step => {
-                    let commit = Operation::Commit { area, offset, buffer };
-                    self.submit(commit, Purpose::Commit { side, segment });
-                }
-                write => self.submit(write, Purpose::Write { side, group: number, segment }),
-            }
-        }
     }
 
     fn lane(&mut self, side: Side) -> &mut Lane {
@@ -543,53 +509,6 @@ impl Engine {
             }
         }
         Ok(())
-    }
-
-    fn on_written(&mut self, side: Side, number: u64, segment: u32) {
-        let lane = self.lane(side);
-        let Some(group) = lane.group.as_mut().filter(|group| group.number == number) else {
-            return;
-        };
-        group.writes_left -= 1;
-        let written = group.writes_left == 0 || planted(Bug::CompletionsOutOfOrder);
-        if written && !group.flushing {
-            group.flushing = true;
-            if planted(Bug::DurableBeforeFlush) {
-                self.vouch(side);
-            }
-            let flush = Operation::Flush { area: Area::Segment(segment) };
-            self.submit(flush, Purpose::Flush { side, segment });
-        }
-    }
-
-    fn on_flushed(&mut self, side: Side) {
-        let lane = self.lane(side);
-        let group = lane.group.take().expect("a flush belongs to a group");
-        assert!(group.flushing, "the writes come before the flush");
-        let before = lane.durable;
-        self.vouch(side);
-        let lane = self.lane(side);
-        lane.gather.end_group();
-        let records = lane.durable - before;
-        if side == Side::Log {
-            let bucket = (u64::BITS - records.leading_zeros()) as usize;
-            let last = self.status.flush_records.len() - 1;
-            self.status.flush_records[bucket.min(last)] += 1;
-            self.status.flushes += 1;
-        }
-    }
-
-    /// The group's records would survive a power cut.
-    fn vouch(&mut self, side: Side) {
-        let lane = self.lane(side);
-        let (_, last) = lane.gather.group().expect("a group was written");
-        if lane.durable < last {
-            lane.durable = last;
-            self.events.push(match side {
-                Side::Log => Event::Durable(Sequence(last)),
-                Side::Aside => Event::Housekeeping,
-            });
-        }
     }
 
     fn end_read(&mut self, ticket: ReadTicket, result: Result<Bytes, ReadError>) {

@@ -372,18 +372,23 @@ impl Reactor {
         let flight = self.slab[index].as_mut().expect("what waits is in the slab");
         let fd = types::Fd(flight.file.as_raw_fd());
         let offset = flight.offset + flight.done as u64;
-        let rest = flight.buffer.as_mut().map_or(&mut [][..], |buffer| &mut buffer[flight.done..]);
         let priority = if flight.class == Class::Background { BACKGROUND_PRIORITY } else { 0 };
         let entry = match flight.step {
-            Step::Read => opcode::Read::new(fd, rest.as_mut_ptr(), rest.len() as u32)
-                .offset(offset)
-                .ioprio(priority)
-                .build(),
-            Step::Write | Step::Commit => opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
-                .rw_flags(flight.step.write_flags())
-                .offset(offset)
-                .ioprio(priority)
-                .build(),
+            Step::Read => {
+                let rest = &mut flight.buffer.as_deref_mut().unwrap_or_default()[flight.done..];
+                opcode::Read::new(fd, rest.as_mut_ptr(), rest.len() as u32)
+                    .offset(offset)
+                    .ioprio(priority)
+                    .build()
+            }
+            Step::Write | Step::Commit => {
+                let rest = &flight.buffer.as_deref().unwrap_or_default()[flight.done..];
+                opcode::Write::new(fd, rest.as_ptr(), rest.len() as u32)
+                    .rw_flags(flight.step.write_flags())
+                    .offset(offset)
+                    .ioprio(priority)
+                    .build()
+            }
             Step::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
         };
         // SAFETY: the buffer's bytes are on the heap and do not move with the slab; the flight, which

@@ -136,28 +136,28 @@ pub(crate) fn encode(header: &Header, payload: &[u8], mut buffer: Buffer) -> (Bu
         | flag(header.aside, FLAG_ASIDE)
         | flag(header.salt.is_some(), FLAG_ENCRYPTED);
     assert!(buffer.len() == header.chunk_size(), "the buffer was made for this chunk");
-    buffer[..CHUNK_HEADER_SIZE].fill(0);
-    buffer[CHUNK_HEADER_SIZE + payload.len()..].fill(0);
-    put(&mut buffer, 4, &MAGIC);
-    put(&mut buffer, 8, &FORMAT.to_le_bytes());
-    put(&mut buffer, 10, &flags.to_le_bytes());
-    put(&mut buffer, 12, &header.payload_size.to_le_bytes());
-    put(&mut buffer, 16, &crc32fast::hash(payload).to_le_bytes());
-    put(&mut buffer, 20, &header.previous_checksum.to_le_bytes());
-    put(&mut buffer, 24, &header.place.segment.to_le_bytes());
-    put(&mut buffer, 28, &header.place.offset.to_le_bytes());
-    put(&mut buffer, 32, &header.place.incarnation.to_le_bytes());
-    put(&mut buffer, 40, &header.incarnation_start.to_le_bytes());
-    put(&mut buffer, 48, &header.number.to_le_bytes());
-    put(&mut buffer, 56, &header.first_sequence.to_le_bytes());
-    put(&mut buffer, 64, &header.last_sequence.to_le_bytes());
-    put(&mut buffer, 72, &header.durable_upto.to_le_bytes());
-    put(&mut buffer, 80, &header.cluster.to_le_bytes());
-    put(&mut buffer, 88, &header.node.to_le_bytes());
-    put(&mut buffer, SALT_OFFSET, &header.salt.unwrap_or_default());
-    let checksum = crc32fast::hash(&buffer[4..CHUNK_HEADER_SIZE]);
-    put(&mut buffer, 0, &checksum.to_le_bytes());
-    put(&mut buffer, CHUNK_HEADER_SIZE, payload);
+    let bytes = buffer.front(CHUNK_HEADER_SIZE + payload.len());
+    bytes[..CHUNK_HEADER_SIZE].fill(0);
+    put(bytes, 4, &MAGIC);
+    put(bytes, 8, &FORMAT.to_le_bytes());
+    put(bytes, 10, &flags.to_le_bytes());
+    put(bytes, 12, &header.payload_size.to_le_bytes());
+    put(bytes, 16, &crc32fast::hash(payload).to_le_bytes());
+    put(bytes, 20, &header.previous_checksum.to_le_bytes());
+    put(bytes, 24, &header.place.segment.to_le_bytes());
+    put(bytes, 28, &header.place.offset.to_le_bytes());
+    put(bytes, 32, &header.place.incarnation.to_le_bytes());
+    put(bytes, 40, &header.incarnation_start.to_le_bytes());
+    put(bytes, 48, &header.number.to_le_bytes());
+    put(bytes, 56, &header.first_sequence.to_le_bytes());
+    put(bytes, 64, &header.last_sequence.to_le_bytes());
+    put(bytes, 72, &header.durable_upto.to_le_bytes());
+    put(bytes, 80, &header.cluster.to_le_bytes());
+    put(bytes, 88, &header.node.to_le_bytes());
+    put(bytes, SALT_OFFSET, &header.salt.unwrap_or_default());
+    let checksum = crc32fast::hash(&bytes[4..CHUNK_HEADER_SIZE]);
+    put(bytes, 0, &checksum.to_le_bytes());
+    put(bytes, CHUNK_HEADER_SIZE, payload);
     (buffer, checksum)
 }
 

@@ -489,11 +489,10 @@ impl Segments {
 
     /// Whether there should be more files that nobody needs yet. What is granted beyond the limit is for others.
     fn wants_reserve(&self) -> bool {
-        let spares = self.sizes.keys().rev().take_while(|&&segment| self.frontier < segment);
-        let reserve = (spares.count() + self.free.len()) as u64;
-        let wanted = (self.incarnations.len() as u64 / 2).min(RESERVE_COUNT_MAX);
+        let wanted = (self.incarnations.len() / 2).min(RESERVE_COUNT_MAX as usize);
         let is_allowed = self.size_max == 0 || self.bytes() + self.size_new <= self.size_max;
-        reserve < wanted && is_allowed
+        let spares = || self.sizes.keys().rev().take_while(|&&segment| self.frontier < segment);
+        is_allowed && self.free.len() < wanted && spares().count() + self.free.len() < wanted
     }
 
     /// A free file that is of no use: too small, or one too many.

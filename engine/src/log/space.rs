@@ -209,6 +209,9 @@ impl Engine {
     }
 
     pub(super) fn release_leaving(&mut self) {
+        if self.leaving.is_empty() {
+            return;
+        }
         let oldest = self.pins.keys().next().map_or(u64::MAX, |pin| pin.0);
         let mut index = 0;
         while index < self.leaving.len() {

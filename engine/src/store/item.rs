@@ -287,11 +287,11 @@ fn read_varint(item: &[u8], at: &mut usize) -> u64 {
     loop {
         let byte = item[*at];
         *at += 1;
-        value |= u64::from(byte & 0x7f) << shift;
+        value |= u64::from(byte & 0x7f).wrapping_shl(shift);
         if byte < 0x80 {
             return value;
         }
-        shift += 7;
+        shift = shift.wrapping_add(7); // Checked, the loop would be unrolled ten times, and never inlined.
     }
 }
 
