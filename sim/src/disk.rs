@@ -114,8 +114,8 @@ struct State {
     /// The node that uses it has read its log.
     serves: bool,
     listener: Option<Listener>,
-    /// Of the current `SimDisk`, while it waits.
-    waker: Option<Waker>,
+    /// Of whoever has polled the current `SimDisk` last.
+    waker: Waker,
     /// What is in flight completes at the next poll.
     hurries: bool,
 }
@@ -136,7 +136,7 @@ impl Drive {
             busy_until_ns: 0,
             serves: false,
             listener: None,
-            waker: None,
+            waker: Waker::noop().clone(),
             hurries: false,
         })))
     }
@@ -152,7 +152,7 @@ impl Drive {
     pub fn open(&self) -> SimDisk {
         let mut state = self.0.borrow_mut();
         state.incarnation += 1;
-        state.waker = None;
+        state.waker = Waker::noop().clone();
         state.hurries = false;
         state.serves = false;
         SimDisk { drive: self.clone(), incarnation: state.incarnation, in_flight: Vec::new() }
@@ -236,9 +236,7 @@ impl Drive {
         state.weather = weather;
         if heals {
             state.hurries = true;
-            if let Some(waker) = state.waker.take() {
-                waker.wake();
-            }
+            state.waker.wake_by_ref();
         }
     }
 
@@ -332,7 +330,7 @@ impl State {
             Operation::Remove { area } => Change::Remove { area: *area },
             Operation::Write { area, offset, buffer }
             | Operation::Commit { area, offset, buffer } => {
-                let sheets = Sheet::all(buffer);
+                let sheets = Sheet::of(buffer);
                 self.note_write(*area, *offset, buffer, &sheets);
                 Change::Write { area: *area, offset: *offset, sheets }
             }
@@ -507,11 +505,14 @@ impl Disk for SimDisk {
             return;
         }
         let mut state = self.drive.0.borrow_mut();
-        self.in_flight.push(start(&mut state, ticket, operation));
+        let mut flight = start(&mut state, ticket, operation);
         // The timer starts when it is polled first.
-        if let Some(waker) = state.waker.take() {
-            waker.wake();
+        let waited = flight.timer.as_mut().poll(&mut Context::from_waker(&state.waker));
+        if waited.is_ready() {
+            flight.timer = Box::pin(async {}); // In real time, as tests have it, that may be.
+            state.waker.wake_by_ref();
         }
+        self.in_flight.push(flight);
     }
 
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
@@ -547,7 +548,7 @@ impl Disk for SimDisk {
             }
         }
         state.hurries = false;
-        state.waker = Some(context.waker().clone());
+        state.waker.clone_from(context.waker());
         if completions.len() > before { Poll::Ready(()) } else { Poll::Pending }
     }
 

@@ -178,15 +178,15 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
 pub fn print_step((key, action): &Step) -> String {
     let key = key_name(*key);
     match action {
-        Action::Get => format!("get {key}"),
-        Action::Set(value) => format!("set {key} {value}"),
-        Action::SetIfAbsent(value) => format!("setnx {key} {value}"),
+        Action::Get => ["get", key].join(" "),
+        Action::Set(value) => ["set", key, value].join(" "),
+        Action::SetIfAbsent(value) => ["setnx", key, value].join(" "),
         Action::CompareAndSet(expected, value) => {
-            format!("cas {key} {} {value}", expected.as_deref().unwrap_or("nil"))
+            ["cas", key, expected.as_deref().unwrap_or("nil"), value].join(" ")
         }
-        Action::Delete => format!("del {key}"),
+        Action::Delete => ["del", key].join(" "),
         Action::Increment(by) => format!("incr {key} {by}"),
-        Action::Append(value) => format!("append {key} {value}"),
+        Action::Append(value) => ["append", key, value].join(" "),
     }
 }
 

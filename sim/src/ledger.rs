@@ -89,7 +89,15 @@ impl Entry {
     }
 }
 
+/// Operations that few worlds exceed. Room for them costs nothing until it is used; to grow to it, a copy of all.
+pub const OPERATION_COUNT_USUAL: usize = 1 << 15;
+
 impl Ledger {
+    /// For a whole world.
+    pub fn roomy() -> Ledger {
+        Ledger { entries: Vec::with_capacity(OPERATION_COUNT_USUAL), ..Ledger::default() }
+    }
+
     /// A client is about to ask for this.
     pub fn invoke(&mut self, now_ns: u64, client: u32, object: usize, steps: Vec<Step>) -> EntryId {
         self.moment += 1;

@@ -31,7 +31,7 @@ use crate::disk::{Drive, Weather};
 use crate::episodes::Episodes;
 use crate::fault::{NodeIndex, node_name};
 use crate::invariants::Invariants;
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, OPERATION_COUNT_USUAL};
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::shelf::Shelf;
@@ -277,7 +277,7 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
     let world = Rc::new(World {
         plan,
         hosts,
-        ledger: RefCell::default(),
+        ledger: RefCell::new(Ledger::roomy()),
         invariants: RefCell::default(),
         shelf: RefCell::default(),
         paged: RefCell::default(),
@@ -299,7 +299,7 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
         script: telling.script,
         timed: RefCell::default(),
         tallies: RefCell::default(),
-        asked: RefCell::default(),
+        asked: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         lasting: Cell::new(0),
         silence: Cell::new(None),
         watch: RefCell::default(),

@@ -41,10 +41,14 @@ impl Session {
     /// # Errors
     /// What the client says about the outcome; the session is over.
     pub async fn exchange(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Outcome> {
-        let words: Vec<Vec<&[u8]>> =
-            commands.iter().map(|command| command.iter().map(Vec::as_slice).collect()).collect();
-        let words: Vec<&[&[u8]]> = words.iter().map(Vec::as_slice).collect();
-        read(runtime::timeout(self.limit, self.client.pipeline(&words)).await)
+        for command in commands {
+            self.client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        }
+        let course = async {
+            self.client.flush().await?;
+            receive(&mut self.client, commands.len()).await
+        };
+        read(runtime::timeout(self.limit, course).await)
     }
 
     /// The same, with a pause before each command but the first; no reply is read before all have been sent.
@@ -65,14 +69,18 @@ impl Session {
                 client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
                 client.flush().await?;
             }
-            let mut replies = Vec::with_capacity(commands.len());
-            for _ in commands {
-                replies.push(client.receive().await?);
-            }
-            Ok(replies)
+            receive(client, commands.len()).await
         };
         read(runtime::timeout(self.limit, course).await)
     }
+}
+
+async fn receive(client: &mut Client, count: usize) -> Result<Vec<Reply>, ClientError> {
+    let mut replies = Vec::with_capacity(count);
+    for _ in 0..count {
+        replies.push(client.receive().await?);
+    }
+    Ok(replies)
 }
 
 fn read(

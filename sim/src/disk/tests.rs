@@ -24,7 +24,7 @@ fn do_all(platter: &mut Platter, change: Change) {
 }
 
 fn write(byte: u8, offset: u64, blocks: usize) -> Change {
-    Change::Write { area: AREA, offset, sheets: Sheet::all(&vec![byte; blocks * BLOCK_SIZE]) }
+    Change::Write { area: AREA, offset, sheets: sheets(&vec![byte; blocks * BLOCK_SIZE]) }
 }
 
 fn contents(platter: &Platter) -> Vec<u8> {
@@ -161,7 +161,7 @@ fn rot_changes_one_place() {
         let mut random = Random::new(4, "rot");
         let mut platter = platter();
         let bytes: Vec<u8> = (0..8 * BLOCK_SIZE).map(|_| random.next_u64() as u8).collect();
-        do_all(&mut platter, Change::Write { area: AREA, offset: 0, sheets: Sheet::all(&bytes) });
+        do_all(&mut platter, Change::Write { area: AREA, offset: 0, sheets: sheets(&bytes) });
         do_all(&mut platter, Change::Flush { area: AREA });
         build_upon(&mut platter);
         let before = contents(&platter);
@@ -344,11 +344,17 @@ fn other_bytes_at_a_place_of_the_same_incarnation_are_seen() {
         bytes
     };
     let mut write =
-        |area, offset, bytes: &[u8]| state.note_write(area, offset, bytes, &Sheet::all(bytes));
+        |area, offset, bytes: &[u8]| state.note_write(area, offset, bytes, &sheets(bytes));
     write(Area::Super, 0, &chunk(6, 1));
     write(Area::Super, 0, &chunk(6, 2));
     write(Area::Segment(1), 0, &chunk(6, 1));
     write(Area::Segment(1), 0, &chunk(6, 1));
     write(Area::Segment(1), 0, &chunk(7, 2)); // A later one, where nothing survived.
     write(Area::Segment(1), 0, &chunk(7, 3));
+}
+
+fn sheets(bytes: &[u8]) -> Vec<Sheet> {
+    let mut buffer = Buffer::zeroed(bytes.len());
+    buffer.copy_from_slice(bytes);
+    Sheet::of(&buffer)
 }

@@ -106,11 +106,12 @@ const WEIGHTS: [[u64; STRIDE]; 2] = {
 fn polynomial(value: &[u8], lane: usize) -> u64 {
     let (strides, rest) = value.as_chunks::<STRIDE>();
     let shift = times(WEIGHTS[lane][0], BASES[lane]);
-    let whole = strides.iter().fold(0, |hash, stride| {
-        let products = stride.iter().zip(&WEIGHTS[lane]);
+    // Most of a long value is padding: one stride like the other.
+    let whole = strides.chunk_by(PartialEq::eq).fold(0, |hash, alike| {
+        let products = alike[0].iter().zip(&WEIGHTS[lane]);
         let sum: u128 =
             products.map(|(&byte, &weight)| (u128::from(byte) + 1) * u128::from(weight)).sum();
-        plus(times(hash, shift), reduced(sum))
+        alike.iter().fold(hash, |hash, _| plus(times(hash, shift), reduced(sum)))
     });
     rest.iter().fold(whole, |hash, &byte| plus(times(hash, BASES[lane]), u64::from(byte) + 1))
 }
@@ -125,7 +126,7 @@ impl Held {
     pub(super) fn new(value: &str, counts_size: bool) -> Held {
         match value.parse() {
             Ok(number) if is_canonical(value, number) => Held::Number(number),
-            _ => Held::Text(Suffix::new(value, counts_size).text),
+            _ => Held::Text(Text::new(value, counts_size)),
         }
     }
 }
@@ -136,6 +137,11 @@ pub(super) fn is_canonical(value: &str, number: i64) -> bool {
 }
 
 impl Text {
+    pub(super) fn new(value: &str, counts_size: bool) -> Text {
+        let lanes = [0, 1].map(|lane| polynomial(value.as_bytes(), lane));
+        Text { lanes, size: if counts_size { value.len() as u64 } else { 0 } }
+    }
+
     /// See `Text::size`.
     pub(super) fn size(&self) -> u64 {
         self.size
@@ -144,15 +150,8 @@ impl Text {
 
 impl Suffix {
     pub(super) fn new(value: &str, counts_size: bool) -> Suffix {
-        let lanes = [0, 1].map(|lane| polynomial(value.as_bytes(), lane));
         let shifts = BASES.map(|base| power(base, value.len() as u64));
-        let size = if counts_size { value.len() as u64 } else { 0 };
-        Suffix { text: Text { lanes, size }, shifts }
-    }
-
-    /// The text itself.
-    pub(super) fn text(&self) -> Text {
-        self.text
+        Suffix { text: Text::new(value, counts_size), shifts }
     }
 
     fn after(&self, before: Text) -> Text {
@@ -306,9 +305,9 @@ mod tests {
             assert_eq!(Suffix::new(text, true).text.lanes, by_one, "{whole} bytes");
             for cut in [0, whole / 3, whole] {
                 let (before, after) = text.split_at(cut);
-                let before = Suffix::new(before, true).text();
+                let before = Text::new(before, true);
                 let joined = Suffix::new(after, true).after(before);
-                assert_eq!(joined, Suffix::new(text, true).text(), "{whole} bytes, cut at {cut}");
+                assert_eq!(joined, Text::new(text, true), "{whole} bytes, cut at {cut}");
             }
         }
     }

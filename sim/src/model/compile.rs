@@ -11,7 +11,7 @@
 //!
 //! **Invariant.** A part has an order exactly if the operations it was made of have one.
 
-use super::compact::{Change, Compact, Held, KEY_COUNT_MAX, Reply, Suffix, is_canonical};
+use super::compact::{Change, Compact, Held, KEY_COUNT_MAX, Reply, Suffix, Text, is_canonical};
 use super::evidence::{Evidence, answered, seen, written};
 use super::{Action, Answer, HashMap, HashSet};
 use crate::checker::register::{Access, contradiction};
@@ -249,7 +249,7 @@ impl Compiler<'_> {
         let before = &after[..after.len() - value.len()];
         let counts_size = self.counts_size[*key];
         let before = if before.is_empty() { Held::Nil } else { Held::new(before, counts_size) };
-        Some(Change::Grow { before, after: Suffix::new(after, counts_size).text() })
+        Some(Change::Grow { before, after: Text::new(after, counts_size) })
     }
 
     fn change(&self, key: usize, action: &Action) -> Change {

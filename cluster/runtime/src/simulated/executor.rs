@@ -31,6 +31,8 @@ use super::timers::{Action, Timers};
 
 /// Time that a turn takes, in nanoseconds: from the first to the second.
 const TURN_NS: (u64, u64) = (50, 100);
+/// Who asks the system for the time finds a coarse clock, as of a kernel with 250 ticks a second; in nanoseconds.
+const SYSTEM_TICK_NS: u64 = 4_000_000;
 /// The place of the supervisor's main task, which is not among the others.
 const MAIN: usize = 0;
 
@@ -54,12 +56,35 @@ thread_local! {
     static NOW_NS: Cell<u64> = const { Cell::new(0) };
     /// The same of the node whose turn it is.
     static THIS_NODE: Cell<NodeId> = const { Cell::new(NodeId(0)) };
+    /// Of the task that has its turn, or had the last one.
+    static THIS_TASK: RefCell<Option<Wakeup>> = const { RefCell::new(None) };
 }
 
 /// True time in nanoseconds since the run began.
 #[inline]
 pub fn now_ns() -> u64 {
     NOW_NS.get()
+}
+
+/// A waker that stays on this thread: to keep one takes no atomic instruction, and sockets and timers keep one at
+/// nearly every turn.
+#[derive(Clone)]
+pub(crate) struct Wakeup(Rc<Waker>);
+
+impl Wakeup {
+    pub(crate) fn of(context: &Context<'_>) -> Wakeup {
+        let own = THIS_TASK.with_borrow(|own| own.clone().filter(|own| own.is_of(context)));
+        own.unwrap_or_else(|| Wakeup(Rc::new(context.waker().clone())))
+    }
+
+    /// As `Waker::will_wake`.
+    pub(crate) fn is_of(&self, context: &Context<'_>) -> bool {
+        self.0.will_wake(context.waker())
+    }
+
+    pub(crate) fn wake(self) {
+        self.0.wake_by_ref();
+    }
 }
 
 /// Wakes one task. (Only this thread ever does, but a waker may be sent anywhere.)
@@ -205,7 +230,7 @@ struct Task {
     work: Work,
     process: Rc<Process>,
     signal: Arc<Signal>,
-    waker: Waker,
+    wakeup: Wakeup,
 }
 
 #[derive(Default)]
@@ -254,9 +279,9 @@ impl Executor {
         });
         let signal = Signal::new(place);
         process.remember(&signal);
-        let (process, waker) = (Rc::clone(process), Waker::from(Arc::clone(&signal)));
+        let (process, wakeup) = (Rc::clone(process), Wakeup(Rc::new(Arc::clone(&signal).into())));
         tasks.all[place] =
-            Some(Box::new(Task { work, process, signal: Arc::clone(&signal), waker }));
+            Some(Box::new(Task { work, process, signal: Arc::clone(&signal), wakeup }));
         enqueue(place);
         signal
     }
@@ -277,7 +302,7 @@ impl Executor {
     /// With whoever panics, and when everybody waits for ever.
     pub(crate) fn run<F: Future>(&self, main: F) -> F::Output {
         let clock = TimeHandle::current();
-        let mut told = clock.elapsed();
+        let mut told_ns = clock.elapsed().as_nanos() as u64;
         let mut main = Main::new(main);
         enqueue(MAIN);
         loop {
@@ -299,21 +324,22 @@ impl Executor {
             }
             let next_ns = self.timers.borrow_mut().next_ns();
             self.pass_to(next_ns.expect("everybody waits for ever"));
-            // For those who ask the system.
-            let now = Duration::from_nanos(now_ns());
-            clock.advance(now - told);
-            told = now;
+            if told_ns + SYSTEM_TICK_NS <= now_ns() {
+                clock.advance(Duration::from_nanos(now_ns() - told_ns));
+                told_ns = now_ns();
+            }
         }
     }
 
     /// One of those that are ready.
     #[inline]
     fn draw(&self) -> Option<usize> {
-        READY.with(|ready| {
-            let mut ready = ready.borrow_mut();
-            let count = ready.len() as u64;
-            let drawn = || self.random.borrow_mut().at(now_ns()).below(count) as usize;
-            (count != 0).then(|| ready.swap_remove(drawn()))
+        READY.with_borrow_mut(|ready| match ready.len() as u64 {
+            0 | 1 => ready.pop(),
+            count => {
+                let drawn = self.random.borrow_mut().at(now_ns()).below(count);
+                Some(ready.swap_remove(drawn as usize))
+            }
         })
     }
 
@@ -352,7 +378,8 @@ impl Executor {
             return true;
         }
         task.signal.set(RUNNING);
-        match task.work.as_mut().poll(&mut Context::from_waker(&task.waker)) {
+        THIS_TASK.set(Some(task.wakeup.clone()));
+        match task.work.as_mut().poll(&mut Context::from_waker(&task.wakeup.0)) {
             Poll::Ready(()) => self.bury(*task),
             Poll::Pending => {
                 task.signal.rest();

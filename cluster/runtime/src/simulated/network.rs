@@ -7,12 +7,12 @@
 //! flipped: what peers send must survive a resend, and their checksums must catch the rest.
 
 use std::collections::BTreeSet;
-use std::task::Waker;
 
 use self::connection::{Connection, Connections, Shipment, Side};
 use self::listener::Listeners;
 use self::routes::Routes;
 use super::NodeId;
+use super::executor::Wakeup;
 use super::record::record;
 use super::timers::Action;
 use super::world::{World, world};
@@ -136,6 +136,8 @@ pub(crate) struct Network {
     listeners: Listeners,
     routes: Routes,
     framed_ports: BTreeSet<u16>,
+    /// Memory of packets that were read, for the next ones: the processor has it at hand.
+    spares: Vec<Vec<u8>>,
 }
 
 impl Network {
@@ -145,6 +147,7 @@ impl Network {
             listeners: Listeners::default(),
             routes: Routes::new(seed),
             framed_ports: BTreeSet::new(),
+            spares: Vec::new(),
         }
     }
 
@@ -186,7 +189,7 @@ fn schedule_delivery(world: &World, end: End, at_ns: u64) {
     world.timers().add(at_ns, Action::Deliver { connection, side });
 }
 
-fn wake(slot: &mut Option<Waker>) {
+fn wake(slot: &mut Option<Wakeup>) {
     if let Some(waker) = slot.take() {
         waker.wake();
     }

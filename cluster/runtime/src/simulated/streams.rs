@@ -4,8 +4,7 @@
 //! xoshiro256++ (Blackman, Vigna, 2019). Written out here because a generator from elsewhere could
 //! change its sequence with a release, and with it every seed that was kept.
 
-/// What a stream is drawn for. The order of calls in one never shifts another. (madsim draws the
-/// schedule of tasks from a generator of its own.)
+/// What a stream is drawn for. The order of calls in one never shifts another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
     /// Latency, loss, duplication; one stream a directed link.
@@ -98,9 +97,8 @@ impl Stream {
 /// that a world without some event is the same world elsewhere. Shrinking lives on that.
 #[derive(Debug)]
 pub(crate) struct Moments {
-    seed: u64,
-    purpose: Purpose,
-    index: u64,
+    /// Stands for seed, purpose and index.
+    key: u64,
     moment: u64,
     stream: Stream,
 }
@@ -110,7 +108,8 @@ impl Moments {
     const LENGTH: u32 = 16;
 
     pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> Moments {
-        Moments { seed, purpose, index, moment: 0, stream: Stream::new(seed, purpose, index) }
+        let mut stream = Stream::new(seed, purpose, index);
+        Moments { key: stream.next_u64(), moment: 0, stream }
     }
 
     /// The stream of this moment.
@@ -126,8 +125,10 @@ impl Moments {
     #[inline(never)]
     fn begin(&mut self, moment: u64) {
         self.moment = moment;
-        let seed = self.seed ^ split_mix(&mut moment.clone());
-        self.stream = Stream::new(seed, self.purpose, self.index);
+        // Few numbers are drawn in a moment: two that are well mixed are state enough.
+        let first = split_mix(&mut (self.key ^ moment));
+        let second = split_mix(&mut self.key.wrapping_add(first));
+        self.stream.state = [first, second, !first.rotate_left(32), second.rotate_left(32)];
     }
 }
 

@@ -1,11 +1,10 @@
 //! Everything that happens later, in one ordered queue with cancellation. The executor empties it.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::future::poll_fn;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use super::executor::Wakeup;
 use super::world::{try_world, world};
 use super::{network, now_ns};
 
@@ -25,14 +24,16 @@ pub async fn sleep_true(duration: Duration) {
         if deadline_ns <= now_ns() {
             return Poll::Ready(());
         }
-        alarm.set(deadline_ns, context);
+        if !alarm.is_set(context) {
+            alarm.set(deadline_ns, context);
+        }
         Poll::Pending
     })
     .await;
 }
 
 pub(crate) enum Action {
-    Wake(Waker),
+    Wake(Wakeup),
     Deliver { connection: u64, side: usize },
     Run(Box<dyn FnOnce()>),
 }
@@ -40,7 +41,7 @@ pub(crate) enum Action {
 impl Action {
     pub(crate) fn happen(self) {
         match self {
-            Action::Wake(waker) => waker.wake(),
+            Action::Wake(wakeup) => wakeup.wake(),
             Action::Deliver { connection, side } => network::deliver(connection, side),
             Action::Run(action) => action(),
         }
@@ -74,16 +75,14 @@ impl TimerId {
 
 /// The horizon moves to so far behind the next timer, in nanoseconds: less than time-outs are.
 const HORIZON_NS: u64 = 64_000_000;
-/// A shorter queue keeps those that were cancelled until they are first.
-const KEPT_COUNT_MIN: usize = 128;
 
 /// Only timers before a horizon are kept in order. Most others are time-outs, and cancelled before it gets to them.
 ///
-/// **Invariant.** Every timer before the horizon is in the queue. Its first has not been cancelled. Others may have
-/// been: of those the place is empty, or another timer's by now.
+/// **Invariant.** The queue has the timers before the horizon, and no others.
 #[derive(Default)]
 pub(crate) struct Timers {
-    queue: BinaryHeap<Reverse<TimerId>>,
+    /// The next one is last. No heap: they are a few dozen, and a new one is mostly due before nearly all of them.
+    queue: Vec<TimerId>,
     horizon_ns: u64,
     /// By place.
     ids: Vec<TimerId>,
@@ -114,7 +113,13 @@ impl Timers {
         self.sequence_next += 1;
         self.ids[place] = id;
         if at_ns < self.horizon_ns {
-            self.queue.push(Reverse(id));
+            let mut at = self.queue.len();
+            self.queue.push(id);
+            while 0 < at && self.queue[at - 1] < id {
+                self.queue[at] = self.queue[at - 1];
+                at -= 1;
+            }
+            self.queue[at] = id;
         }
         id
     }
@@ -127,14 +132,14 @@ impl Timers {
     /// If not, none is.
     #[inline]
     pub(crate) fn may_be_due(&self, now_ns: u64) -> bool {
-        self.queue.peek().map_or(self.horizon_ns, |first| first.0.at_ns()) <= now_ns
+        self.queue.last().map_or(self.horizon_ns, |first| first.at_ns()) <= now_ns
     }
 
     fn first(&mut self) -> Option<TimerId> {
         if self.queue.is_empty() {
             self.move_horizon();
         }
-        self.queue.peek().map(|first| first.0)
+        self.queue.last().copied()
     }
 
     #[cold]
@@ -144,16 +149,14 @@ impl Timers {
         };
         self.horizon_ns = next.at_ns() + HORIZON_NS;
         let near = self.ids.iter().filter(|id| id.at_ns() < self.horizon_ns);
-        self.queue.extend(near.copied().map(Reverse));
+        self.queue.extend(near);
+        self.queue.sort_unstable_by(|one, other| other.cmp(one));
     }
 
     pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<Action> {
         let first = self.first().filter(|first| first.at_ns() <= now_ns)?;
-        self.take(first)
-    }
-
-    fn action(&mut self, id: TimerId) -> Option<&mut Action> {
-        self.actions[id.place()].as_mut().filter(|_| self.ids[id.place()] == id)
+        self.queue.pop();
+        self.leave(first)
     }
 
     /// The action of a timer, unless that is over.
@@ -162,51 +165,45 @@ impl Timers {
         if self.ids[id.place()] != id {
             return None;
         }
-        self.leave(id);
-        self.actions[id.place()].take()
+        if id.at_ns() < self.horizon_ns {
+            let at = self.queue.binary_search_by(|other| id.cmp(other));
+            self.queue.remove(at.expect("it is before the horizon"));
+        }
+        self.leave(id)
     }
 
-    fn leave(&mut self, id: TimerId) {
+    fn leave(&mut self, id: TimerId) -> Option<Action> {
         self.ids[id.place()] = TimerId::NONE;
         self.free.push(id.place());
-        let is_set = |Reverse(id): &Reverse<TimerId>| self.ids[id.place()] == *id;
-        while self.queue.peek().is_some_and(|first| !is_set(first)) {
-            self.queue.pop();
-        }
-        // Before those that were cancelled are more than the others: the horizon may be far.
-        if KEPT_COUNT_MIN.max(2 * (self.ids.len() - self.free.len())) < self.queue.len() {
-            self.queue.retain(is_set);
-        }
+        self.actions[id.place()].take()
     }
 }
 
 /// A wake-up that is cancelled when dropped.
 #[derive(Default)]
 pub(crate) struct Alarm {
-    timer: Option<TimerId>,
+    timer: Option<(TimerId, Wakeup)>,
 }
 
 impl Alarm {
+    /// Whether it is still to wake the task of `context`.
+    #[inline]
+    pub(crate) fn is_set(&self, context: &Context<'_>) -> bool {
+        self.timer.as_ref().is_some_and(|(id, whom)| now_ns() < id.at_ns() && whom.is_of(context))
+    }
+
     /// Wakes the task of `context` at `at_ns`, in true time; replaces what was set before.
-    pub(crate) fn set(&mut self, at_ns: u64, context: &mut Context<'_>) {
-        let world = world();
-        let mut timers = world.timers();
-        if let Some(id) = self.timer
-            && let Some(Action::Wake(waker)) = timers.action(id)
-        {
-            if id.at_ns() == at_ns {
-                waker.clone_from(context.waker());
-                return;
-            }
-            timers.take(id);
-        }
-        self.timer = Some(timers.insert(at_ns, Action::Wake(context.waker().clone())));
+    pub(crate) fn set(&mut self, at_ns: u64, context: &Context<'_>) {
+        let wakeup = Wakeup::of(context);
+        let id = world().timers().insert(at_ns, Action::Wake(wakeup.clone()));
+        *self = Alarm { timer: Some((id, wakeup)) };
     }
 }
 
 impl Drop for Alarm {
     fn drop(&mut self) {
-        if let Some(id) = self.timer
+        if let Some((id, _)) = self.timer
+            && now_ns() < id.at_ns()
             && let Some(world) = try_world()
         {
             world.timers().take(id);

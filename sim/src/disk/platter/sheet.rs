@@ -3,8 +3,11 @@
 //!
 //! **Invariant.** Two sheets are equal if and only if their blocks are.
 
-use evenkeel_engine::disk::BLOCK_SIZE;
+use evenkeel_engine::disk::{BLOCK_SIZE, Buffer};
 use evenkeel_runtime::digest;
+
+/// Zeros are left out so many bytes at a time.
+const PIECE_SIZE: usize = 128;
 
 type Block = [u8; BLOCK_SIZE];
 
@@ -14,17 +17,15 @@ pub struct Sheet(Box<[u8]>);
 
 impl Sheet {
     /// One for each block.
-    ///
-    /// # Panics
-    /// The last block is not whole.
-    pub fn all(bytes: &[u8]) -> Vec<Sheet> {
-        let (blocks, rest) = bytes.as_chunks();
-        assert!(rest.is_empty(), "writes are whole blocks");
-        blocks.iter().map(Sheet::new).collect()
+    pub fn of(buffer: &Buffer) -> Vec<Sheet> {
+        let front = &buffer[..buffer.zeros_from().next_multiple_of(PIECE_SIZE)];
+        let mut sheets: Vec<Sheet> = front.chunks(BLOCK_SIZE).map(Sheet::new).collect();
+        sheets.resize(buffer.len() / BLOCK_SIZE, Sheet::default());
+        sheets
     }
 
-    pub(super) fn new(block: &Block) -> Sheet {
-        const PIECE_SIZE: usize = 128;
+    /// Of a block, or of its first pieces.
+    pub(super) fn new(block: &[u8]) -> Sheet {
         // Without an early end the compiler looks at many bytes at once.
         let is_written = |piece: &[u8; PIECE_SIZE]| {
             let words = piece.as_chunks().0.iter();

@@ -4,8 +4,9 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
+use crate::simulated::now_ns;
 use crate::simulated::timers::Alarm;
-use crate::simulated::world::world;
+use crate::simulated::world::with_this_node;
 
 /// No sleep is shorter, in nanoseconds: a loop of empty sleeps must still let time pass.
 const SLEEP_NS_MIN: u64 = 1000;
@@ -15,21 +16,23 @@ const SLEEP_NS_MAX: u64 = 100 * 365 * 24 * 60 * 60 * 1_000_000_000;
 
 /// Waits at least `duration` on this node's clock, to the microsecond. While its machine is suspended the
 /// time stands still, as it does for timers of Linux.
-pub async fn sleep(duration: Duration) {
-    let world = world();
-    let node = world.this_node();
-    let wait_ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-    let start_ns = node.clock.borrow().awake_ns(world.now_ns());
-    let deadline_ns = start_ns + wait_ns.clamp(SLEEP_NS_MIN, SLEEP_NS_MAX);
-    let mut alarm = Alarm::default();
-    poll_fn(|context| {
-        let clock = node.clock.borrow();
-        if deadline_ns <= clock.awake_ns(world.now_ns()) {
-            return Poll::Ready(());
+pub fn sleep(duration: Duration) -> impl Future<Output = ()> {
+    let wait_ns = duration.as_nanos().clamp(SLEEP_NS_MIN.into(), SLEEP_NS_MAX.into()) as u64;
+    let (mut deadline_ns, mut alarm) = (None, Alarm::default());
+    poll_fn(move |context| {
+        if alarm.is_set(context) {
+            return Poll::Pending;
         }
-        // The drift may change before then, or the machine be suspended; the next poll sees to the rest.
-        alarm.set(clock.true_ns(deadline_ns), context);
-        Poll::Pending
+        with_this_node(|node| {
+            let clock = node.clock.borrow();
+            let awake_ns = clock.awake_ns(now_ns());
+            let deadline_ns = *deadline_ns.get_or_insert(awake_ns + wait_ns);
+            if deadline_ns <= awake_ns {
+                return Poll::Ready(());
+            }
+            // The drift may change before then, or the machine be suspended: then it is set again.
+            alarm.set(clock.true_ns(deadline_ns), context);
+            Poll::Pending
+        })
     })
-    .await;
 }

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::task::Waker;
 
 use crate::simulated::NodeId;
+use crate::simulated::executor::Wakeup;
 
 /// All there are, by their numbers, which nobody gets twice.
 pub(super) struct Connections(Vec<Option<Box<Connection>>>);
@@ -83,8 +83,8 @@ pub(super) struct Side {
     pub(super) ended: bool,
     /// The connection is broken: what every further call gets, after what is in the inbox.
     pub(super) error: Option<io::ErrorKind>,
-    pub(super) reader: Option<Waker>,
-    pub(super) writer: Option<Waker>,
+    pub(super) reader: Option<Wakeup>,
+    pub(super) writer: Option<Wakeup>,
 }
 
 /// One direction, at its sender.

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
 use super::connection::Load;
 use super::{End, Network, wake};
 use crate::simulated::NodeId;
+use crate::simulated::executor::Wakeup;
 use crate::simulated::nodes::Node;
 use crate::simulated::world::World;
 
@@ -29,7 +30,7 @@ struct Listener {
     incarnation: u64,
     /// Complete connections, with the address each comes from.
     queue: VecDeque<(End, SocketAddr)>,
-    waker: Option<Waker>,
+    waker: Option<Wakeup>,
 }
 
 /// What became of a connection request at its destination.
@@ -90,7 +91,7 @@ impl Network {
         if let Some(accepted) = listener.queue.pop_front() {
             return Poll::Ready(accepted);
         }
-        listener.waker = Some(context.waker().clone());
+        listener.waker = Some(Wakeup::of(context));
         Poll::Pending
     }
 

@@ -237,10 +237,14 @@ impl Routes {
 fn place<T: Default>(list: &mut Vec<T>, node: NodeId) -> &mut T {
     let index = node.0 as usize;
     if list.len() <= index {
-        std::hint::cold_path();
-        list.resize_with(index + 1, T::default);
+        lengthen(list, index + 1);
     }
     &mut list[index]
+}
+
+#[cold]
+fn lengthen<T: Default>(list: &mut Vec<T>, len: usize) {
+    list.resize_with(len, T::default);
 }
 
 /// How long TCP waits after `attempt` failed tries before it tries again.

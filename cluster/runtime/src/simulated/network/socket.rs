@@ -13,8 +13,13 @@ use super::connection::{Load, Socket};
 use super::delivery::ends;
 use super::{End, Network, wake};
 use crate::simulated::NodeId;
+use crate::simulated::executor::Wakeup;
 use crate::simulated::timers::Action;
 use crate::simulated::world::World;
+
+/// Of so many packets, of at most so many bytes, the memory is used again.
+const SPARE_COUNT_MAX: usize = 32;
+const SPARE_SIZE_MAX: usize = 4096;
 
 impl Network {
     /// Ready when the handshake is complete.
@@ -33,7 +38,7 @@ impl Network {
         if side.established {
             return Poll::Ready(Ok(()));
         }
-        side.reader = Some(context.waker().clone());
+        side.reader = Some(Wakeup::of(context));
         Poll::Pending
     }
 
@@ -57,7 +62,7 @@ impl Network {
             if side.ended {
                 return Poll::Ready(Ok(0));
             }
-            side.reader = Some(context.waker().clone());
+            side.reader = Some(Wakeup::of(context));
             return Poll::Pending;
         }
 
@@ -75,7 +80,11 @@ impl Network {
             buffer.extend_from_slice(&first.as_slices().0[..part]); // Nothing is added to it: it is one piece.
             size += part;
             if part == first.len() {
-                side.inbox.pop_front();
+                first.clear();
+                let is_kept =
+                    first.capacity() <= SPARE_SIZE_MAX && self.spares.len() < SPARE_COUNT_MAX;
+                let read = side.inbox.pop_front().filter(|_| is_kept);
+                self.spares.extend(read.map(Vec::from));
             } else {
                 first.drain(..part);
             }
@@ -108,7 +117,7 @@ impl Network {
         }
         let room = link.window_bytes.max(1).saturating_sub(side.outbound.outstanding);
         if room == 0 {
-            side.writer = Some(context.waker().clone());
+            side.writer = Some(Wakeup::of(context));
             return Poll::Pending;
         }
         if route.chance(link.reset_ppm) {
@@ -118,7 +127,8 @@ impl Network {
         }
         let size = bytes.len().min(room);
         side.outbound.outstanding += size;
-        let mut data = bytes[..size].to_vec();
+        let mut data = self.spares.pop().unwrap_or_default();
+        data.extend_from_slice(&bytes[..size]);
         let mut corruptions = 0;
         if connection.framed && route.chance(link.corrupt_ppm) {
             let bit = route.random().below(size as u64 * 8);

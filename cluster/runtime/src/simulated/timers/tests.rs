@@ -29,7 +29,7 @@ fn the_queue_does_what_an_ordered_map_does() {
         assert!(timers.pop_due(now_ns).is_none());
         assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
         assert_eq!(timers.ids.len(), count_max, "places are used again");
-        assert!(timers.queue.len() <= 1_024.max(2 * model.len() + 1), "{}", timers.queue.len());
+        assert!(timers.queue.len() <= model.len(), "{}", timers.queue.len());
     }
     assert!(10 * HORIZON_NS < now_ns, "the horizon has moved");
 }
