@@ -161,7 +161,10 @@ async fn establish(
     asides.for_each(|&segment| segments.set_aside(segment));
     segments.exceed_limit(0);
     let mut cursor = recovered.cursor;
-    let goes_on = recovered.clean && (options.encryption.is_none() || recovered.used == 0);
+    // The last process may have stopped behind a segment that it took for written, and that is spare.
+    let has_place = cursor.segment <= recovered.used || cursor.offset == 0;
+    let goes_on =
+        recovered.clean && has_place && (options.encryption.is_none() || recovered.used == 0);
     if !goes_on && !planted(Bug::IncarnationReusedAfterCrash) {
         // What was read may still be in a cache only; from here on it counts as durable.
         // The log's last segment need not be among the newest: what is written aside claims some too.

@@ -55,7 +55,7 @@ pub(super) struct Recovered {
     pub(super) recycled: BTreeSet<u32>,
     /// Those that were written aside.
     pub(super) asides: BTreeSet<u32>,
-    /// The last segment that holds anything, 0 if none does.
+    /// The last segment that holds anything, or that lies before the start of replay; 0 if none does.
     pub(super) used: u32,
     /// Those that hold nothing and will not be used under their numbers.
     pub(super) blank: Vec<u32>,
@@ -196,24 +196,25 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Learns from the first header of each segment who wrote it. Returns the last one that holds
-    /// anything, 0 if none does.
+    /// Learns from the first header of each segment who wrote it. Returns `Recovered::used`.
     async fn survey(&mut self) -> u32 {
-        let mut used = 0;
+        let start = self.start.segment.min(u32::MAX / 2); // Whatever a superblock says, numbers are left.
+        let mut used = start - u32::from(self.start.offset == 0);
         let (mut segments, mut blank) = (Vec::new(), Vec::new());
         for (segment, size) in std::mem::take(&mut self.segments) {
             let beyond = self.superblock.reach.filter(|reach| reach.frontier < segment);
             let first = self.window.first_header(segment, size, beyond.is_none()).await;
             // Of a spare file only the first block was looked at: behind it there may be anything.
             let is_unknown = beyond.is_some_and(|reach| !reach.is_fresh(segment));
-            if first.recycled || is_unknown && !first.written {
+            let is_written = if is_unknown { first.header.is_some() } else { first.written };
+            if first.recycled || is_unknown && !is_written {
                 self.recycled.insert(segment);
             }
-            if !first.written {
+            if !is_written {
                 blank.push((segment, first.recycled));
                 continue;
             }
-            used = segment;
+            used = used.max(segment);
             let header = first.header.filter(|header| self.is_ours(header));
             if let Some(header) = header {
                 self.incarnations.insert(segment, header.place.incarnation);
@@ -231,6 +232,8 @@ impl<'a> Recovery<'a> {
         // A header may be lost of a write whose other sectors are there: such a file gets another
         // number, so that no offset is written twice.
         blank.retain(|&(segment, recycled)| segment < used || recycled);
+        // Before the start the index says what is needed: a header that cannot be read today may be there tomorrow.
+        blank.retain(|&(segment, _)| self.start.segment <= segment);
         self.blank = blank.into_iter().map(|(segment, _)| segment).collect();
         used
     }
@@ -412,10 +415,10 @@ impl<'a> Recovery<'a> {
             && (chained || self.is_dead(header))
     }
 
-    /// A later incarnation numbers these records anew.
+    /// A later incarnation numbers these records anew; or some of them, if it could not read how many they are.
     fn is_dead(&self, header: &Header) -> bool {
         let end = self.start_after(header.place.incarnation);
-        !planted(Bug::StaleBlockAccepted) && end.is_some_and(|end| end <= header.first_sequence)
+        !planted(Bug::StaleBlockAccepted) && end.is_some_and(|end| end <= header.last_sequence)
     }
 
     /// First sequence of the incarnations behind this one.

@@ -94,6 +94,8 @@ enum Step {
     Renamed,
     /// The zeros are being written.
     Blanked,
+    /// There was no room for them, as may be where files are copied on write.
+    Refused,
 }
 
 impl Segments {
@@ -310,7 +312,10 @@ impl Segments {
                 }
             });
         }
-        if let Some(making) = self.making.as_mut().filter(|making| making.step == Step::Renamed) {
+        if let Some(making) = &mut self.making
+            && (making.step == Step::Renamed
+                || making.step == Step::Refused && std::mem::take(&mut self.retry))
+        {
             making.step = Step::Blanked;
             let (area, offset) = (Area::Segment(making.segment), 0);
             let buffer = Buffer::zeroed(BLOCK_SIZE);
@@ -357,6 +362,9 @@ impl Segments {
             Err(error) if is_full(&error) => {
                 (self.refused, self.is_disk_full) = (true, true);
                 self.is_crammed = making.from.is_some();
+                if making.step == Step::Blanked {
+                    self.making = Some(Making { step: Step::Refused, ..making }); // Its old name is gone.
+                }
                 Ok(())
             }
             Err(error) => Err(error),

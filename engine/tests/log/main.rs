@@ -8,4 +8,5 @@ mod directory;
 mod economy;
 mod faults;
 mod formats;
+mod hindsight;
 mod weather;

@@ -156,6 +156,18 @@ fn a_full_disk_is_tried_again_and_sooner_if_somebody_waits() {
 }
 
 #[test]
+fn a_file_that_had_no_room_for_its_zeros_is_not_renamed_twice() {
+    let mut segments = files(2, 2, 0);
+    segments.release(1);
+    let (renamed, _) = segments.work(2, 99).unwrap();
+    segments.done(renamed, Ok(())).unwrap();
+    segments.claim(8).unwrap();
+    assert_eq!(work(&mut segments, 0, full), "blank 3");
+    assert_eq!(looks(&mut segments, || Ok(())), Some((8, "blank 3".to_owned())));
+    assert!(segments.exists(3) && segments.count() == 2);
+}
+
+#[test]
 fn other_errors_are_given_back() {
     let mut segments = files(2, 2, 0);
     segments.work(2, 0).unwrap();

@@ -1,0 +1,150 @@
+//! A restart decides by what it can read. The next one may read more, and must not undo what was done since.
+
+use evenkeel_engine::disk::memory::MemoryDisk;
+use evenkeel_engine::disk::{Area, BLOCK_SIZE};
+use evenkeel_engine::{Checkpoint, Event, Location, Options};
+
+use crate::model::{Dress, Ledger, Life, SEGMENT_SIZE, drive, open, options};
+
+/// A process on a disk.
+struct Process {
+    disk: MemoryDisk,
+    life: Life,
+    replayed: Vec<Vec<u8>>,
+    hole_count: usize,
+}
+
+impl Process {
+    fn start(disk: MemoryDisk) -> Process {
+        let options = Options { serve_with_holes: true, ..options(Dress::PLAIN) };
+        let (engine, opened, replayed) = open(&disk, options).expect("power").expect("it opens");
+        Process {
+            disk,
+            life: Life::new(engine, Ledger::default()),
+            replayed: replayed.0.into_iter().map(|(_, payload, _)| payload).collect(),
+            hole_count: opened.map_or(0, |opened| opened.damaged.len()),
+        }
+    }
+
+    /// While it starts, something else is seen at this place.
+    fn start_misled(disk: MemoryDisk, segment: u32, offset: usize, seen: &[u8]) -> Process {
+        let area = Area::Segment(segment);
+        let sound = disk.bytes(area);
+        disk.overwrite(area, offset, seen);
+        let process = Process::start(disk);
+        process.disk.overwrite(area, offset, &sound[offset..][..seen.len()]);
+        process
+    }
+
+    /// In one chunk; where the last one lies.
+    fn commit(&mut self, payloads: &[&[u8]]) -> Location {
+        let places =
+            payloads.iter().map(|payload| self.life.append_payload(payload).expect("room"));
+        let last = places.reduce(|_, next| next).expect("there is one");
+        self.life.settle().expect("a sound disk");
+        last
+    }
+
+    fn checkpoint(&mut self, victims: Vec<u32>) -> Location {
+        let start = self.life.engine.mark();
+        let place = self.commit(&[b"checkpoint"]);
+        let upto = self.life.engine.durable();
+        self.life.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: 0, victims });
+        self.life.settle().expect("a sound disk");
+        place
+    }
+
+    fn kill(self) -> MemoryDisk {
+        self.disk.process_killed()
+    }
+}
+
+const NOISE: &[u8] = &[0xa5; BLOCK_SIZE];
+
+/// Goal: a chunk that was a hole does not displace what was numbered anew since. Method: the last one is unreadable once.
+#[test]
+fn a_hole_that_heals_displaces_nothing() {
+    let mut first = Process::start(MemoryDisk::new());
+    first.commit(&[b"a"]);
+    first.commit(&[b"b", b"c"]);
+    let mut second = Process::start_misled(first.kill(), 1, BLOCK_SIZE, NOISE);
+    assert_eq!(second.hole_count, 1);
+    second.commit(&[b"d"]);
+    second.commit(&[b"e"]);
+    let third = Process::start(second.kill());
+    assert_eq!((third.replayed.concat(), third.hole_count), (b"ade".to_vec(), 1));
+}
+
+/// Goal: the log does not go on at the end of a file that holds nothing. Method: a first write that is lost whole looks
+/// torn once, to a process that stops cleanly without a record.
+#[test]
+fn a_clean_stop_behind_a_blank_segment_is_not_continued() {
+    let mut first = Process::start(MemoryDisk::new());
+    first.commit(&[b"a"]);
+    let mut second = Process::start(first.kill());
+    let segment = second.commit(&[b"lost"]).segment;
+    let disk = second.kill();
+    disk.overwrite(Area::Segment(segment), 0, &[0; BLOCK_SIZE]);
+    let third = Process::start_misled(disk, segment, BLOCK_SIZE, NOISE);
+    drive(third.life.engine.close()).expect("power").expect("a sound disk");
+    let mut fourth = Process::start(third.disk);
+    fourth.commit(&[b"b"]);
+    assert_eq!(Process::start(fourth.kill()).replayed.concat(), b"ab");
+}
+
+/// Goal: a segment that the index needs is not written again because its only header could not be read. Method: one
+/// value in a file that had another life, before a checkpoint.
+#[test]
+fn a_segment_that_looks_blank_is_kept_while_it_is_needed() {
+    let mut first = Process::start(MemoryDisk::new());
+    while first.commit(&[b"old"]).segment == 1 {}
+    let earlier_life = first.disk.bytes(Area::Segment(1));
+    let mut second = Process::start(first.kill());
+    let value = second.commit(&[b"value"]);
+    second.disk.overwrite(Area::Segment(value.segment), BLOCK_SIZE, &earlier_life[BLOCK_SIZE..]);
+    let mut third = Process::start(second.disk.process_killed());
+    third.commit(&[b"more"]);
+    third.checkpoint(Vec::new());
+    let mut fourth = Process::start_misled(third.kill(), value.segment, 0, NOISE);
+    fourth.life.engine.give_up_unneeded(|segment| segment == value.segment);
+    for _ in 0..8 {
+        let filled = fourth.commit(&[b"new"]).segment;
+        while fourth.commit(&[b"new"]).segment == filled {}
+        fourth.checkpoint(vec![filled]);
+    }
+    let mut fifth = Process::start(fourth.kill());
+    let ticket = fifth.life.engine.read(value);
+    let events = fifth.life.settle().expect("a sound disk");
+    assert!(events.contains(&Event::Read { ticket, result: Ok("value".into()) }), "{events:?}");
+}
+
+/// Goal: nothing is written before the start of replay. Method: the segment in which that lies is lost.
+#[test]
+fn the_log_goes_on_behind_a_start_that_is_lost() {
+    let mut first = Process::start(MemoryDisk::new());
+    first.commit(&[b"a"]);
+    let segment = first.checkpoint(Vec::new()).segment;
+    let disk = first.kill();
+    disk.remove(Area::Segment(segment));
+    let mut second = Process::start(disk);
+    second.commit(&[b"b"]);
+    assert_eq!(Process::start(second.kill()).replayed.concat(), b"b");
+}
+
+/// Goal: a file that was renamed, and not yet cleared, is no damage. Method: one whose only header had rotted.
+#[test]
+fn rot_of_an_earlier_life_beyond_the_reach_is_no_hole() {
+    let mut first = Process::start(MemoryDisk::new());
+    first.commit(&[b"a"]);
+    let mut disk = first.kill();
+    disk.put(Area::Segment(2), SEGMENT_SIZE);
+    disk.overwrite(Area::Segment(2), 0, &NOISE.repeat(2));
+    for (expected, next) in [("a", None), ("a", Some(b"b")), ("ab", None)] {
+        let mut process = Process::start(disk);
+        assert_eq!((process.replayed.concat(), process.hole_count), (expected.into(), 0));
+        if let Some(next) = next {
+            process.commit(&[next]);
+        }
+        disk = process.kill();
+    }
+}
