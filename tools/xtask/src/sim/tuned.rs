@@ -21,7 +21,8 @@ pub(super) fn build() -> Result<Simulator, Error> {
         count(&folder, &profile)?;
     }
     eprintln!("tuned by {}; remove that file to count anew", profile.display());
-    Simulator::build_with(&folder, &[&format!("-Cprofile-use={}", profile.display())])
+    let flag = format!("-Cprofile-use={}", profile.display());
+    Simulator::build_with(&folder, &[&flag, "-Cllvm-args=-no-pgo-warn-mismatch"])
 }
 
 fn count(folder: &Path, profile: &Path) -> Result<(), Error> {
