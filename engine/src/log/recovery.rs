@@ -233,7 +233,7 @@ impl<'a> Recovery<'a> {
         // number, so that no offset is written twice.
         blank.retain(|&(segment, recycled)| segment < used || recycled);
         // Before the start the index says what is needed: a header that cannot be read today may be there tomorrow.
-        blank.retain(|&(segment, _)| self.start.segment <= segment);
+        blank.retain(|&(segment, _)| (self.start.segment, self.start.offset) <= (segment, 0));
         self.blank = blank.into_iter().map(|(segment, _)| segment).collect();
         used
     }

@@ -114,9 +114,11 @@ impl Engine {
     }
 
     /// How far what lies in a segment would survive a power cut, in bytes: all of it, but in those that
-    /// are being written. 0 if there is no such segment.
+    /// are being written. 0 if there is no such segment, or only an earlier life of its file is known.
     pub fn durable_end(&self, segment: u32) -> u64 {
-        let size = if self.segments.exists(segment) { self.segments.size(segment) } else { 0 };
+        let segments = &self.segments;
+        let is_blank = segments.is_recycled(segment) && segments.incarnation(segment).is_none();
+        let size = if segments.exists(segment) && !is_blank { segments.size(segment) } else { 0 };
         let open = [&self.log, &self.aside].map(|lane| lane.gather.open_from(segment));
         open.into_iter().flatten().fold(size, u64::min)
     }

@@ -314,7 +314,8 @@ impl Segments {
         }
         if let Some(making) = &mut self.making
             && (making.step == Step::Renamed
-                || making.step == Step::Refused && std::mem::take(&mut self.retry))
+                || making.step == Step::Refused
+                    && (std::mem::take(&mut self.retry) || !self.refused))
         {
             making.step = Step::Blanked;
             let (area, offset) = (Area::Segment(making.segment), 0);

@@ -103,10 +103,10 @@ fn a_segment_that_looks_blank_is_kept_while_it_is_needed() {
     let value = second.commit(&[b"value"]);
     second.disk.overwrite(Area::Segment(value.segment), BLOCK_SIZE, &earlier_life[BLOCK_SIZE..]);
     let mut third = Process::start(second.disk.process_killed());
-    third.commit(&[b"more"]);
     third.checkpoint(Vec::new());
     let mut fourth = Process::start_misled(third.kill(), value.segment, 0, NOISE);
     fourth.life.engine.give_up_unneeded(|segment| segment == value.segment);
+    assert_eq!(fourth.life.engine.durable_end(value.segment), 0, "who scrubs finds it missing");
     for _ in 0..8 {
         let filled = fourth.commit(&[b"new"]).segment;
         while fourth.commit(&[b"new"]).segment == filled {}
