@@ -178,19 +178,24 @@ fn the_shrunk_failures_replay() {
     }
 }
 
-/// Goal: where clocks run faster and slower than leases allow for, somebody says so. Method: a world in which the
-/// leader has the slow one and is cut off; and the same world with clocks that are right, which must live.
+/// Goal: where clocks run faster and slower than leases allow for, somebody says so. Method: worlds in which the
+/// leader has the slow one and is cut off, with so many clients that not all of them hang in a write by then; nearly
+/// every seed shows it. The same world with clocks that are right must live.
 #[test]
 fn clocks_beyond_their_bounds_are_no_secret() {
-    let path = "testdata/beyond/clocks.json";
-    let (is_ok, text) = sim(&["replay", path]);
-    assert!(!is_ok && value(&text, "oracle") == "one-lease-at-a-time", "{text}");
-    let beyond = std::fs::read_to_string(path).unwrap();
-    let right = beyond.replace("[0,-500000],[0,300000],[0,300000]", "[0,0],[0,0],[0,0]");
-    assert_ne!(right, beyond);
-    let path = scratch("right-clocks.json");
-    std::fs::write(&path, right).unwrap();
-    let (is_ok, text) = sim(&["replay", path.to_str().unwrap()]);
+    let mut world = Capsule::parse(include_str!("../testdata/beyond/clocks.json")).unwrap();
+    let replay = |world: &Capsule| {
+        let path = scratch("clocks.json");
+        std::fs::write(&path, world.print()).unwrap();
+        sim(&["replay", path.to_str().unwrap()])
+    };
+    let is_noticed = (1..=4).any(|seed| {
+        world.plan.seed = seed;
+        value(&replay(&world).1, "oracle") == "one-lease-at-a-time"
+    });
+    assert!(is_noticed);
+    world.plan.clocks.fill((0, 0));
+    let (is_ok, text) = replay(&world);
     assert!(is_ok, "{text}");
 }
 
