@@ -188,7 +188,8 @@ impl Node {
         voters.get(place).or_else(|| others.get(round % others.len().max(1))).copied()
     }
 
-    /// A member's forty digits: of its name, so that they stay when it comes back without its disk.
+    /// A member's forty digits: of its name, so that they stay when it comes back without its disk. By the last
+    /// eight, clients tell its cluster from another.
     fn member_id(&self, name: &str) -> String {
         let cluster = self.config.cluster.id;
         let id = founder_id(cluster, name).0;

@@ -4,6 +4,7 @@
 //! one is gone. What cannot go on is a snapshot whose holder is gone or has given it up: then that
 //! shard has to be begun again, which is for the caller to decide.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Errors that pass.
 const PASSING: &[&str] =
     &["TIMEOUT ", "CLUSTERDOWN ", "BUSY ", "LOADING ", "ERR the node is stopping"];
+/// A node's id ends with so many digits that all of its cluster have.
+const CLUSTER_DIGIT_COUNT: usize = 8;
 
 /// A snapshot of a shard that can be fetched.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,16 +61,19 @@ pub struct SnapshotClient {
     patience: Duration,
     current: usize,
     client: Option<Client>,
+    /// What the ids of its nodes end with, once they were asked for.
+    cluster: Option<[u8; CLUSTER_DIGIT_COUNT]>,
 }
 
 impl SnapshotClient {
     /// Knows these nodes, at least one. Gives up when no node answers for as long as `patience`.
     pub fn new(nodes: Vec<SocketAddr>, options: Options, patience: Duration) -> SnapshotClient {
         assert!(!nodes.is_empty(), "without a node there is nobody to ask");
-        SnapshotClient { nodes, options, patience, current: 0, client: None }
+        SnapshotClient { nodes, options, patience, current: 0, client: None, cluster: None }
     }
 
-    /// Asks the cluster for its other nodes, to go on with when this one is gone.
+    /// Asks the cluster for its other nodes, to go on with when this one is gone. From then on no node of
+    /// another cluster is asked: seen through a tunnel, the addresses that nodes give may be anybody's.
     ///
     /// # Errors
     /// As `begin`.
@@ -77,7 +83,9 @@ impl SnapshotClient {
             return Err(strange());
         };
         for line in String::from_utf8_lossy(&text).lines() {
-            let address = line.split(' ').nth(1).and_then(|word| word.split('@').next());
+            let mut words = line.split(' ');
+            self.cluster = words.next().and_then(|id| id.as_bytes().last_chunk().copied());
+            let address = words.next().and_then(|word| word.split('@').next());
             let address = address.and_then(crate::cluster::address);
             self.nodes.extend(address.filter(|address| !self.nodes.contains(address)));
         }
@@ -87,6 +95,22 @@ impl SnapshotClient {
     /// The nodes that it knows.
     pub fn nodes(&self) -> &[SocketAddr] {
         &self.nodes
+    }
+
+    /// A connection to a node of this cluster.
+    ///
+    /// # Errors
+    /// As `Client::connect_with`; `Refused` too if somebody else answers there.
+    pub async fn connect(&self, address: SocketAddr) -> Result<Client, ClientError> {
+        let mut client = Client::connect_with(address, self.options).await?;
+        let Some(cluster) = &self.cluster else { return Ok(client) };
+        match client.ask(&[b"CLUSTER", b"MYID"]).await? {
+            Reply::Bulk(id) if id.ends_with(cluster) => Ok(client),
+            _ => {
+                let source = io::Error::other("a node of another cluster answers there");
+                Err(ClientError::Refused { address, source })
+            }
+        }
     }
 
     /// Has the cluster take a snapshot of a shard, as of a moment between the call and its end.
@@ -156,7 +180,7 @@ impl SnapshotClient {
     async fn ask_once(&mut self, words: &[&[u8]]) -> Result<Reply, ClientError> {
         let mut client = match self.client.take() {
             Some(client) => client,
-            None => Client::connect_with(self.nodes[self.current], self.options).await?,
+            None => self.connect(self.nodes[self.current]).await?,
         };
         let reply = client.command(words).await?;
         self.client = Some(client);

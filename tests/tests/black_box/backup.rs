@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
 use crate::binary::{Folder, Said, command, evenkeel, run};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::resp::{Answer, Resp};
+use crate::serve::{serve, until_it_serves};
 
 /// A writer goes round so many keys, which are all of one shard.
 const ROUND: u64 = 100;
@@ -323,7 +324,7 @@ fn whoever_restores_says_what_wins() {
     resp.ask("SET c new");
     let refused = restore(&cluster, &file, &[]);
     assert_eq!(refused.code, Some(2), "{}", refused.err);
-    assert!(refused.err.contains("has 2 keys; nothing was written"), "{}", refused.err);
+    assert!(refused.err.contains("for one; nothing was written"), "{}", refused.err);
     assert_eq!(restore(&cluster, &file, &["--merge", "--replace"]).code, Some(2));
     assert_eq!(resp.ask("GET b"), Answer::Null);
 
@@ -339,14 +340,61 @@ fn whoever_restores_says_what_wins() {
     }
     assert_eq!(resp.ask("TTL a"), Answer::Integer(-1), "a deadline is part of what was");
 
-    // Asked of another file's place, a backup is taken with --force only.
-    let words = ["snapshot", "create", "--force", "--to"];
+    // Asked of another file's place, a backup is taken with --force only. (The rate is 2⁶⁴ bytes.)
+    let words = ["snapshot", "create", "--rate=17592186044416", "--force", "--to"];
     let mut words: Vec<&str> = words.to_vec();
     let address = address(&cluster, 1);
     words.extend([file.to_str().unwrap(), "--address", &address]);
     assert_eq!(run(&words).code, Some(0));
-    assert_eq!(json(&run(&["snapshot", "verify", words[4], "--output", "json"]))["keys"], 3);
+    assert_eq!(json(&run(&["snapshot", "verify", words[5], "--output", "json"]))["keys"], 3);
     assert_eq!(cluster.stop().code(), Some(0));
+}
+
+/// Goal: a cluster that cannot say what it has is not taken for an empty one. Method: where clients follow the leaders,
+/// a node that is left alone leads nothing, and counts no keys.
+#[test]
+fn a_cluster_without_leaders_is_not_empty() {
+    let folder = Folder::new();
+    let file = folder.path.join("old.backup");
+    let cluster = Cluster::start_with(&folder.path.join("cluster"), 3, &["--mode", "redirect"]);
+    assert_eq!(run(&["set", "a", "old", "--address", &address(&cluster, 1)]).code, Some(0));
+    assert_eq!(json(&create(&cluster, 1, &file))["keys"], 1);
+    [2, 3].into_iter().for_each(|node| cluster.kill_node(node));
+    wait_until("no key is counted", || cluster.connect(1).ask("DBSIZE") == Answer::Integer(0));
+    let said = restore(&cluster, &file, &["--timeout-s", "1"]);
+    assert_eq!(said.code, Some(69), "{}", said.err);
+    assert!(!said.err.contains("have been restored"), "it has begun to write: {}", said.err);
+}
+
+/// Goal: nothing is written to whoever happens to be at an address that a node gives. Method: a node says that clients
+/// find it where another cluster is, as behind a tunnel, and hangs up on whoever restores a backup to it.
+#[test]
+fn a_backup_is_restored_to_the_cluster_that_was_named_only() {
+    let (folder, port) = (Folder::new(), free_ports(1));
+    let file = folder.path.join("large.backup");
+    let other = Cluster::start(&folder.path.join("other"), 1);
+    fill(&mut other.connect(1));
+    json(&create(&other, 1, &file));
+    other.connect(1).ask("FLUSHALL");
+    let (peer, client) = (port + 10_000, address(&other, 1));
+    let nodes = format!("[{{name: node-1, peer: '127.0.0.1:{peer}', client: '{client}'}}]");
+    // A longer value ends the connection.
+    let settings = [("EVENKEEL_CLUSTER_NODES", &nodes[..]), ("EVENKEEL_LIMITS_BULK_MAX", "4 KiB")];
+    let mut named = serve(&folder, port, &settings);
+    until_it_serves(port);
+    let address = format!("--address=127.0.0.1:{port}");
+    let said = run(&[
+        "snapshot",
+        "restore",
+        file.to_str().unwrap(),
+        &address,
+        "--replace",
+        "--timeout-s=2",
+    ]);
+    named.kill().unwrap();
+    named.wait().unwrap();
+    assert_eq!(other.connect(1).ask("DBSIZE"), Answer::Integer(0));
+    assert_eq!(said.code, Some(69), "{}", said.err);
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl Creation {
         let contents = Contents::begin(target.path().display().to_string(), &header);
         let progress = Progress::new();
         let (shard_count, cluster) = (header.shard_count, header.cluster);
-        let rate = arguments.rate.map(|mib| mib << 20);
+        let rate = arguments.rate.map(|mib| mib.saturating_mul(1 << 20));
         Ok(Creation {
             client,
             target,

@@ -127,16 +127,13 @@ async fn refuse_unless_empty(
     client: &mut RestoreClient,
     address: std::net::SocketAddr,
 ) -> Result<(), Failure> {
-    match client.key_count().await? {
-        0 => Ok(()),
-        count => {
-            let what = format!("the cluster of {address} has {count} keys; nothing was written");
-            Err(Failure::new(Exit::Usage, what).next(
-                "Name an empty one, or say what wins where both have a key: --replace (the backup; \
-                 also to go on with a restore that ended early) or --merge (the cluster).",
-            ))
-        }
-    }
+    let Some(key) = client.any_key().await? else { return Ok(()) };
+    let key = key.escape_ascii();
+    let what = format!("the cluster of {address} has keys, `{key}` for one; nothing was written");
+    Err(Failure::new(Exit::Usage, what).next(
+        "Name an empty one, or say what wins where both have a key: --replace (the backup; also to \
+         go on with a restore that ended early) or --merge (the cluster).",
+    ))
 }
 
 impl Report {

@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_client::cluster::moved_to;
-use evenkeel_client::snapshot::{SnapshotClient, passes};
+use evenkeel_client::snapshot::{SnapshotClient, Step, passes};
 use evenkeel_client::{Client, ClientError, Options};
 use evenkeel_node::api::slots;
 use evenkeel_runtime::{clock, sleep};
-use evenkeel_wire::backup::Entry;
+use evenkeel_wire::backup::{self, Entry};
 use evenkeel_wire::reply::Reply;
 
 use crate::failure::{Exit, Failure};
@@ -67,8 +67,7 @@ impl Item {
 }
 
 pub(super) struct RestoreClient {
-    nodes: Vec<SocketAddr>,
-    options: Options,
+    cluster: SnapshotClient,
     patience: Duration,
     clients: BTreeMap<SocketAddr, Client>,
     /// Where `MOVED` said that a hash slot is.
@@ -85,35 +84,33 @@ impl RestoreClient {
         let reply_timeout = REPLY_PATIENCE.min(patience);
         let options =
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
-        let mut client = SnapshotClient::new(vec![address], options, patience);
-        client.learn_nodes().await.map_err(failure)?;
-        Ok(RestoreClient {
-            nodes: client.nodes().to_vec(),
-            options,
-            patience,
-            clients: BTreeMap::new(),
-            routes: BTreeMap::new(),
-            home: 0,
-        })
+        let mut cluster = SnapshotClient::new(vec![address], options, patience);
+        cluster.learn_nodes().await.map_err(failure)?;
+        let (clients, routes) = Default::default();
+        Ok(RestoreClient { cluster, patience, clients, routes, home: 0 })
     }
 
-    /// The most keys that any node says there are: where clients follow the leaders, each answers for
-    /// the shards that it leads.
-    pub(super) async fn key_count(&mut self) -> Result<i64, Failure> {
-        let mut most = None;
-        let mut refusal = None;
-        for address in self.nodes.clone() {
-            match self.ask(address, &[&[b"DBSIZE"]]).await.as_deref() {
-                Ok([Reply::Integer(count)]) => most = most.max(Some(*count)),
-                Ok(replies) => refusal = Some(format!("{address} says {replies:?} to DBSIZE")),
-                Err(error) => refusal = Some(error.to_string()),
+    /// A key of the cluster; `None` if the leader of every shard says that it has none. (`DBSIZE` would not do: where
+    /// clients follow the leaders, it says nothing of shards that have none just now.)
+    pub(super) async fn any_key(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+        let (mut shard, mut shard_count) = (0, 1);
+        while u32::from(shard) < shard_count {
+            let begun = self.cluster.begin(shard).await.map_err(failure)?;
+            let first = self.cluster.next(&begun, 0).await.map_err(failure)?;
+            self.cluster.end(&begun).await;
+            match first {
+                Step::Done => (shard, shard_count) = (shard + 1, begun.shard_count),
+                Step::Part(part) => {
+                    let first = backup::part(&part).and_then(|(_, entries)| entries.iter().next());
+                    return Ok(Some(first.map_or(Vec::new(), |entry| entry.key.to_vec())));
+                }
+                Step::Gone(why) => {
+                    let what = format!("nobody says whether shard {shard} has keys: {why}");
+                    return Err(Failure::new(Exit::Unavailable, what).next("Try again."));
+                }
             }
         }
-        // Whoever cannot be reached leads nothing, once the others have noticed.
-        most.ok_or_else(|| {
-            let what = "no node says how many keys there are";
-            Failure::new(Exit::Unavailable, format!("{what}: {}", refusal.unwrap_or_default()))
-        })
+        Ok(None)
     }
 
     /// Writes all of them, and says what became of each, in no particular order.
@@ -155,7 +152,7 @@ impl RestoreClient {
         // To set a key that is over would delete what has its name now.
         let now_ms = clock::wall_ms();
         for item in items.into_iter().filter(|item| !item.is_over(now_ms)) {
-            let home = self.nodes[self.home];
+            let home = self.cluster.nodes()[self.home];
             let address = self.routes.get(&slots::slot(&item.key)).copied().unwrap_or(home);
             by_node.entry(address).or_default().push(item);
         }
@@ -175,7 +172,7 @@ impl RestoreClient {
                 Err(error) => {
                     *reason = error.to_string();
                     self.routes.retain(|_, route| *route != address);
-                    self.home = (self.home + 1) % self.nodes.len();
+                    self.home = (self.home + 1) % self.cluster.nodes().len();
                     again.extend(items);
                 }
             }
@@ -211,7 +208,7 @@ impl RestoreClient {
     ) -> Result<Vec<Reply>, ClientError> {
         let mut client = match self.clients.remove(&address) {
             Some(client) => client,
-            None => Client::connect_with(address, self.options).await?,
+            None => self.cluster.connect(address).await?,
         };
         let replies = client.pipeline(commands).await?;
         self.clients.insert(address, client);
