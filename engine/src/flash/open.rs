@@ -13,7 +13,7 @@ use super::rate::Rate;
 use super::segment::Author;
 use super::work::Busy;
 use super::{Flash, Options, Reads, Slot, State, Status};
-use crate::disk::{Area, BLOCK_SIZE, Disk, Operation};
+use crate::disk::{Area, BLOCK_SIZE, Buffer, Disk, Operation};
 use crate::error::EngineError;
 use crate::keys::{DirectoryKey, Encryption, Salt};
 use crate::log::conversation::Conversation;
@@ -54,7 +54,8 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
     Ok(Taken { conversation, options, found, areas, refused })
 }
 
-/// Removes a ring that is not wanted any more: what it says would not be true for long.
+/// Removes a ring that is not wanted any more: what it says would not be true for long. Its key, if it has one, is
+/// written over first.
 ///
 /// # Errors
 /// `Disk`: remove its folder.
@@ -63,6 +64,11 @@ pub async fn discard(disk: Box<dyn Disk>) -> Result<(), EngineError> {
     let areas = conversation.disk.areas();
     let areas =
         areas.map_err(|error| EngineError::disk("list the files beside", Area::Super, error))?;
+    if areas.contains(&(Area::Super, BLOCK_SIZE as u64)) {
+        let (area, buffer) = (Area::Super, Buffer::zeroed(BLOCK_SIZE));
+        // A full disk that copies on write refuses, and would have kept the old block anyway.
+        let _refused = conversation.ask(Operation::Commit { area, offset: 0, buffer }).await;
+    }
     for (area, _) in areas {
         remove(&mut conversation, area).await?; // The claim comes first.
     }

@@ -145,3 +145,24 @@ fn the_disk_of_the_cache_is_encrypted_with_the_rest_and_given_back_when_it_is_no
     signal(node.id(), "TERM");
     node.wait().unwrap();
 }
+
+/// Goal: after a change of keys nothing in the folder opens with the old one, though no node has run there since.
+/// Method: a second name for the file with the cache's own key shows what becomes of its bytes.
+#[test]
+fn the_old_root_key_opens_no_cache() {
+    let (folder, port) = (Folder::new(), free_ports(1));
+    let [old, new, data, claim] = ["old.key", "new.key", "data", "claim"]
+        .map(|name| folder.path.join(name).to_str().unwrap().to_owned());
+    for key in [&old, &new] {
+        assert_eq!(run(&["key", "new", key]).code, Some(0));
+    }
+    let (mut node, _) = start(&folder, port, &old);
+    signal(node.id(), "TERM");
+    node.wait().unwrap();
+    fs::hard_link(folder.path.join("data/cache/SUPER"), &claim).unwrap();
+    let is_blank = || fs::read(&claim).unwrap().iter().all(|byte| *byte == 0);
+    assert!(!is_blank());
+    assert_eq!(run(&["key", "rotate", &data, "--old", &old, "--new", &new]).code, Some(0));
+    assert!(is_blank());
+    assert_eq!(fs::read_dir(folder.path.join("data/cache")).unwrap().count(), 0);
+}

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use crate::arguments::KeyCommand;
 use crate::failure::{Exit, Failure};
-use crate::write_out;
+use crate::{serve, write_out};
 
 pub(crate) mod file;
 
@@ -106,6 +106,7 @@ fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
     let disk = open_disk(dir).map_err(|error| cannot(&error))?;
     let rotated = block_on(Engine::rotate_key(disk, &old_key, &new_key));
     rotated.map_err(|error| cannot(&error))?;
+    block_on(serve::discard_cache(dir))?; // It has a key of its own, which the old one opens.
     let text = format!(
         "{}: opens with root key {is} now, and with {was} no more\n\
          Before the node starts, set `storage.encryption_key_file` to `{}`.\n",

@@ -181,8 +181,11 @@ async fn start(config: &Config) -> Result<Running, Failure> {
     let cache_disk = cache_disk(config, encryption.as_ref())?;
     let node = Node::start_with(node_config(config, encryption), disk, cache_disk).await;
     let node = node.map_err(|error| refused(config, &error))?;
-    // Not before the folder is known to be this node's, and not after the first client.
-    discard_cache(config).await?;
+    // What an earlier process left there would be wrong by the time that somebody wants it again. Not before the
+    // folder is known to be this node's, and not after the first client.
+    if config.keyspaces.cache.disk_max.0 == 0 {
+        discard_cache(&config.node.dir).await?;
+    }
     let gateway = Gateway::start(Rc::clone(&node), gateway_config(config)).await;
     let gateway = gateway.map_err(|error| {
         let what = format!("cannot listen for clients on {}", config.listen.resp);
@@ -267,11 +270,10 @@ fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
     Ok(Some(encryption))
 }
 
-/// Without a budget for what the keyspace `cache` has on disk, what an earlier process left there is removed:
-/// it would be wrong by the time that somebody wants it again.
-async fn discard_cache(config: &Config) -> Result<(), Failure> {
-    let path = config.node.dir.join(CACHE_FOLDER);
-    if config.keyspaces.cache.disk_max.0 == 0 && path.is_dir() {
+/// Removes what the keyspace `cache` has in a node's folder.
+pub(crate) async fn discard_cache(dir: &Path) -> Result<(), Failure> {
+    let path = dir.join(CACHE_FOLDER);
+    if path.is_dir() {
         let refused = |error| refused_cache(&path, &error);
         discard(open_disk(&path).map_err(refused)?).await.map_err(refused)?;
     }
