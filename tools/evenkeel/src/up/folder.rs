@@ -86,7 +86,10 @@ impl Folder {
             Some(_) => self.note_port(),
             None => self.found(),
         }
-        .map_err(|error| unusable(&self.dir, &error))
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists if self.dir.is_dir() => in_use(&self.dir),
+            _ => unusable(&self.dir, &error),
+        })
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -127,7 +130,8 @@ impl Folder {
                 Ok(file)
             },
         );
-        if written.is_err() {
+        // If it is there already, it is the mark of another `up`, which came first.
+        if written.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::AlreadyExists) {
             // What cannot be removed is what could not be made.
             fs::remove_file(&path).ok();
             if !existed {
@@ -177,11 +181,7 @@ fn read_mark(dir: &Path) -> Result<(Mark, File), Failure> {
     };
     match file.try_lock() {
         Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let what = format!("`{}` is in use by another `evenkeel up`", dir.display());
-            let next = "Stop that one first, or give another --dir.";
-            return Err(Failure::new(Exit::Unavailable, what).next(next));
-        }
+        Err(TryLockError::WouldBlock) => return Err(in_use(dir)),
         Err(TryLockError::Error(error)) => return Err(unusable(dir, &error)),
     }
     let mut text = String::new();
@@ -217,8 +217,32 @@ fn check_data(dir: &Path, name: &str, cluster: u64) -> Result<(), Failure> {
     Err(Failure::new(Exit::Usage, what).next("Put the right data back, or give another --dir."))
 }
 
+fn in_use(dir: &Path) -> Failure {
+    let what = format!("`{}` is in use by another `evenkeel up`", dir.display());
+    Failure::new(Exit::Unavailable, what).next("Stop that one first, or give another --dir.")
+}
+
 fn unusable(dir: &Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Internal, format!("cannot use the folder `{}`", dir.display()))
         .because(error)
         .next("Give a folder that can be written to with --dir.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: of two that find a folder empty at the same moment, one has it, and keeps it.
+    #[test]
+    fn who_comes_second_leaves_the_mark_alone() {
+        let dir = std::env::temp_dir().join(format!("evenkeel-up-twice-{}", std::process::id()));
+        fs::remove_dir_all(&dir).ok();
+        let [mut first, mut second] =
+            [1, 2].map(|cluster| Folder::examine(&dir, 3, 7001, cluster).unwrap());
+        first.claim().unwrap();
+        assert_eq!(second.claim().unwrap_err().exit, Exit::Unavailable);
+        drop(first);
+        assert_eq!(Folder::examine(&dir, 3, 7001, 3).unwrap().cluster(), 1);
+        fs::remove_dir_all(&dir).unwrap();
+    }
 }
