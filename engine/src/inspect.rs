@@ -173,7 +173,11 @@ fn inspect_areas(
     each: &mut dyn FnMut(Finding),
 ) -> io::Result<()> {
     for (area, (path, size)) in areas {
-        let file = File::open(path)?;
+        let file = match File::open(path) {
+            // A node that runs there has given it back since.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
         match area {
             Area::Super => inspect_super(&file, each)?,
             Area::Segment(segment) => {

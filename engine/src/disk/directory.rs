@@ -75,9 +75,13 @@ pub(crate) fn areas_in(path: &Path) -> io::Result<BTreeMap<Area, (PathBuf, u64)>
     let mut areas = BTreeMap::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        if let Some(area) = area_named(&entry.file_name().to_string_lossy()) {
-            areas.insert(area, (entry.path(), entry.metadata()?.len()));
-        }
+        let Some(area) = area_named(&entry.file_name().to_string_lossy()) else { continue };
+        let size = match entry.metadata() {
+            // For who only looks: a node that runs there has given it back since.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            metadata => metadata?.len(),
+        };
+        areas.insert(area, (entry.path(), size));
     }
     Ok(areas)
 }
@@ -94,7 +98,7 @@ impl Directory {
     #[expect(clippy::disallowed_methods, reason = "nothing runs yet that could be held up")]
     pub(super) fn open(path: &Path) -> Result<Directory, EngineError> {
         let refused = |source| EngineError::Folder { path: path.to_owned(), source };
-        fs::create_dir_all(path).map_err(refused)?;
+        make_folder(path).map_err(refused)?;
         let handle = File::open(path).map_err(refused)?;
         let mut tries_left = LOCK_TRIES;
         while let Err(error) = handle.try_lock() {
@@ -196,6 +200,19 @@ impl Directory {
     fn files(&self) -> MutexGuard<'_, BTreeMap<Area, Arc<File>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// What is flushed in a new folder is lost with the folder's own name, or with that of one above it.
+fn make_folder(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    fs::create_dir_all(path)?;
+    for above in path.canonicalize()?.ancestors().skip(1) {
+        // One that we may not read, or that takes no writes, was not made just now.
+        let _old = File::open(above).and_then(|folder| folder.sync_all());
+    }
+    Ok(())
 }
 
 fn fill(path: &Path, size: u64) -> io::Result<()> {

@@ -289,4 +289,8 @@ fn inspection_shows_what_is_there_and_what_is_damaged() {
     fs::write(&path, bytes).expect("it can be written");
     let damage = Finding::Damage { segment: 1, offset: 4096, size: 4096, torn: false };
     assert!(look().contains(&damage), "{:?}", look());
+
+    // A node that runs there gives a segment back, while the superblock is looked at.
+    let looked = inspect(&folder.0, &mut |_| drop(fs::remove_file(&path)));
+    looked.expect("what is gone is left out");
 }

@@ -32,6 +32,9 @@ fn keys_and_values_are_any_bytes() {
     let value: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     check(&at(&cluster, &[OsStr::new("set"), key], &value), 0, b"");
     check(&at(&cluster, &[OsStr::new("get"), key], b""), 0, &value);
+    let endless = at(&cluster, &[OsStr::new("set"), key], &vec![0; 4 << 20]);
+    check(&endless, 1, b"");
+    assert!(endless.err.contains("input has more than the 1048576 bytes"), "{}", endless.err);
     check(&words(&cluster, "set short v\u{e4}lue --ttl 1000"), 0, b"");
     check(&words(&cluster, "get short"), 0, "v\u{e4}lue".as_bytes());
 

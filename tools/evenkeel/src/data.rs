@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Read};
 use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, slots};
 use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
@@ -35,15 +36,9 @@ pub(crate) fn get(arguments: &GetArguments) -> Result<(), Failure> {
 }
 
 pub(crate) fn set(arguments: &SetArguments) -> Result<(), Failure> {
-    let mut read = Vec::new();
     let value = match &arguments.value {
         Some(value) => value.as_bytes(),
-        None => {
-            std::io::stdin().lock().read_to_end(&mut read).map_err(|error| {
-                Failure::new(Exit::Internal, "cannot read the standard input").because(&error)
-            })?;
-            &read
-        }
+        None => &read_value(std::io::stdin().lock())?,
     };
     let key = arguments.key.as_bytes();
     let mut command: Vec<&[u8]> = vec![b"SET", key, value];
@@ -61,6 +56,20 @@ pub(crate) fn set(arguments: &SetArguments) -> Result<(), Failure> {
         }
         _ => Ok(()),
     }
+}
+
+/// The input may have no end.
+fn read_value(input: impl Read) -> Result<Vec<u8>, Failure> {
+    let mut value = Vec::new();
+    input.take(VALUE_SIZE_MAX as u64 + 1).read_to_end(&mut value).map_err(|error| {
+        Failure::new(Exit::Internal, "cannot read the standard input").because(&error)
+    })?;
+    if VALUE_SIZE_MAX < value.len() {
+        let what =
+            format!("the standard input has more than the {VALUE_SIZE_MAX} bytes of a value");
+        return Err(Failure::new(Exit::Failed, what).next("Cut it into several keys."));
+    }
+    Ok(value)
 }
 
 pub(crate) fn del(arguments: &DelArguments) -> Result<(), Failure> {

@@ -16,6 +16,9 @@ use crate::arguments::InspectArguments;
 use crate::failure::{Exit, Failure};
 use crate::write_out;
 
+/// Lines about chunks and records are written out as soon as they have so many bytes.
+const DETAILS_SIZE_MAX: usize = 64 * 1024;
+
 /// What a data folder holds, in numbers.
 #[derive(Debug, Default)]
 struct Look {
@@ -23,7 +26,7 @@ struct Look {
     segments: BTreeMap<u32, Segment>,
     streams: BTreeMap<u32, Stream>,
     damage: Vec<String>,
-    /// Every chunk and record, a line each, if that was asked for.
+    /// Every chunk and record, a line each, if that was asked for: those that are not written out yet.
     details: Option<String>,
 }
 
@@ -57,8 +60,19 @@ pub(crate) fn run(arguments: &InspectArguments) -> Result<(), Failure> {
     let dir = &arguments.dir;
     let details = arguments.records.then(String::new);
     let mut look = Look { details, ..Look::default() };
-    match inspect(dir, &mut |finding| look.take(finding)) {
-        Ok(()) => write_out(look.describe().as_bytes()),
+    let mut written = Ok(());
+    let mut each = |finding| {
+        look.take(finding);
+        if let Some(details) = look.details.as_mut().filter(|lines| DETAILS_SIZE_MAX <= lines.len())
+        {
+            if written.is_ok() {
+                written = write_out(details.as_bytes());
+            }
+            details.clear();
+        }
+    };
+    match inspect(dir, &mut each) {
+        Ok(()) => written.and_then(|()| write_out(look.describe().as_bytes())),
         Err(EngineError::Empty) => {
             let what = format!("there is no data in `{}`", dir.display());
             Err(Failure::new(Exit::Usage, what)
@@ -190,7 +204,7 @@ impl Look {
     }
 
     fn describe(&self) -> String {
-        let mut lines = Vec::new();
+        let mut lines = Vec::from_iter(self.details.clone());
         match self.superblock() {
             Some(superblock) => {
                 let Identity { cluster, node, name } = &superblock.identity;
@@ -213,12 +227,7 @@ impl Look {
         lines.push(String::new());
         lines.push(self.segment_table());
         lines.push(self.stream_table());
-        let mut text = lines.join("\n");
-        if let Some(details) = &self.details {
-            text.push('\n');
-            text.push_str(details);
-        }
-        text
+        lines.join("\n")
     }
 
     fn segment_table(&self) -> String {
