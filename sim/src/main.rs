@@ -15,6 +15,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(madsim)]
 fn main() -> std::process::ExitCode {
+    // `println!` panics when its reader has gone (`| head`): that is no failure to tell of.
+    let usual = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.payload_as_str().is_some_and(|words| words.contains("stdout: Broken pipe")) {
+            usual(panic);
+        }
+    }));
     command::main()
 }
 

@@ -12,6 +12,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -585,9 +586,9 @@ fn shortened(line: &str) -> String {
     line.chars().take(CHARACTER_COUNT_MAX).collect()
 }
 
-#[expect(clippy::print_stdout, reason = "a story is told as it happens")]
+/// As it happens. A reader that has gone changes nothing in the world.
 fn tell(line: &str) {
-    println!("{line}");
+    let _gone = writeln!(std::io::stdout(), "{line}");
 }
 
 /// The name of a simulated node's host, for stories.

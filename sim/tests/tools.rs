@@ -74,6 +74,15 @@ fn a_run_ends_when_it_shall() {
     assert!(is_ok && value(&text, "simulated_s") == "12.000", "{text}");
 }
 
+/// Goal: `| head` is no reason for a panic. Method: a pipe that nobody reads.
+#[test]
+fn a_story_may_lose_its_reader() {
+    let (_, pipe) = std::io::pipe().unwrap();
+    let story = ["run", "1", "--scenario", "leader-killed", "--until", "4000", "--story"];
+    let output = Command::new(simulator()).args(story).stdout(pipe).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+}
+
 /// Goal: a failure shrinks to a few faults and requests, fails in the same way ten times of ten, and
 /// the file that is left is enough. Method: a planted bug; then the file.
 #[test]

@@ -96,6 +96,7 @@ fn live(job: &Job) -> Result<Ended, String> {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
+    let usual = panic::take_hook();
     panic::set_hook(Box::new(|panic| {
         let place = panic.location().map_or(String::new(), |location| format!(" ({location})"));
         let message = panic.payload_as_str().unwrap_or("no words");
@@ -114,7 +115,7 @@ fn live(job: &Job) -> Result<Ended, String> {
     let plan = capsule.plan.clone();
     let keep = if job.outputs.timeline.is_some() { usize::MAX } else { 0 };
     let run = simulated::run_keeping(plan.seed, keep, move || world::live(plan, telling));
-    drop(panic::take_hook());
+    panic::set_hook(usual);
     let mut report = run.outcome.unwrap_or_else(|_| after_panic(job));
     if let Some(failure) = &mut report.failure {
         // Asking git takes as long as a small world does.
