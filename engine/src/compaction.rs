@@ -44,8 +44,8 @@ pub const ROOM_MOVE_SEGMENTS: u64 = 2;
 pub const SEGMENT_COUNT_MIN: u64 = 12;
 /// Replay of more than this, in segments, is worth a checkpoint.
 const REPLAY_SEGMENTS_MAX: u64 = 16;
-/// The same in records, while a cycle lasts: a tenth of a second.
-const REPLAYED_COUNT_MAX: u64 = 100_000;
+/// So is more than this of `Engine::replay_weight`, unless the index is large: 80,000 small records.
+const REPLAY_WEIGHT_MAX: u64 = 32 * 1024 * 1024;
 /// Changed keys that are kept in memory until the next checkpoint.
 const CHANGED_COUNT_MAX: usize = 100_000;
 /// A log without a limit is left alone until it has so many segments.
@@ -282,10 +282,13 @@ fn renewal(situation: &Situation, store: &Store, owed: u64) -> Option<Plan> {
     is_due.then_some(Plan { victims: Vec::new(), is_short: true, grant: size })
 }
 
-/// Whether a restart would have to replay so many records that a checkpoint is worth it also in the middle of a cycle.
-/// What the cycle itself moves is not among them.
-pub fn is_replay_long(engine: &Engine) -> bool {
-    REPLAYED_COUNT_MAX < engine.replay_count()
+/// Whether a restart would spend so long on what was written since the last checkpoint that another one is worth it,
+/// however few keys that has changed, and also in the middle of a cycle.
+///
+/// Every sixteenth checkpoint may write all of the index anew. So a large index is allowed half its own size: its pages
+/// cost an eighth of the log at most, and a restart takes time by the number of keys, not by that of writes.
+pub fn is_replay_long(engine: &Engine, store: &Store) -> bool {
+    REPLAY_WEIGHT_MAX.max(store.live_total().index_bytes / 2) < engine.replay_weight()
 }
 
 /// The same with what is worth emptying: one segment. `checkpoint` is what the next one takes.

@@ -15,6 +15,8 @@ pub const RECORD_OVERHEAD_MAX: usize = 64;
 pub const SEAL_TAG_SIZE: usize = 16;
 /// A shorter payload is never compressed, in bytes.
 pub const COMPRESSED_SIZE_MIN: usize = 256;
+/// To replay a record takes about as long as to read so many bytes more.
+pub(crate) const RECORD_WEIGHT: usize = 256;
 /// Largest chunk (what one write carries), in bytes, header and padding included.
 pub const CHUNK_SIZE_MAX: usize = 2 * 1024 * 1024;
 /// The chunk header, in bytes.

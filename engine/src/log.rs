@@ -45,6 +45,7 @@ use crate::error::{EngineError, ReadError};
 use crate::format::superblock::{Reach, Superblock};
 use crate::limits::{
     ASIDE_PENDING_SIZE_MAX, CHUNK_HEADER_SIZE, PENDING_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX,
+    RECORD_WEIGHT,
 };
 use crate::record::{Record, RecordKind, Replay, Sequence};
 use crate::{Identity, Location};
@@ -138,6 +139,8 @@ pub struct Engine {
     renews_super: bool,
     /// Takes effect when all that it refers to is durable.
     checkpoint: Option<Checkpoint>,
+    /// See `Engine::replay_weight`.
+    replay_weight: u64,
     /// Replay should begin behind this segment.
     passed_by: u32,
     leaving: Vec<Leaving>,
@@ -208,6 +211,7 @@ impl Engine {
             errand: None,
             renews_super: false,
             checkpoint: None,
+            replay_weight: 0,
             passed_by: 0,
             leaving: Vec::new(),
             pins: BTreeMap::new(),
@@ -233,6 +237,7 @@ impl Engine {
     /// `Size`, `Full`, `Busy`, `Failed`; the record was not appended.
     pub fn append(&mut self, record: &Record<'_>) -> Result<(Sequence, Location), EngineError> {
         let (sequence, location) = self.append_to(Side::Log, record)?;
+        self.replay_weight += (record.payload.len() + RECORD_WEIGHT) as u64;
         Ok((Sequence(sequence), location))
     }
 

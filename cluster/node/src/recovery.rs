@@ -27,8 +27,11 @@ use crate::whims::{Whim, whim};
 /// How many applied entries a group keeps at hand, so that a peer a little behind needs no snapshot; they have
 /// `RETAINED_BYTES_MAX` bytes at most.
 const APPLIED_KEPT_MAX: usize = 256;
-/// Entries that wait to be applied, of all groups, in bytes: from there on they are applied as they come.
+/// Entries that wait to be applied, of all groups, in bytes: from there on they are applied as they come, for which all
+/// of the index has to be there.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// For each byte of the checkpoint's pages so many more may wait: see `compaction::is_replay_long`.
+const WAITING_BYTES_PER_PAGE_BYTE: usize = 2;
 /// How many entries are applied in one step.
 const ENTRIES_PER_STEP: usize = 64;
 
@@ -53,6 +56,7 @@ pub(crate) struct Recovery<'a> {
     begun_count: usize,
     /// The sum of `RecoveredGroup::waiting_bytes`.
     waiting_bytes: usize,
+    waiting_bytes_max: usize,
     /// Where the checkpoint's pages are: until another one is in effect, every replay fetches them first,
     /// whatever makes them superfluous later in the log.
     pub(crate) page_segments: BTreeSet<u32>,
@@ -108,6 +112,7 @@ impl<'a> Recovery<'a> {
             are_needed: false,
             begun_count: 0,
             waiting_bytes: 0,
+            waiting_bytes_max: WAITING_BYTES_MAX,
             page_segments: BTreeSet::new(),
             foreign: None,
         }
@@ -208,6 +213,8 @@ impl<'a> Recovery<'a> {
             let slots = slots_of(stream, self.shard_count);
             let pages = self.store.adopt_pages(&slots, &state.pages)?;
             self.page_segments.extend(pages.iter().map(|page| page.segment));
+            let size: usize = pages.iter().map(|page| page.size as usize).sum();
+            self.waiting_bytes_max += WAITING_BYTES_PER_PAGE_BYTE * size;
             group.listed.clone_from(&pages);
             self.wanted.insert(stream, pages);
         }
@@ -221,7 +228,7 @@ impl<'a> Recovery<'a> {
     fn advance(&mut self, stream: u32, commit: Slot) {
         let Some(group) = self.groups.get_mut(&stream) else { return };
         group.commit = group.commit.max(commit);
-        if stream != PLACEMENT_GROUP && self.waiting_bytes <= WAITING_BYTES_MAX {
+        if stream != PLACEMENT_GROUP && self.waiting_bytes <= self.waiting_bytes_max {
             return;
         }
         if self.wanted.contains_key(&stream) {

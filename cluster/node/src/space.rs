@@ -50,13 +50,16 @@ impl Node {
             let plan = match plan {
                 Some(plan) => plan,
                 None if self.scrub.wants_checkpoint.get() => self.repair(),
-                None => continue,
+                None => {
+                    self.shorten_replay().await;
+                    continue;
+                }
             };
             let before = self.own_room();
             self.grant(&plan);
             self.note_cycle("begins", &plan.victims);
             for &victim in &plan.victims {
-                self.checkpoint_between().await;
+                self.shorten_replay().await;
                 if !self.empty(victim).await {
                     break; // What is not empty is not given up.
                 }
@@ -77,10 +80,11 @@ impl Node {
         }
     }
 
-    /// Emptying segments takes seconds where clients write much, and all that they write meanwhile a restart would
-    /// have to replay. The cycle does not wait for a quiet moment, and where room is short it needs what there is.
-    async fn checkpoint_between(self: &Rc<Node>) {
-        let is_worth_it = compaction::is_replay_long(&self.engine.borrow());
+    /// Takes a checkpoint if a restart would have much to replay: between two cycles, and between two segments of one,
+    /// which takes seconds where clients write much. Compaction does not wait for a quiet moment for that, and where room
+    /// is short it needs what there is.
+    async fn shorten_replay(self: &Rc<Node>) {
+        let is_worth_it = compaction::is_replay_long(&self.engine.borrow(), &self.store.borrow());
         if is_worth_it && self.is_quiet() && !self.is_low_on_room() {
             self.checkpoint(Plan::default()).await;
         }

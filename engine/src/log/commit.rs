@@ -2,7 +2,7 @@
 
 use super::{Engine, Event, Group, Purpose, Side};
 use crate::bugs::{Bug, planted};
-use crate::disk::{Area, Operation};
+use crate::disk::{Area, BLOCK_SIZE, Operation};
 use crate::record::Sequence;
 
 /// A bug is planted between a group's writes and its flush.
@@ -31,6 +31,9 @@ impl Engine {
         }
         let one_step = writes.len() == 1 && !is_planted_between();
         lane.group = Some(Group { number, writes_left: writes.len(), flushing: one_step });
+        if side == Side::Log {
+            self.replay_weight += (writes.len() * BLOCK_SIZE) as u64;
+        }
         for write in writes {
             if let Operation::Write { buffer, .. } = &write {
                 let (chunks, bytes) = match side {

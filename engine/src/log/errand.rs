@@ -80,6 +80,7 @@ impl Engine {
             self.give_up(std::mem::take(&mut checkpoint.victims));
         }
         self.checkpoint = Some(checkpoint);
+        self.replay_weight = 0; // Its own records are no reason for another one.
         self.wake();
     }
 

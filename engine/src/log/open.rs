@@ -10,7 +10,7 @@ use super::recovery::{Recovered, Recovery};
 use super::segments::{Segments, is_full};
 use super::{Engine, Opened, Options};
 use crate::bugs::{Bug, planted};
-use crate::disk::{Area, BLOCK_SIZE, Disk};
+use crate::disk::{Area, BLOCK_SIZE, Buffer, Disk, Operation};
 use crate::error::{AreaName, EngineError};
 use crate::format::FORMAT;
 use crate::format::pack::Packer;
@@ -113,6 +113,7 @@ async fn open_with(
     {
         return Err(EngineError::Damaged { first, count: recovered.damaged.len() });
     }
+    wipe_spares(&mut conversation, &recovered).await?;
     let sizes = whole(&segments).collect();
     establish(conversation, &options, superblock, sizes, recovered).await
 }
@@ -130,6 +131,22 @@ fn check_owner(options: &Options, found: &Identity) -> Result<(), EngineError> {
 /// Segments as far as they consist of blocks: somebody may have cut a file short.
 fn whole(segments: &[(u32, u64)]) -> impl Iterator<Item = (u32, u64)> {
     segments.iter().map(|&(number, size)| (number, size - size % BLOCK_SIZE as u64))
+}
+
+/// A process may end between giving a file a new number and clearing its first block. Once that is within the reach,
+/// what it held would be taken for damage.
+async fn wipe_spares(
+    conversation: &mut Conversation,
+    recovered: &Recovered,
+) -> Result<(), EngineError> {
+    for &segment in recovered.unwiped.iter().filter(|segment| recovered.used < **segment) {
+        let (area, buffer) = (Area::Segment(segment), Buffer::zeroed(BLOCK_SIZE));
+        match conversation.ask(Operation::Commit { area, offset: 0, buffer }).await.result {
+            Err(error) if !is_full(&error) => return Err(EngineError::disk("write", area, error)),
+            Ok(()) | Err(_) => (), // Without room the engine opens nevertheless: it reads.
+        }
+    }
+    Ok(())
 }
 
 /// Begins to write: a new incarnation in a new segment, unless the last stop was clean and nothing is
@@ -207,7 +224,7 @@ async fn establish(
     let aside = Author { aside: true, ..author };
     let aside = Gather::new(aside, packer(), options.chunk_size, nowhere);
     let engine = Engine::new(conversation, superblock, segments, keyring, gather, aside);
-    Ok((engine, opened))
+    Ok((Engine { replay_weight: recovered.weight, ..engine }, opened))
 }
 
 /// Makes the first segment to write into. Without room for it the engine opens nevertheless: it reads.

@@ -32,6 +32,7 @@ use crate::error::{AreaName, EngineError};
 use crate::format::FORMAT;
 use crate::format::chunk::{self, Extent, Header};
 use crate::format::superblock::{Start, Superblock, Tail};
+use crate::limits::RECORD_WEIGHT;
 use crate::record::Sequence;
 
 #[cfg(test)]
@@ -48,6 +49,8 @@ pub(super) struct Recovered {
     pub(super) torn: bool,
     pub(super) damaged: Vec<DamagedRange>,
     pub(super) records: u64,
+    /// See `Engine::replay_weight`.
+    pub(super) weight: u64,
     /// The highest incarnation that is known of.
     pub(super) incarnation: u64,
     pub(super) incarnations: BTreeMap<u32, u64>,
@@ -59,6 +62,8 @@ pub(super) struct Recovered {
     pub(super) used: u32,
     /// Those that hold nothing and will not be used under their numbers.
     pub(super) blank: Vec<u32>,
+    /// Those that hold nothing, and do not begin with zeros yet.
+    pub(super) unwiped: Vec<u32>,
     /// Opens what was found.
     pub(super) keyring: Keyring,
 }
@@ -85,6 +90,7 @@ pub(super) struct Recovery<'a> {
     recycled: BTreeSet<u32>,
     asides: BTreeSet<u32>,
     blank: Vec<u32>,
+    unwiped: Vec<u32>,
     /// Where replay begins.
     start: Position,
     cursor: Cursor,
@@ -101,6 +107,7 @@ pub(super) struct Recovery<'a> {
     /// Records that were wanted and are damaged.
     lost: Vec<Location>,
     records: u64,
+    weight: u64,
     /// Memory for the chunk that is looked at.
     chunk: Vec<u8>,
 }
@@ -142,6 +149,7 @@ impl<'a> Recovery<'a> {
             recycled: BTreeSet::new(),
             asides: BTreeSet::new(),
             blank: Vec::new(),
+            unwiped: Vec::new(),
             start,
             cursor,
             chain: None,
@@ -153,6 +161,7 @@ impl<'a> Recovery<'a> {
             damaged: Vec::new(),
             lost: Vec::new(),
             records: 0,
+            weight: 0,
             chunk: Vec::new(),
         }
     }
@@ -177,6 +186,7 @@ impl<'a> Recovery<'a> {
             self.end_of_log();
         }
         self.window.close().await;
+        let used = used.max(self.keep_lost());
         self.report_lost();
         let clean = self.clean && self.damaged.is_empty();
         let incarnation = *self.starts.keys().next_back().expect("the superblock has one");
@@ -186,12 +196,14 @@ impl<'a> Recovery<'a> {
             torn: self.torn,
             damaged: self.damaged,
             records: self.records,
+            weight: self.weight,
             incarnation,
             incarnations: self.incarnations,
             recycled: self.recycled,
             asides: self.asides,
             used,
             blank: self.blank,
+            unwiped: self.unwiped,
             keyring: self.keyring,
         })
     }
@@ -212,6 +224,7 @@ impl<'a> Recovery<'a> {
             }
             if !is_written {
                 blank.push((segment, first.recycled));
+                self.unwiped.extend(first.written.then_some(segment));
                 continue;
             }
             used = used.max(segment);
@@ -499,7 +512,9 @@ impl<'a> Recovery<'a> {
         let mut found = Found::new(header, key.as_deref());
         while let Some(next) = found.next(&chunk, header, start) {
             let Taken { decoded, location, end } = next;
-            self.replay.record(&decoded.record(), location);
+            let record = decoded.record();
+            self.weight += (record.payload.len() + RECORD_WEIGHT) as u64;
+            self.replay.record(&record, location);
             start = end;
             let wanted = self.replay.wanted(false);
             if !wanted.is_empty() {
@@ -509,6 +524,7 @@ impl<'a> Recovery<'a> {
         found.end(header);
         self.chunk = chunk;
         self.records += found.count;
+        self.weight += BLOCK_SIZE as u64;
         if let Some((first, last)) = found.missing {
             self.miss(
                 here,

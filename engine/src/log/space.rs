@@ -112,9 +112,10 @@ impl Engine {
         Sequence(self.superblock.start.map_or(1, |start| start.sequence))
     }
 
-    /// How many records replay would come to.
-    pub fn replay_count(&self) -> u64 {
-        (self.log.gather.cursor().sequence + 1).saturating_sub(self.start_sequence().0)
+    /// What a restart would have to go through behind the last checkpoint, in bytes: payloads as they were given,
+    /// `RECORD_WEIGHT` for each, and a block for each chunk. What is written aside is not among it.
+    pub fn replay_weight(&self) -> u64 {
+        self.replay_weight
     }
 
     /// Appended and not yet durable, in bytes. `append` refuses what would exceed `PENDING_SIZE_MAX`.

@@ -2,7 +2,7 @@
 
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
-use evenkeel_engine::{Checkpoint, Event, Location, Options};
+use evenkeel_engine::{Checkpoint, Engine, Event, Location, Options, Record, RecordKind, Replay};
 
 use crate::model::{Dress, Ledger, Life, SEGMENT_SIZE, drive, open, options};
 
@@ -49,7 +49,8 @@ impl Process {
         let start = self.life.engine.mark();
         let place = self.commit(&[b"checkpoint"]);
         let upto = self.life.engine.durable();
-        self.life.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: 0, victims });
+        let aside_upto = self.life.engine.aside_appended();
+        self.life.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
         self.life.settle().expect("a sound disk");
         place
     }
@@ -118,6 +119,58 @@ fn a_segment_that_looks_blank_is_kept_while_it_is_needed() {
     assert!(events.contains(&Event::Read { ticket, result: Ok("value".into()) }), "{events:?}");
 }
 
+/// Fetches one record, as a checkpoint's page is fetched.
+struct Wanting(Vec<Location>);
+
+impl Replay for Wanting {
+    fn record(&mut self, _: &Record<'_>, _: Location) {}
+
+    fn wanted(&mut self, _last: bool) -> Vec<Location> {
+        std::mem::take(&mut self.0)
+    }
+}
+
+/// Goal: the same of a segment behind the start of replay. Method: a checkpoint's one page, aside.
+#[test]
+fn a_segment_that_looks_blank_is_kept_while_it_has_a_page() {
+    let mut first = Process::start(MemoryDisk::new());
+    while first.commit(&[b"old"]).segment == 1 {}
+    let (kind, payload) = (RecordKind::Page, &b"page"[..]);
+    let record = Record { kind, stream: 1, position: 0, stamp: [0, 0], commit: 0, payload };
+    let (_, page) = first.life.engine.append_aside(&record).expect("room");
+    first.checkpoint(Vec::new());
+    assert!(first.life.engine.start_segment() < page.segment);
+    let (disk, area) = (first.kill(), Area::Segment(page.segment));
+    disk.overwrite(area, BLOCK_SIZE, &disk.bytes(Area::Segment(1))[BLOCK_SIZE..]);
+    let sound = disk.bytes(area);
+    disk.overwrite(area, 0, NOISE);
+    let options = Options { serve_with_holes: true, ..options(Dress::PLAIN) };
+    let opened = drive(Engine::open(Box::new(disk.clone()), options, &mut Wanting(vec![page])));
+    let (engine, _) = opened.expect("power").expect("it opens");
+    disk.overwrite(area, 0, &sound[..BLOCK_SIZE]);
+    let life = Life::new(engine, Ledger::default());
+    let mut second = Process { disk, life, replayed: Vec::new(), hole_count: 0 };
+    while second.commit(&[b"new"]).segment < page.segment + 3 {}
+    let mut third = Process::start(second.kill());
+    let ticket = third.life.engine.read(page);
+    let events = third.life.settle().expect("a sound disk");
+    assert!(events.contains(&Event::Read { ticket, result: Ok("page".into()) }), "{events:?}");
+}
+
+/// Goal: what one restart had to replay the next one has, too, until there is a checkpoint.
+#[test]
+fn a_restart_knows_what_it_has_replayed() {
+    let mut first = Process::start(MemoryDisk::new());
+    first.commit(&[b"a", b"bc"]);
+    first.commit(&[b"def"]);
+    let weight = 6 + 3 * 256 + 2 * BLOCK_SIZE as u64;
+    assert_eq!(first.life.engine.replay_weight(), weight);
+    let mut second = Process::start(first.kill());
+    assert_eq!(second.life.engine.replay_weight(), weight);
+    second.checkpoint(Vec::new());
+    assert_eq!(second.life.engine.replay_weight(), 0);
+}
+
 /// Goal: nothing is written before the start of replay. Method: the segment in which that lies is lost.
 #[test]
 fn the_log_goes_on_behind_a_start_that_is_lost() {
@@ -146,5 +199,26 @@ fn rot_of_an_earlier_life_beyond_the_reach_is_no_hole() {
             process.commit(&[next]);
         }
         disk = process.kill();
+    }
+}
+
+/// Goal: nor is it once it has been claimed. Method: the same file, and the power fails at every step of the first
+/// commit into it.
+#[test]
+fn rot_of_an_earlier_life_is_no_hole_after_another_crash() {
+    for steps in 0.. {
+        let mut first = Process::start(MemoryDisk::new());
+        first.commit(&[b"a"]);
+        let disk = first.kill();
+        disk.put(Area::Segment(2), SEGMENT_SIZE);
+        disk.overwrite(Area::Segment(2), 0, &NOISE.repeat(2));
+        let mut second = Process::start(disk);
+        second.disk.fail_power_after(steps);
+        second.commit(&[b"b"]);
+        let third = Process::start(second.disk.power_cut(|_, _| false));
+        assert_eq!(third.hole_count, 0, "after {steps} steps");
+        if third.replayed.concat() == b"ab" {
+            return;
+        }
     }
 }

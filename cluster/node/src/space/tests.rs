@@ -83,26 +83,27 @@ fn a_promise_needs_room_for_its_entries() {
     });
 }
 
-/// Goal: however long segments are being emptied, a restart has little to replay. Method: few keys are written over
-/// and over, which is no reason for a checkpoint by itself.
+/// Goal: a restart has little to replay, however much was written. Method: one key is written over and over, which gives
+/// no other reason for a checkpoint before eight segments are full.
 #[test]
-fn a_cycle_takes_a_checkpoint_between_two_segments() {
+fn few_keys_that_are_written_often_get_their_checkpoints() {
     runtime::block_on(async {
-        let mut config = common::config(&common::cluster(1, 64), 0);
+        let mut config = common::config(&common::cluster(1, 1), 0);
         config.engine.segment_size = 64 << 20;
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         common::serving(&[&node]).await;
-        let replayed = || node.engine.borrow().replay_count();
-        let keys: Vec<String> = (0..400).map(|key| format!("key {key}")).collect();
-        let pairs = keys.iter().flat_map(|key| [key.as_str(), "value"]);
-        let words: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
-        while replayed() <= 100_000 {
-            node.checkpoint_between().await;
-            let before = replayed();
-            assert_eq!(common::run(&node, &words).await, Reply::OK);
-            assert!(before < replayed(), "there was reason for a checkpoint already");
+        let value = "v".repeat(1 << 20);
+        let checkpoints = || node.engine.borrow().status().checkpoints;
+        for _ in 0..32 {
+            assert_eq!(checkpoints(), 0, "there is no reason yet");
+            assert_eq!(common::run(&node, &["SET", "key", &value]).await, Reply::OK);
         }
-        node.checkpoint_between().await;
-        assert!(replayed() < 1_000, "{} records", replayed());
+        let taken = async {
+            while checkpoints() == 0 {
+                runtime::sleep(WAIT).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(20), taken).await.expect("a checkpoint is taken");
+        assert!(node.engine.borrow().replay_weight() < 1 << 20);
     });
 }

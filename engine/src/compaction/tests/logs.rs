@@ -159,16 +159,26 @@ fn room_is_granted_if_less_than_half_of_what_is_stale_can_be_had_without() {
     assert_eq!([34_999, 35_000].map(is_granted), [true, false]);
 }
 
+/// Goal: a checkpoint is due after the same work for a restart, be that many records or large ones, and later with a
+/// large index.
 #[test]
 fn a_replay_is_long_above_a_limit() {
-    let Log { mut engine, .. } = Log::new(0, 0);
-    let mut is_long_after = |count| {
-        for _ in 0..count {
-            engine.append(&record(RecordKind::Entry, b"")).unwrap();
-        }
-        is_replay_long(&engine)
+    let count_until_long = |Log { mut engine, store }: Log, size| {
+        let payload = vec![1; size];
+        let is_long_after = |_: &u32| {
+            engine.append(&record(RecordKind::Entry, &payload)).unwrap();
+            is_replay_long(&engine, &store)
+        };
+        (1..).find(is_long_after).unwrap()
     };
-    assert_eq!([is_long_after(REPLAYED_COUNT_MAX), is_long_after(1)], [false, true]);
+    assert_eq!(count_until_long(Log::new(0, 0), 0), 131_073);
+    assert_eq!(count_until_long(Log::new(0, 0), 32_768 - 256), 1_025);
+    let mut large = Log::new(0, 0);
+    for number in 0..1_100_u32 {
+        let (key, home) = (number.to_le_bytes().repeat(16_377), Location::default());
+        large.store.put_away(0, &key, 0, 1, 0, (home, 0)); // 64 KiB in a page.
+    }
+    assert_eq!(count_until_long(large, 32_768 - 256), 1_101);
 }
 
 #[test]

@@ -50,6 +50,13 @@ impl Recovery<'_> {
         }
     }
 
+    /// A segment in which something was wanted is not blank, however it looks today. Returns the last of these, or 0.
+    pub(super) fn keep_lost(&mut self) -> u32 {
+        let lost = || self.lost.iter().map(|location| location.segment);
+        self.blank.retain(|blank| lost().all(|segment| segment != *blank));
+        lost().filter(|segment| self.sizes.contains_key(segment)).max().unwrap_or(0)
+    }
+
     /// Records that were wanted, are damaged, and are needed still.
     pub(super) fn report_lost(&mut self) {
         let needed = self.lost.drain(..).filter(|location| self.replay.needs(*location));
