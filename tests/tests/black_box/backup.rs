@@ -364,6 +364,8 @@ fn a_cluster_without_leaders_is_not_empty() {
     let said = restore(&cluster, &file, &["--timeout-s", "1"]);
     assert_eq!(said.code, Some(69), "{}", said.err);
     assert!(!said.err.contains("have been restored"), "it has begun to write: {}", said.err);
+    let said = run(&["scan", "--address", &address(&cluster, 1), "--timeout-ms", "1000"]);
+    assert_eq!(said.code, Some(69), "nor is it for who scans: {}", said.err);
 }
 
 /// Goal: nothing is written to whoever happens to be at an address that a node gives. Method: a node says that clients

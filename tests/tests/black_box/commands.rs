@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use crate::binary::{Folder, Said, run, run_with_input};
-use crate::cluster::{Cluster, free_ports};
+use crate::cluster::{Cluster, free_ports, wait_until};
 
 /// `evenkeel COMMAND... --address` of a node.
 fn at(cluster: &Cluster, arguments: &[&OsStr], input: &[u8]) -> Said {
@@ -139,6 +139,30 @@ fn status_shows_nodes_shards_and_leaders_for_people_and_for_programs() {
         .collect();
     assert_eq!(reachable, [true, true, false]);
     assert_eq!(said.code, Some(69), "{}", said.err);
+}
+
+/// Goal: a healthy cluster is called so though no node votes on every shard; and a node is not given up for one that is
+/// dead, when a `replace` is asked for again.
+#[test]
+fn five_nodes_are_seen_as_they_are() {
+    let folder = Folder::new();
+    let cluster = Cluster::start(&folder.path, 5);
+    let mut status = serde_json::Value::Null;
+    wait_until("all is well", || {
+        let said = words(&cluster, "status --output json");
+        status = serde_json::from_slice(&said.out).unwrap();
+        said.code == Some(0) && status["ranges"][0].is_object()
+    });
+    for range in status["ranges"].as_array().unwrap() {
+        assert_eq!(range["replicas"].as_array().unwrap().len(), 2, "{range:#}");
+    }
+    cluster.kill_node(5);
+    wait_until("it is missed", || words(&cluster, "cluster nodes").code == Some(69));
+    for line in ["cluster replace node-4 node-5 --timeout-s 1", "cluster join node-5"] {
+        let said = words(&cluster, line);
+        assert_eq!(said.code, Some(69), "{}", said.err);
+        assert!(said.err.contains("`node-5` is not connected"), "{}", said.err);
+    }
 }
 
 #[test]

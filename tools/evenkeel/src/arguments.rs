@@ -10,6 +10,9 @@ use evenkeel_bench::Experiment;
 
 use crate::config::Mode;
 
+/// A year: clocks count no further than some.
+const TIMEOUT_S_MAX: u64 = 365 * 24 * 3_600;
+
 /// A distributed cache and storage engine that speaks the Redis protocol.
 #[derive(Debug, Parser)]
 #[command(name = "evenkeel", version, max_term_width = 100, after_help = EXIT_CODES)]
@@ -113,7 +116,7 @@ pub(crate) struct Target {
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
     /// How long to wait for an answer, in milliseconds.
-    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..), value_name = "MILLISECONDS")]
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX * 1_000), value_name = "MILLISECONDS")]
     pub timeout_ms: u64,
 }
 
@@ -235,7 +238,7 @@ pub(crate) struct ClusterTarget {
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
     /// How long to wait until it is done, in seconds.
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..), value_name = "SECONDS")]
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
     /// For people, or for programs.
     #[arg(long, value_enum, default_value_t = Output::Text)]
@@ -343,7 +346,7 @@ pub(crate) struct SnapshotTarget {
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
     /// Give up when nothing has moved for so long, in seconds.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..), value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
 }
 

@@ -36,12 +36,12 @@ struct Report {
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct Shard {
-    shard: i64,
-    slot_first: i64,
-    slot_last: i64,
-    leader: Option<String>,
-    voters: Vec<String>,
+pub(crate) struct Shard {
+    pub(crate) shard: i64,
+    pub(crate) slot_first: i64,
+    pub(crate) slot_last: i64,
+    pub(crate) leader: Option<String>,
+    pub(crate) voters: Vec<String>,
     voters_wanted: Vec<String>,
     learner: Option<String>,
     lag_max: i64,
@@ -71,7 +71,9 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
             carry_out(target, words)
         }
         ClusterCommand::Drain { node, target } => {
-            carry_out(target, vec!["DRAIN".to_owned(), node.clone()])
+            let report = block_on(ask_and_watch(target, &["DRAIN".to_owned(), node.clone()]))?;
+            show(target, &report)?;
+            report.verdict().and_then(|()| report.is_without(node))
         }
         ClusterCommand::Balance { without, target } => {
             let mut words = vec!["BALANCE".to_owned()];
@@ -124,7 +126,8 @@ async fn ask_and_watch(target: &ClusterTarget, words: &[String]) -> Result<Repor
     }
 }
 
-async fn shards(connection: &mut Connection) -> Result<Vec<Shard>, Failure> {
+/// Every shard as its leader sees it. For one without a leader the node waits as long as for any request.
+pub(crate) async fn shards(connection: &mut Connection) -> Result<Vec<Shard>, Failure> {
     let reply = connection.call(&[b"EVENKEEL", b"SHARDS"]).await?;
     let shards = list(&reply, shard);
     if shards.is_empty() {
@@ -205,6 +208,14 @@ impl Report {
         let what = format!("{open} of {} shards are not settled", self.shards.len());
         Err(Failure::new(Exit::Unavailable, what)
             .next("It goes on by itself: look again with `evenkeel cluster status`."))
+    }
+
+    /// Whoever has drained a node switches it off next, and others may have given it votes meanwhile.
+    fn is_without(&self, node: &str) -> Result<(), Failure> {
+        let votes = |shard: &&Shard| shard.voters.iter().any(|voter| voter == node);
+        let Some(Shard { shard, .. }) = self.shards.iter().find(votes) else { return Ok(()) };
+        Err(Failure::new(Exit::Failed, format!("`{node}` votes on shard {shard} again"))
+            .next("Somebody else moves votes: drain it once more when that is over."))
     }
 }
 
@@ -288,5 +299,7 @@ mod tests {
         assert!(failure.to_string().starts_with("1 of 2 shards are not settled"));
         let stuck = Report { stuck: vec![1], ..report(true) };
         assert_eq!(stuck.verdict().unwrap_err().exit, Exit::Failed);
+        assert!(report(true).is_without("c").is_ok());
+        assert_eq!(report(true).is_without("b").unwrap_err().exit, Exit::Failed);
     }
 }

@@ -11,9 +11,12 @@ use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
 
 use crate::arguments::{
-    DelArguments, GetArguments, Place, ScanArguments, SetArguments, TtlArguments,
+    DelArguments, GetArguments, Place, ScanArguments, SetArguments, Target, TtlArguments,
 };
+use crate::cluster::members::{Node, list_nodes};
+use crate::cluster::{Shard, shards};
 use crate::failure::{Exit, Failure};
+use crate::status::Info;
 use crate::talk::Connection;
 use crate::write_out;
 
@@ -123,9 +126,15 @@ async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
     if number != KEYSPACE_DEFAULT || !redirects(&mut connection).await? {
         return scan_node(&mut connection, arguments, &mut remaining).await;
     }
-    for leader in leaders(&mut connection).await? {
+    // A node passes over the shards that it does not lead at that moment, without a word.
+    let before = leaders(&mut connection, target).await?;
+    for &leader in before.changes.keys() {
         let mut connection = Connection::open(leader, target.timeout(), number).await?;
         scan_node(&mut connection, arguments, &mut remaining).await?;
+    }
+    if remaining != 0 && leaders(&mut connection, target).await? != before {
+        let what = "shards have changed their leaders meanwhile: keys may be missing";
+        return Err(Failure::new(Exit::Unavailable, what).next("Scan again."));
     }
     Ok(())
 }
@@ -138,22 +147,32 @@ async fn redirects(connection: &mut Connection) -> Result<bool, Failure> {
     }
 }
 
-/// Every node that leads a shard, once.
-async fn leaders(connection: &mut Connection) -> Result<BTreeSet<SocketAddr>, Failure> {
-    let reply = connection.call(&[b"CLUSTER", b"SLOTS"]).await?;
-    let leader = |range: &Reply| {
-        let Reply::Array(range) = range else { return None };
-        let Reply::Array(node) = range.get(2)? else { return None };
-        let [Reply::Bulk(host), Reply::Integer(port), ..] = node.as_slice() else { return None };
-        let host = std::str::from_utf8(host).ok()?.parse().ok()?;
-        Some(SocketAddr::new(host, u16::try_from(*port).ok()?))
+/// Who leads; another value if anybody has ceased to, for however short.
+#[derive(PartialEq, Eq)]
+struct Leaders {
+    by_shard: Vec<SocketAddr>,
+    /// How often each has begun or ceased to lead a shard.
+    changes: BTreeMap<SocketAddr, u64>,
+}
+
+async fn leaders(connection: &mut Connection, target: &Target) -> Result<Leaders, Failure> {
+    let nodes = list_nodes(connection).await?;
+    let leader = |Shard { shard, leader, .. }| {
+        let node = nodes.iter().find(|node| Some(&node.name) == leader.as_ref());
+        node.and_then(Node::address).ok_or_else(|| {
+            Failure::new(Exit::Unavailable, format!("shard {shard} has no leader"))
+                .next("`evenkeel status` tells which nodes are missing.")
+        })
     };
-    match &reply {
-        Reply::Array(ranges) => {
-            ranges.iter().map(leader).collect::<Option<_>>().ok_or_else(|| unexpected(&reply))
-        }
-        _ => Err(unexpected(&reply)),
+    let by_shard = shards(connection).await?.into_iter().map(leader);
+    let by_shard: Vec<SocketAddr> = by_shard.collect::<Result<_, _>>()?;
+    let mut changes = BTreeMap::new();
+    for &address in BTreeSet::from_iter(&by_shard) {
+        let mut leader = Connection::open(address, target.timeout(), 0).await?;
+        let info = Info::of(leader.call(&[b"INFO", b"evenkeel"]).await?)?;
+        changes.insert(address, info.number("leader_changes"));
     }
+    Ok(Leaders { by_shard, changes })
 }
 
 /// Writes out the keys of which one node knows, at most `remaining`.

@@ -86,7 +86,7 @@ async fn begin(arguments: &ScrubArguments) -> Result<Vec<Reader>, Failure> {
     }
     let mut readers = Vec::new();
     for node in nodes {
-        let address = node.client.as_deref().and_then(|client| client.parse().ok());
+        let address = node.address();
         readers.push(Reader::begin(node.name, address).await);
     }
     Ok(readers)

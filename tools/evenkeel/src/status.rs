@@ -1,7 +1,7 @@
 //! `evenkeel status`: the cluster as its nodes describe it.
 //!
-//! One node names the others (`CLUSTER NODES`, `CLUSTER SLOTS`); then each is asked for itself
-//! (`INFO`). Nothing here needs a door of its own: any client can see the same.
+//! One node names the others (`CLUSTER NODES`); then each is asked for itself (`INFO`), and the
+//! shards' leaders for theirs (`EVENKEEL SHARDS`). Nothing here needs a door of its own: any client can see the same.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,6 +13,7 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use crate::arguments::{Output, StatusArguments};
+use crate::cluster::{self, Shard};
 use crate::failure::{Exit, Failure};
 use crate::talk::Connection;
 use crate::write_out;
@@ -24,7 +25,7 @@ struct ClusterStatus {
     shard_count: u64,
     shards_with_leader: u64,
     nodes: Vec<NodeStatus>,
-    /// Neighbouring shards with the same leader and replicas are one entry.
+    /// Neighbouring shards with the same leader and replicas are one entry. Empty unless all have a leader.
     ranges: Vec<RangeStatus>,
 }
 
@@ -63,7 +64,7 @@ struct RangeStatus {
 }
 
 /// A node's `INFO`, by name.
-struct Info(BTreeMap<String, String>);
+pub(crate) struct Info(BTreeMap<String, String>);
 
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let target = &arguments.target;
@@ -100,7 +101,6 @@ async fn ask(address: SocketAddr, patience: Duration) -> Result<ClusterStatus, F
     let mut first = Connection::open(address, patience, 0).await?;
     let info = Info::of(first.call(&[b"INFO"]).await?)?;
     let members = members(&text(first.call(&[b"CLUSTER", b"NODES"]).await?)?);
-    let slots = first.call(&[b"CLUSTER", b"SLOTS"]).await?;
 
     let mut nodes = Vec::new();
     for (id, written) in members {
@@ -112,18 +112,17 @@ async fn ask(address: SocketAddr, patience: Duration) -> Result<ClusterStatus, F
         let address = address.map_or(written, |address| address.to_string());
         nodes.push(NodeStatus { id, address, reachable: details.is_some(), details });
     }
-    let names: BTreeMap<&str, &str> = nodes
-        .iter()
-        .filter_map(|node| Some((node.id.as_str(), node.details.as_ref()?.name.as_str())))
-        .collect();
-    let ranges = ranges(&slots, &names)?;
-    Ok(ClusterStatus {
-        map_epoch: info.number("map_epoch"),
-        shard_count: info.number("shards"),
-        shards_with_leader: info.number("shards_with_leader"),
-        nodes,
-        ranges,
-    })
+    let shard_count = info.number("shards");
+    // A node knows the leaders of those shards only on which it votes.
+    let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
+    let shards_with_leader =
+        led.sum::<u64>().max(info.number("shards_with_leader")).min(shard_count);
+    let ranges = match shards_with_leader == shard_count {
+        true => cluster::shards(&mut first).await.ok().and_then(ranges).unwrap_or_default(),
+        false => Vec::new(), // It would take seconds, just when somebody is in a hurry.
+    };
+    let map_epoch = info.number("map_epoch");
+    Ok(ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges })
 }
 
 async fn details(address: SocketAddr, patience: Duration) -> Result<NodeDetails, Failure> {
@@ -146,18 +145,18 @@ async fn details(address: SocketAddr, patience: Duration) -> Result<NodeDetails,
 }
 
 impl Info {
-    fn of(reply: Reply) -> Result<Info, Failure> {
+    pub(crate) fn of(reply: Reply) -> Result<Info, Failure> {
         let text = text(reply)?;
         let lines = text.lines().filter_map(|line| line.split_once(':'));
         Ok(Info(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
     }
 
-    fn word(&self, name: &str) -> String {
+    pub(crate) fn word(&self, name: &str) -> String {
         self.0.get(name).cloned().unwrap_or_default()
     }
 
     /// 0 for what an older or newer node does not tell.
-    fn number(&self, name: &str) -> u64 {
+    pub(crate) fn number(&self, name: &str) -> u64 {
         self.0.get(name).and_then(|value| value.parse().ok()).unwrap_or_default()
     }
 
@@ -186,33 +185,20 @@ fn members(text: &str) -> Vec<(String, String)> {
     members
 }
 
-/// The rows of `CLUSTER SLOTS`; a node is its name if it is known, else its id.
-fn ranges(reply: &Reply, names: &BTreeMap<&str, &str>) -> Result<Vec<RangeStatus>, Failure> {
-    let unknown = || Failure::new(Exit::Failed, "the node's CLUSTER SLOTS cannot be understood");
-    let Reply::Array(rows) = reply else { return Err(unknown()) };
-    let name = |node: &Reply| -> Option<String> {
-        let Reply::Array(parts) = node else { return None };
-        let Some(Reply::Bulk(id)) = parts.get(2) else { return None };
-        let id = std::str::from_utf8(id).ok()?;
-        Some(names.get(id).copied().unwrap_or(id).to_owned())
-    };
-    let row = |row: &Reply| -> Option<RangeStatus> {
-        let Reply::Array(parts) = row else { return None };
-        let [Reply::Integer(slot_first), Reply::Integer(slot_last), leader, replicas @ ..] =
-            parts.as_slice()
-        else {
-            return None;
-        };
-        let replicas: Option<Vec<String>> = replicas.iter().map(name).collect();
-        Some(RangeStatus {
-            slot_first: *slot_first,
-            slot_last: *slot_last,
-            leader: name(leader)?,
-            replicas: replicas?,
-        })
-    };
-    let rows: Option<Vec<RangeStatus>> = rows.iter().map(row).collect();
-    rows.ok_or_else(unknown)
+/// `None` if one of them has no leader.
+fn ranges(shards: Vec<Shard>) -> Option<Vec<RangeStatus>> {
+    let mut ranges: Vec<RangeStatus> = Vec::new();
+    for Shard { slot_first, slot_last, leader, voters: mut replicas, .. } in shards {
+        let leader = leader?;
+        replicas.retain(|voter| *voter != leader);
+        match ranges.last_mut() {
+            Some(last) if last.leader == leader && last.replicas == replicas => {
+                last.slot_last = slot_last;
+            }
+            _ => ranges.push(RangeStatus { slot_first, slot_last, leader, replicas }),
+        }
+    }
+    Some(ranges)
 }
 
 fn text(reply: Reply) -> Result<String, Failure> {
@@ -255,6 +241,9 @@ fn for_people(status: &ClusterStatus) -> String {
     );
     write_table(&mut text, &table);
     text.push('\n');
+    if ranges.is_empty() {
+        return text + "`evenkeel cluster status` asks for the leader of each shard.\n";
+    }
     let mut table = vec![["slots", "leader", "replicas"].map(str::to_owned)];
     table.extend(ranges.iter().map(|range| {
         let RangeStatus { slot_first, slot_last, leader, replicas } = range;

@@ -3,16 +3,17 @@
 //! Each step is decided by the cluster and can be asked for again: whoever ends a command early, or
 //! hears nothing, gives the same command once more.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::{PAUSE, Report, ask_and_watch, field, integer, list, open, show, word};
+use super::{PAUSE, REPLY_PATIENCE, Report, ask_and_watch, field, integer, list, open, show, word};
 use crate::arguments::{ClusterTarget, Output};
 use crate::failure::{Exit, Failure};
-use crate::status::write_table;
+use crate::status::{Info, write_table};
 use crate::talk::Connection;
 use crate::{tell, write_out};
 
@@ -28,16 +29,32 @@ pub(crate) struct Node {
     votes: i64,
 }
 
+impl Node {
+    /// Where clients reach it.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        evenkeel_client::cluster::address(self.client.as_deref()?)
+    }
+}
+
 pub(super) fn nodes(target: &ClusterTarget) -> Result<(), Failure> {
     let nodes = block_on(async { list_nodes(&mut open(target).await?).await })?;
     write_nodes(target, &nodes)?;
     match nodes.iter().find(|node| node.id.is_some() && !node.connected) {
         None => Ok(()),
-        Some(away) => {
-            let what = format!("`{}` is not connected", away.name);
-            Err(Failure::new(Exit::Unavailable, what)
-                .next("Start it, or put another one in its place: `evenkeel cluster replace`."))
-        }
+        Some(away) => Err(not_connected(&away.name)),
+    }
+}
+
+fn not_connected(name: &str) -> Failure {
+    Failure::new(Exit::Unavailable, format!("`{name}` is not connected"))
+        .next("Start it, or put another one in its place: `evenkeel cluster replace`.")
+}
+
+/// Whether a node has joined. One that has, and is away, is of no use to whoever asks.
+fn has_joined(nodes: &[Node], name: &str) -> Result<bool, Failure> {
+    match nodes.iter().find(|node| node.name == name && node.id.is_some()) {
+        Some(node) if !node.connected => Err(not_connected(name)),
+        found => Ok(found.is_some()),
     }
 }
 
@@ -45,7 +62,7 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
     let nodes = block_on(async {
         let mut connection = open(target).await?;
         let nodes = list_nodes(&mut connection).await?;
-        if nodes.iter().any(|node| node.name == name && node.id.is_some()) {
+        if has_joined(&nodes, name)? {
             tell(&format!("`{name}` is in the cluster already"));
             return Ok(nodes);
         }
@@ -58,7 +75,7 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
 
 pub(super) fn remove(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
     let nodes = block_on(async {
-        let mut connection = open(target).await?;
+        let mut connection = beside(open(target).await?, name).await?;
         call(&mut connection, "REMOVE", name).await?;
         list_nodes(&mut connection).await
     })?;
@@ -81,13 +98,13 @@ pub(super) fn replace(target: &ClusterTarget, old: &str, new: &str) -> Result<()
             let what = format!("no node is called `{old}`");
             return Err(Failure::new(Exit::Failed, what).next("See `evenkeel cluster nodes`."));
         }
-        if !nodes.iter().any(|node| node.name == new && node.id.is_some()) {
+        if !has_joined(&nodes, new)? {
             come_in(target, &mut connection, new).await?;
         }
         tell(&format!("the votes of `{old}` go to others"));
         let report = ask_and_watch(target, &["DRAIN".to_owned(), old.to_owned()]).await?;
         if report.settled && report.stuck.is_empty() {
-            call(&mut connection, "REMOVE", old).await?;
+            call(&mut beside(connection, old).await?, "REMOVE", old).await?;
             tell(&format!("`{old}` is gone; if it still runs, it ends by itself within seconds"));
         }
         Ok::<Report, Failure>(report)
@@ -102,6 +119,29 @@ pub(super) fn replace(target: &ClusterTarget, old: &str, new: &str) -> Result<()
         });
     }
     verdict
+}
+
+/// A connection to another node than this one, if any can be reached: a node that is removed does not hear when the
+/// others can do without its vote on the map, and would say so too early.
+async fn beside(mut connection: Connection, name: &str) -> Result<Connection, Failure> {
+    if Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?.word("node_name") != name {
+        return Ok(connection);
+    }
+    let nodes = list_nodes(&mut connection).await?;
+    for node in nodes.iter().filter(|node| node.name != name && node.connected) {
+        // Seen through a tunnel, that address may be anybody's.
+        let is_same = |theirs: Vec<Node>| {
+            let who = |node: &Node| (node.id.clone(), node.peer.clone());
+            theirs.iter().map(who).eq(nodes.iter().map(who))
+        };
+        if let Some(address) = node.address()
+            && let Ok(mut other) = Connection::open(address, REPLY_PATIENCE, 0).await
+            && list_nodes(&mut other).await.is_ok_and(is_same)
+        {
+            return Ok(other);
+        }
+    }
+    Ok(connection)
 }
 
 /// Lets a node in and waits until it is there.

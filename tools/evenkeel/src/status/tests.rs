@@ -1,10 +1,9 @@
-use std::collections::BTreeMap;
-
 use evenkeel_wire::reply::Reply;
 
 use super::{
     ClusterStatus, Info, NodeDetails, NodeStatus, RangeStatus, for_people, judge, members, ranges,
 };
+use crate::cluster::Shard;
 
 fn node(name: &str) -> NodeStatus {
     let details = NodeDetails {
@@ -81,15 +80,23 @@ fn what_nodes_say_is_read() {
     let text = "# Keyspace\r\ndb0:keys=3,expires=1,avg_ttl=0\r\ndb1:keys=4\r\nshards:64\r\n";
     let info = Info::of(Reply::bulk(text)).unwrap();
     assert_eq!((info.keys(), info.number("shards"), info.number("absent")), (7, 64, 0));
+}
 
-    let place = |id: &'static str| {
-        let parts = vec![Reply::bulk("127.0.0.1"), Reply::Integer(7001), Reply::bulk(id)];
-        Reply::Array(parts)
+#[test]
+fn neighbours_that_are_alike_are_one_range() {
+    let shards = |leaders: [Option<&str>; 3]| {
+        let shard = |(number, leader): (i64, Option<&str>)| {
+            let mut shard = Shard::default();
+            (shard.slot_first, shard.slot_last) = (10 * number, 10 * number + 9);
+            (shard.leader, shard.voters) =
+                (leader.map(str::to_owned), vec!["a".into(), "b".into()]);
+            shard
+        };
+        (0..).zip(leaders).map(shard).collect()
     };
-    let row = vec![Reply::Integer(0), Reply::Integer(9), place("aa"), place("bb")];
-    let names = BTreeMap::from([("aa", "node-1")]);
-    let rows = ranges(&Reply::Array(vec![Reply::Array(row)]), &names).unwrap();
-    assert_eq!((rows[0].leader.as_str(), rows[0].slot_last), ("node-1", 9));
-    assert_eq!(rows[0].replicas, ["bb"]);
-    assert!(ranges(&Reply::Array(vec![Reply::Integer(1)]), &names).is_err());
+    let found = ranges(shards([Some("a"), Some("a"), Some("b")])).unwrap();
+    let found =
+        found.iter().map(|range| (range.slot_last, &range.leader[..], range.replicas.concat()));
+    assert!(found.eq([(19, "a", "b".to_owned()), (29, "b", "a".to_owned())]));
+    assert!(ranges(shards([Some("a"), None, Some("b")])).is_none());
 }
