@@ -221,8 +221,7 @@ fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
         println!("\n{}", outcome.text);
         println!("  capsule {}", simulator.capsule(&options.run(outcome.seed)).display());
     }
-    // One kind of weather need not have every kind of trouble.
-    let covers = options.scenario.is_none() && coverage.is_due();
+    let covers = options.has_all_trouble() && coverage.is_due();
     if covers || options.subject.as_deref() == Some("coverage") {
         println!("\n{coverage}");
         if let Some(out) = &options.out {
@@ -257,6 +256,11 @@ impl Options {
             || self.shrinks
             || self.keep_going
             || self.is_tuned
+    }
+
+    /// Weather that was narrowed down need not have every kind.
+    fn has_all_trouble(&self) -> bool {
+        self.scenario.is_none() && self.mode.is_none() && self.faults.is_none()
     }
 
     fn run(&self, seed: u64) -> Run {
@@ -295,16 +299,19 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{argument} wants a value"));
         match argument.as_str() {
-            "--seeds" => options.seeds = Some(at_least_one(&value()?)?),
+            "--seeds" => options.seeds = Some(at_least_one("--seeds", &value()?)?),
             "--from" => options.from = Some(number(&value()?)?),
-            "--minutes" => options.time_max = Duration::from_secs(60 * number(&value()?)?),
+            "--minutes" => {
+                let minutes = at_least_one("--minutes", &value()?)?;
+                options.time_max = Duration::from_secs(minutes.saturating_mul(60));
+            }
             "--jobs" => options.jobs = number(&value()?)?.max(1) as usize,
             "--scenario" => options.scenario = Some(value()?),
             "--planted" => options.planted = Some(value()?),
             "--mode" => options.mode = Some(value()?),
             "--faults" => options.faults = Some(value()?),
             "--keep-going" => options.keep_going = true,
-            "--hours" => options.hours = number(&value()?)?,
+            "--hours" => options.hours = at_least_one("--hours", &value()?)?,
             "--out" => options.out = Some(value()?),
             "--shrink" => options.shrinks = true,
             "--tuned" => options.is_tuned = true,
@@ -359,9 +366,9 @@ fn binary(path: &str) -> Result<PathBuf, String> {
 }
 
 /// Of nothing all is well, and nothing is known.
-fn at_least_one(text: &str) -> Result<u64, String> {
-    let seeds = number(text)?;
-    if seeds == 0 { Err("--seeds must be 1 or more".to_owned()) } else { Ok(seeds) }
+fn at_least_one(option: &str, text: &str) -> Result<u64, String> {
+    let count = number(text)?;
+    if count == 0 { Err(format!("{option} must be 1 or more")) } else { Ok(count) }
 }
 
 fn number(text: &str) -> Result<u64, String> {
@@ -406,6 +413,10 @@ mod tests {
         assert!(parsed("--seed 3").unwrap_err().contains("no option is `--seed`"));
         assert!(parsed("--seeds many").unwrap_err().contains("`many` is no number"));
         assert!(parsed("--seeds").unwrap_err().contains("wants a value"));
-        assert!(parsed("--seeds 0").unwrap_err().contains("must be 1 or more"));
+        for nothing in ["--seeds 0", "--minutes 0", "soak --hours 0"] {
+            assert!(parsed(nothing).unwrap_err().contains("must be 1 or more"));
+        }
+        let covers = |line| parsed(line).unwrap().has_all_trouble();
+        assert!(covers("") && !covers("--faults crash") && !covers("--mode cache"));
     }
 }

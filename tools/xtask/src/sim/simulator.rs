@@ -148,6 +148,10 @@ impl Simulator {
     pub(crate) fn list(&self, what: &str) -> Result<Vec<String>, Error> {
         let output = self.command(&[what.to_owned()]).output().map_err(|error| self.lost(error))?;
         let text = String::from_utf8_lossy(&output.stdout);
+        if !output.status.success() {
+            // A scenario file with a mistake must not just be left out.
+            return Err(Error(format!("{text}{}", String::from_utf8_lossy(&output.stderr))));
+        }
         Ok(text.lines().map(str::to_owned).collect())
     }
 

@@ -33,7 +33,7 @@ struct Tally {
 pub(super) fn soak(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
     let first = options.from.unwrap_or_else(super::seed_from_clock);
     let rotation = Rotation::new(simulator, options, first)?;
-    let time_max = Duration::from_secs(options.hours * 3_600);
+    let time_max = Duration::from_secs(options.hours.saturating_mul(3_600));
     let seeds_max = options.seeds.unwrap_or(u64::MAX);
     println!("soak: seeds from {first} on, over {}", rotation.scenarios().join(", "));
     let (begun, next) = (Instant::now(), AtomicU64::new(0));
@@ -54,6 +54,9 @@ pub(super) fn soak(simulator: &Simulator, options: &Options) -> Result<bool, Err
                     });
                     let mut tally = tally.lock().expect("no worker panics");
                     note(&mut tally, simulator, &run, outcome);
+                    if tally.error.is_some() {
+                        break; // Every other seed would say the same, all night.
+                    }
                     let mut reported = reported.lock().expect("no worker panics");
                     if begun.elapsed() >= *reported + REPORT_EVERY {
                         *reported = begun.elapsed();
@@ -71,7 +74,7 @@ pub(super) fn soak(simulator: &Simulator, options: &Options) -> Result<bool, Err
     }
     let coverage = coverage.into_inner().expect("no worker panics");
     println!("\n{coverage}");
-    let covers = options.scenario.is_none();
+    let covers = options.has_all_trouble();
     match tally.error {
         Some(error) => Err(error),
         None => {
