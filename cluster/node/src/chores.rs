@@ -16,7 +16,7 @@ use evenkeel_wire::peer::messages::MapReply;
 use evenkeel_wire::reply::Reply;
 
 use crate::clock::Moment;
-use crate::entry::{Leading, SessionStamp, WriteContext};
+use crate::entry::{CONDITION_COUNT_MAX, Leading, SessionStamp, WriteContext};
 use crate::genesis::placement_voters;
 use crate::group::{Group, PLACEMENT_GROUP, group_of};
 use crate::lead::{Attempt, Proposal};
@@ -29,33 +29,25 @@ const CHORES_PAUSE: Duration = Duration::from_millis(50);
 const EXPIRY_PAUSE: Duration = Duration::from_millis(2);
 /// After so many, other chores have their turn.
 const EXPIRY_TURNS_MAX: usize = 16;
-/// How many expired keys one turn looks at.
+/// How many expired keys one turn looks at. All of them may be one shard's, which deletes them in one entry.
 const EXPIRED_COUNT_MAX: usize = 4096;
-/// How many of them one log entry deletes.
-const EXPIRED_PER_ENTRY_MAX: usize = 256;
-/// And how many bytes their names may have, which stand there twice.
+/// How many bytes their names may have, which stand there twice.
 const EXPIRED_BYTES_PER_ENTRY_MAX: usize = RECORD_PAYLOAD_SIZE_MAX / 4;
+
+const _: () = assert!(EXPIRED_COUNT_MAX <= CONDITION_COUNT_MAX);
 
 impl Node {
     /// Runs for as long as the node.
     pub(crate) async fn run_chores(self: Rc<Node>) {
-        let mut passed = Due::default();
+        let (mut passed, mut pause) = (Due::default(), CHORES_PAUSE);
         loop {
-            runtime::sleep(CHORES_PAUSE).await;
+            runtime::sleep(pause).await;
             if self.closing.get() {
                 return;
             }
             self.engine.borrow_mut().tick();
             self.overflow.tick(runtime::clock::monotonic_us());
-            for _ in 0..EXPIRY_TURNS_MAX {
-                // Many keys may be over at once: in small steps, with requests in between.
-                let more_in_cache = self.expire_cache();
-                let more_in_default = self.expire_default(&mut passed);
-                if !more_in_cache && !more_in_default {
-                    break;
-                }
-                runtime::sleep(EXPIRY_PAUSE).await;
-            }
+            pause = self.expire(&mut passed).await;
             if !self.stopping.get() {
                 (0..self.groups.len() as u32).for_each(|group| self.reconcile(group));
                 self.note_moves();
@@ -63,6 +55,22 @@ impl Node {
                 self.clear_out();
             }
         }
+    }
+
+    /// Many keys may be over at once: they go in small steps, with requests in between. Returns how long that can rest.
+    async fn expire(self: &Rc<Node>, passed: &mut Due) -> Duration {
+        for _ in 0..EXPIRY_TURNS_MAX {
+            if self.closing.get() {
+                break; // Nothing may be appended to a log that is being closed.
+            }
+            let more_in_cache = self.expire_cache();
+            let more_in_default = self.expire_default(passed);
+            if !more_in_cache && !more_in_default {
+                return CHORES_PAUSE;
+            }
+            runtime::sleep(EXPIRY_PAUSE).await;
+        }
+        Duration::ZERO
     }
 
     /// Deletes what has expired in the shards this node leads, through the log: a replica must not
@@ -85,7 +93,7 @@ impl Node {
                     continue; // Another node's, or not over by its own time.
                 }
                 let keys = expired.entry(group).or_default();
-                let names = store.keys_due(due).take(EXPIRED_PER_ENTRY_MAX - keys.len());
+                let names = store.keys_due(due).take(EXPIRED_COUNT_MAX - keys.len());
                 keys.extend(names.map(Bytes::copy_from_slice));
             }
         }
@@ -98,6 +106,9 @@ impl Node {
         if expired.is_empty() {
             return is_whole;
         }
+        let size = |keys: &Vec<Bytes>| keys.iter().map(Bytes::len).sum::<usize>();
+        let is_more =
+            is_whole || expired.values().any(|keys| EXPIRED_BYTES_PER_ENTRY_MAX < size(keys));
         for (number, keys) in expired {
             let mut group = self.groups[number as usize].borrow_mut();
             if group.machine.applied < group.expiring {
@@ -124,7 +135,7 @@ impl Node {
                 }
             }
         }
-        is_whole && (0 < proposed || is_ahead)
+        is_more && (0 < proposed || is_ahead)
     }
 
     /// By group, how late it is in those that this node leads; 0 in all others.
@@ -299,6 +310,59 @@ mod tests {
                 }
             };
             runtime::timeout(Duration::from_secs(10), gone).await.expect("they are deleted");
+        });
+    }
+
+    /// Alone, with one shard, and so many keys of one `{tag}` that are long over; their names have so many bytes.
+    async fn node_with_overdue(count: usize, size: usize) -> Rc<Node> {
+        let config = common::config(&common::cluster(1, 1), 0);
+        let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+        common::serving(&[&node]).await;
+        for key in (0..count).map(|index| format!("{{tag}}{index:size$}")) {
+            let (key, home) = (key.as_bytes(), Some((Location::default(), 0)));
+            node.store.borrow_mut().put(slots::slot(key), key, b"", 1, 1, home);
+        }
+        node
+    }
+
+    /// Goal: one shard keeps up with as many keys as all of them do. Method: what one turn proposes, and whether it asks
+    /// for the next one.
+    #[test]
+    fn nothing_that_is_over_waits_for_the_next_round() {
+        for (count, size, is_more) in [(4_000, 8, false), (100, 4_000, true)] {
+            runtime::block_on(async {
+                let node = node_with_overdue(count, size).await;
+                assert_eq!(node.expire_default(&mut Due::default()), is_more);
+                let last = node.groups[1].borrow().expiring;
+                while node.groups[1].borrow().machine.applied < last {
+                    runtime::yield_now().await;
+                }
+                assert!(is_more || node.store.borrow().is_empty());
+            });
+        }
+    }
+
+    /// Goal: expiry does not rest while keys are over. Method: more of them than a round takes, twice over, since the node
+    /// does its own chores beside.
+    #[test]
+    fn expiry_rests_when_all_is_done() {
+        runtime::block_on(async {
+            let node = node_with_overdue(0, 0).await;
+            for key in (0..200_000_u32).map(u32::to_le_bytes) {
+                node.cache.borrow_mut().put(slots::slot(&key), &key, b"", 1, 1, None);
+            }
+            while node.expire(&mut Due::default()).await != CHORES_PAUSE {}
+            assert!(node.cache.borrow().is_empty());
+        });
+    }
+
+    /// Goal: a node that stops while keys expire closes its log. Method: an append would end this very process.
+    #[test]
+    fn expiry_ends_with_its_node() {
+        runtime::block_on(async {
+            let node = node_with_overdue(10, 8).await;
+            runtime::either(node.stop(), node.expire(&mut Due::default())).await;
+            assert_eq!(node.store.borrow().len(), 10);
         });
     }
 
