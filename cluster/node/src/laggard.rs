@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Consensus, Input, Payload, ReplicaId, Slot};
+use evenkeel_engine::Pin;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
@@ -80,6 +81,43 @@ impl Laggard {
     }
 }
 
+/// Keeps in the log what a laggard of one group lacks, and no more than as much again of what it has got: one pin for
+/// all the time that it lags would keep everything that any shard writes meanwhile.
+struct Hold<'a> {
+    node: &'a Node,
+    number: u32,
+    older: Pin,
+    /// Holds all entries behind `applied`.
+    newer: Pin,
+    applied: Slot,
+}
+
+impl<'a> Hold<'a> {
+    /// Of all that the log has now.
+    fn new(node: &'a Node, number: u32) -> Hold<'a> {
+        let applied = node.groups[number as usize].borrow().machine.applied;
+        let mut engine = node.engine.borrow_mut();
+        Hold { node, number, older: engine.pin(), newer: engine.pin(), applied }
+    }
+
+    /// Nothing before this slot is needed any more.
+    fn move_to(&mut self, first: Slot) {
+        if self.applied < first {
+            let mut next = Hold::new(self.node, self.number);
+            std::mem::swap(&mut next.older, &mut self.newer);
+            *self = next;
+        }
+    }
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        let mut engine = self.node.engine.borrow_mut();
+        engine.unpin(self.older);
+        engine.unpin(self.newer);
+    }
+}
+
 impl Node {
     /// The core has no more what this peer lacks, from a slot on.
     pub(crate) fn help_laggard(self: &Rc<Node>, group: &mut Group, to: ReplicaId, first: Slot) {
@@ -93,12 +131,14 @@ impl Node {
     }
 
     async fn bring_up_to_date(self: Rc<Node>, number: u32, to: ReplicaId, laggard: Rc<Laggard>) {
-        let mut pin = self.engine.borrow_mut().pin();
+        let mut hold = Hold::new(&self, number);
         // Where it began to ask, and where it will go on if all that was read arrives.
         let (mut start, mut end) = (None, None);
         let mut pause = Duration::ZERO;
         while let Some(first) = laggard.next(&self).await {
-            laggard.held.set(Some(first.min(self.vouched(number, to).next())));
+            let needed = first.min(self.vouched(number, to).next());
+            laggard.held.set(Some(needed));
+            hold.move_to(needed);
             if end != Some(first) {
                 // Once the network may have lost it. Twice, its log is full: others' disks must not fill up for
                 // that, nor be read all the time.
@@ -108,37 +148,36 @@ impl Node {
                 } else if pause == Duration::ZERO {
                     pause = PAUSE;
                 } else {
-                    self.engine.borrow_mut().unpin(pin);
+                    drop(hold);
                     runtime::sleep(pause).await;
                     pause = REFUSAL_PAUSE_MAX.min(2 * pause);
-                    pin = self.engine.borrow_mut().pin();
+                    hold = Hold::new(&self, number);
                 }
             }
             if self.is_starved() {
-                self.engine.borrow_mut().unpin(pin); // Clients go first.
-                pin = self.engine.borrow_mut().pin();
+                hold = Hold::new(&self, number); // Clients go first.
             }
             if let Some(payloads) = self.read_entries(number, first).await {
                 end = Some(Slot(first.0 + payloads.len() as u64));
                 self.step(number, Input::Recalled { to, after: first.previous(), payloads });
                 continue;
             }
-            self.engine.borrow_mut().unpin(pin); // Who waits for its turn needs nothing yet.
+            drop(hold); // Who waits for its turn needs nothing yet.
             laggard.held.set(None);
             let turn = self.snapshot_turns.acquire().await;
-            pin = self.engine.borrow_mut().pin();
+            hold = Hold::new(&self, number);
             let is_installed = self.hand_over_state(number, to).await;
             drop(turn);
             if !is_installed {
-                self.engine.borrow_mut().unpin(pin);
+                drop(hold);
                 runtime::sleep(RETRY_PAUSE).await;
-                pin = self.engine.borrow_mut().pin();
+                hold = Hold::new(&self, number);
             }
             // Whoever was elected meanwhile may have asked for what it lacked before that.
             laggard.first.set(None);
             self.step(number, Input::SnapshotEnded { to });
         }
-        self.engine.borrow_mut().unpin(pin);
+        drop(hold);
         let mut group = self.groups[number as usize].borrow_mut();
         group.laggards.remove(&to);
         if group.laggards.is_empty() {
@@ -181,5 +220,42 @@ impl Node {
             }
         }
         Some(payloads).filter(|payloads| !payloads.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_engine::disk::memory::MemoryDisk;
+    use evenkeel_wire::reply::Reply;
+
+    use super::*;
+    use crate::common;
+
+    /// Goal: who lags all the time holds back what it lacks, and not all that was written since it began to. Method: one
+    /// key is written over and over, by rounds that end with a checkpoint; the laggard is one round behind.
+    #[test]
+    fn what_a_laggard_has_got_is_given_back() {
+        runtime::block_on(async {
+            let mut config = common::config(&common::cluster(1, 1), 0);
+            config.engine.segment_size = 64 << 10;
+            let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+            common::serving(&[&node]).await;
+            let (mut hold, value) = (Hold::new(&node, 1), "v".repeat(40 << 10));
+            let next = || node.groups[1].borrow().machine.applied.next();
+            let mut held_max = 0;
+            for _ in 0..12 {
+                let first = next();
+                // Each takes a segment; eight of them are a reason to give some back.
+                while next().0 < first.0 + 12 || 8 <= node.engine.borrow().segments().count() {
+                    assert_eq!(common::run(&node, &["SET", "key", &value]).await, Reply::OK);
+                    runtime::sleep(Duration::from_millis(10)).await;
+                    assert!(next().0 < 2_000, "nothing is given up");
+                }
+                hold.move_to(first);
+                assert!(node.read_entries(1, first).await.is_some(), "it lacks this");
+                held_max = held_max.max(node.engine.borrow().leaving_count() as u64);
+            }
+            assert!((1..next().0 / 2).contains(&held_max), "{held_max} segments of {:?}", next());
+        });
     }
 }
