@@ -212,11 +212,18 @@ impl Index {
 
     /// The same, each with its tag.
     pub(crate) fn words(&self, slot: u16) -> impl Iterator<Item = (Tag, Place)> {
+        self.words_from(slot, Tag(0))
+    }
+
+    /// The same, from a tag on.
+    pub(crate) fn words_from(&self, slot: u16, first: Tag) -> impl Iterator<Item = (Tag, Place)> {
         let runs = match self.slot(slot) {
             Words::One(run) => std::slice::from_ref(run),
-            Words::Many(many) => &many.runs[..],
+            Words::Many(many) => &many.runs[many.of(first)..],
         };
-        runs.iter().flat_map(|run| run.words.iter().map(|word| (tag_of(*word), place(*word))))
+        let words = runs.iter().flat_map(|run| &run.words);
+        let words = words.map(|word| (tag_of(*word), place(*word)));
+        words.skip_while(move |(tag, _)| *tag < first)
     }
 
     /// How many words a slot has.

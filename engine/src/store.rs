@@ -31,7 +31,9 @@ use crate::whims::{Whim, whim};
 pub use self::census::{Allowance, Live, Stale};
 pub use self::deadlines::Due;
 pub use self::order::KeyRange;
+pub use self::pages::Append;
 pub use self::policy::Eviction;
+pub use self::walk::Rank;
 pub use self::warm::Hint;
 
 mod arena;

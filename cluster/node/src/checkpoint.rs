@@ -6,13 +6,12 @@
 //! What is large of it is written before that turn, which then says only what has changed since: everybody
 //! waits while it lasts, and a shard may have millions of keys.
 
-use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Consensus, ReplicaId};
 use evenkeel_engine::compaction::{self, Plan};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
-use evenkeel_engine::store::Store;
+use evenkeel_engine::store::{Append, Store};
 use evenkeel_engine::{Checkpoint, Engine, EngineError, Location, Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 
@@ -31,6 +30,8 @@ const WAITS_MAX: u32 = 2_000;
 const SNAPSHOT_WAITS_MAX: u32 = 200;
 /// So many hash slots are looked at before others have their turn.
 const AHEAD_SLOT_COUNT: u16 = 64;
+/// And so many pages are written of them, unless they are what has changed.
+const AHEAD_PAGE_COUNT: usize = 8;
 /// What takes less is left for the group's turn: two small pages cost more than one.
 const AHEAD_SIZE_MIN: u64 = 32 * 1024;
 
@@ -147,7 +148,7 @@ impl Node {
         if number != PLACEMENT_GROUP {
             let slots = self.slots_of(number);
             let size_min = if planted(Bug::SmallChangesLeftOut) { AHEAD_SIZE_MIN } else { 0 };
-            self.write_pages(number, &slots, size_min)?;
+            self.write_pages(number, |store, append| store.write_pages(&slots, size_min, append))?;
             pages = self.store.borrow().page_list(&slots);
         }
         let slot = group.machine.applied;
@@ -189,7 +190,8 @@ impl Node {
         if number == PLACEMENT_GROUP {
             return;
         }
-        let size_min = if whim(Whim::KeyByKey) { 0 } else { AHEAD_SIZE_MIN };
+        let (size_min, page_count) =
+            if whim(Whim::KeyByKey) { (0, 0) } else { (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT) };
         let mut slots = self.slots_of(number);
         while !slots.is_empty() {
             if self.stopping.get() {
@@ -200,24 +202,35 @@ impl Node {
                 slots = self.slots_of(number); // All of it will be new.
                 continue;
             }
-            let end = slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
-            match self.write_pages(number, &(slots.start..end), size_min) {
-                Some(0) => slots.start = end,
-                Some(_) => {
-                    slots.start = end;
-                    runtime::yield_now().await;
+            let some = slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
+            let written = self.write_pages(number, |store, append| {
+                match store.write_slice(&some, page_count, append)? {
+                    0 => store
+                        .write_pages(&some, size_min, append)
+                        .inspect(|_| slots.start = some.end),
+                    bytes => Ok(bytes),
                 }
+            });
+            match written {
+                Some(0) => (),
+                Some(_) => runtime::yield_now().await,
                 None => runtime::sleep(WAIT).await,
             }
         }
     }
 
-    /// Writes pages about these slots of a group and returns their bytes. `None`: later.
-    fn write_pages(&self, number: u32, slots: &Range<u16>, size_min: u64) -> Option<u64> {
+    /// Has the store `write` pages of a group, and returns their bytes. `None`: later.
+    fn write_pages(
+        &self,
+        number: u32,
+        write: impl FnOnce(&mut Store, &mut Append<'_>) -> Result<u64, EngineError>,
+    ) -> Option<u64> {
         if self.engine.borrow().is_busy_aside() {
             return None;
         }
-        match self.append_pages(number, slots, size_min) {
+        let mut append = |page: &[u8]| append_page(&mut self.engine.borrow_mut(), number, page);
+        let written = write(&mut self.store.borrow_mut(), &mut append);
+        match written {
             Ok(bytes) => {
                 self.metrics.page_bytes.set(self.metrics.page_bytes.get() + bytes);
                 Some(bytes)
@@ -229,17 +242,6 @@ impl Node {
             }
             Err(error) => runtime::process::fail_now(format!("cannot append a page: {error}")),
         }
-    }
-
-    fn append_pages(
-        &self,
-        number: u32,
-        slots: &Range<u16>,
-        size_min: u64,
-    ) -> Result<u64, EngineError> {
-        let mut engine = self.engine.borrow_mut();
-        let mut append = |page: &[u8]| append_page(&mut engine, number, page);
-        self.store.borrow_mut().write_pages(slots, size_min, &mut append)
     }
 
     /// Appends again what is accepted and not applied.

@@ -6,8 +6,8 @@
 //!                      ▲ a write here first notes what its keys were
 //! ```
 //!
-//! Nothing is copied beforehand: keys are read from the index slot by slot, and a key that is about to
-//! change in a slot that is still left is noted as it was, name, version, deadline and where the log
+//! Nothing is copied beforehand: keys are read from the index slot by slot, a large one in slices, and a
+//! key that is about to change where something is still left is noted as it was, name, version, deadline and where the log
 //! keeps its value. The log never changes, so the value itself can be read at leisure, as long as
 //! whoever took the cut holds an engine's pin. Replicas that lag get their snapshot this way, and so
 //! do backups.
@@ -27,17 +27,20 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::scrub::Lost;
-use evenkeel_engine::store::{Found, Store, Value};
+use evenkeel_engine::store::{Found, Rank, Store, Value};
 
 use crate::bugs::{Bug, planted};
 use crate::group::Group;
 use crate::mend::Asked;
 use crate::node::Node;
+use crate::whims::{Whim, whim};
 
 /// What a key takes beside its name and value, in bytes, at most, in anything that carries it.
 const ENTRY_OVERHEAD: usize = 32;
 /// What a note about a key takes beside the key's name, in bytes, about.
 const NOTE_OVERHEAD: usize = 160;
+/// So many keys of one hash slot are taken from the index at a time: a `{tag}` may have millions.
+const SLICE_COUNT_MAX: usize = 4_096;
 /// So many values are read from the log side by side: reads for clients must find the disk free.
 const READS_AHEAD_MAX: usize = 16;
 
@@ -58,12 +61,15 @@ pub(crate) struct Frozen {
 pub(crate) struct Cut {
     /// The last slot of the log that counts.
     position: Slot,
+    /// Hash slots; of the first one, the keys from `rank` on.
     left: RefCell<Range<u16>>,
-    /// Taken from the index and not given out yet: the rest of one hash slot.
+    rank: Cell<Rank>,
+    slice_count: usize,
+    /// Taken from the index and not given out yet: the rest of one slice.
     rest: RefCell<VecDeque<Frozen>>,
-    /// Per hash slot that is left, what keys were that have changed since. Keys that were not there need no
+    /// Of what is left, by hash slot and rank, what keys were that have changed since. Keys that were not there need no
     /// note: what a later slot of the log wrote is not given out.
-    notes: RefCell<BTreeMap<u16, BTreeMap<Bytes, Frozen>>>,
+    notes: RefCell<BTreeMap<(u16, Rank), Vec<Frozen>>>,
     note_bytes: Cell<usize>,
     note_bytes_max: usize,
     is_broken: Cell<bool>,
@@ -83,6 +89,8 @@ impl Cut {
         Cut {
             position,
             left: RefCell::new(slots),
+            rank: Cell::default(),
+            slice_count: if whim(Whim::KeyByKey) { 1 } else { SLICE_COUNT_MAX },
             rest: RefCell::default(),
             notes: RefCell::default(),
             note_bytes: Cell::new(0),
@@ -110,24 +118,32 @@ impl Cut {
         Some(taken)
     }
 
-    /// Takes the next hash slot that has keys. `false`: there is none.
+    /// Takes the next slice that has keys. `false`: there is none.
     fn refill(&self, rest: &mut VecDeque<Frozen>, store: &Store) -> bool {
         let (mut left, mut notes) = (self.left.borrow_mut(), self.notes.borrow_mut());
-        for slot in left.by_ref() {
-            let mut noted = notes.remove(&slot).unwrap_or_default();
-            let bytes: usize = noted.keys().map(note_size).sum();
-            self.note_bytes.set(self.note_bytes.get() - bytes);
-            rest.extend(store.keys_in(slot).filter_map(|(key, found)| match noted.remove(key) {
-                Some(was) => Some(was),
-                None if self.position.0 < found.version => None, // It came later.
-                None => Some(freeze(slot, key, &found, store)),
-            }));
-            rest.extend(noted.into_values());
-            if !rest.is_empty() {
-                return true;
+        while rest.is_empty() && !left.is_empty() {
+            let slot = left.start;
+            let mut end = (slot + 1, Rank::default());
+            let mut last = None;
+            for (count, (rank, key, found)) in store.keys_from(slot, self.rank.get()).enumerate() {
+                if self.slice_count <= count && last != Some(rank) {
+                    end = (slot, rank);
+                    break;
+                }
+                last = Some(rank);
+                let is_noted = || notes.get(&(slot, rank)).is_some_and(|noted| has(noted, key));
+                if found.version <= self.position.0 && !is_noted() {
+                    rest.push_back(freeze(slot, key, &found, store));
+                }
             }
+            for was in notes.extract_if(..end, |_, _| true).flat_map(|(_, noted)| noted) {
+                self.note_bytes.set(self.note_bytes.get() - note_size(&was.key));
+                rest.push_back(was);
+            }
+            left.start = end.0;
+            self.rank.set(end.1);
         }
-        false
+        !rest.is_empty()
     }
 
     /// Notes what the keys are that this batch is about to change.
@@ -135,15 +151,16 @@ impl Cut {
         let (left, mut notes) = (self.left.borrow(), self.notes.borrow_mut());
         for operation in batch.operations() {
             let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-            let slot = slots::slot(key);
-            let is_noted = || notes.get(&slot).is_some_and(|noted| noted.contains_key(key));
-            if !left.contains(&slot) || is_noted() || planted(Bug::CutMovesOn) {
+            let place @ (slot, _) = (slots::slot(key), store.rank(key));
+            let is_left = slot < left.end && (left.start, self.rank.get()) <= place;
+            let is_noted = || notes.get(&place).is_some_and(|noted| has(noted, key));
+            if !is_left || is_noted() || planted(Bug::CutMovesOn) {
                 continue;
             }
             let was = store.peek(slot, key).filter(|found| found.version <= self.position.0);
             let Some(was) = was.map(|found| freeze(slot, key, &found, store)) else { continue };
             self.note_bytes.set(self.note_bytes.get() + note_size(&was.key));
-            notes.entry(slot).or_default().insert(was.key.clone(), was);
+            notes.entry(place).or_insert_with(|| Vec::with_capacity(1)).push(was);
         }
         if self.note_bytes_max < self.note_bytes.get() {
             drop((left, notes));
@@ -237,6 +254,10 @@ fn freeze(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> Frozen {
     let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
     let home = store.home(slot, key).expect("the log has every value of a replicated keyspace");
     Frozen { slot, key: Bytes::copy_from_slice(key), version, expires_at_ms, size, home }
+}
+
+fn has(noted: &[Frozen], key: &[u8]) -> bool {
+    noted.iter().any(|was| was.key == key)
 }
 
 fn note_size(key: &Bytes) -> usize {

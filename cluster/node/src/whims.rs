@@ -26,7 +26,8 @@ pub enum Whim {
     NothingKept = 1 << 5,
     /// `sessions`: whoever was idle for a while is forgotten.
     FewSessions = 1 << 6,
-    /// `snapshot`: it arrives key by key. `checkpoint`: all pages are written before their group's turn.
+    /// `cut`, `snapshot`: it is taken, and arrives, key by key. `checkpoint`: all pages are written before their group's
+    /// turn, bases key by key.
     KeyByKey = 1 << 7,
     /// `checkpoint`: it waits for others for a fifth of a second, not for ten. (Not at all would be
     /// against the rules: large snapshots would begin anew for ever.)

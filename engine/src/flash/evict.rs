@@ -4,7 +4,7 @@
 //! It is read from front to back. Then the notes say that nothing in it counts any more, and only when
 //! that is on record its keys leave the index: until then, whoever changes one of them must have it noted.
 
-use super::known::Mark;
+use super::known::{Mark, Spot};
 use super::page::{Address, PAYLOAD_SIZE};
 use super::position::Position;
 use super::stream::{ITEM_PAGES_MAX, Stream};
@@ -24,6 +24,8 @@ const WRITTEN_PER_MILLE: u64 = 1_095;
 
 /// The keys of a segment leave the index in so many steps: it may have a million, and others have work meanwhile.
 const STEP_COUNT: usize = 64;
+/// Where all of the index has to be looked through, so many words are one step: a millisecond or so.
+const SWEPT_COUNT_MAX: usize = 1 << 19;
 
 /// A segment on its way out.
 pub(super) struct Eviction {
@@ -40,6 +42,8 @@ pub(super) struct Eviction {
     again: usize,
     /// The notes say that nothing in it counts: so many keys leave the index at a time. 0: it has not come to that.
     step: usize,
+    /// Up to this part the index has been looked through for them.
+    swept: u16,
 }
 
 /// How many of a segment's bytes may go round again. Small items leave less: more is written beside them.
@@ -67,6 +71,7 @@ impl Flash {
             marks: Vec::new(),
             again: again(u64::from(end) * PAYLOAD_SIZE as u64, &self.status),
             step: 0,
+            swept: 0,
         });
     }
 
@@ -146,7 +151,7 @@ impl Flash {
         let segment = eviction.segment;
         if !planted(Bug::EvictedStaysKnown) {
             if eviction.step == 0 {
-                eviction.step = eviction.marks.len().div_ceil(STEP_COUNT);
+                eviction.step = eviction.marks.len().div_ceil(STEP_COUNT).max(1);
             }
             let left = eviction.marks.len().saturating_sub(eviction.step);
             for mark in eviction.marks.drain(left..) {
@@ -160,7 +165,12 @@ impl Flash {
             }
             if 0 < self.slots[&segment].keys {
                 // Of damaged pages nobody knows what was in them.
-                self.known.sweep(|spot| spot.segment == segment);
+                let is_here = |spot: Spot| spot.segment == segment;
+                if let Some(swept) = self.known.sweep_from(eviction.swept, SWEPT_COUNT_MAX, is_here)
+                {
+                    self.eviction = Some(Eviction { swept, ..eviction });
+                    return;
+                }
             }
         }
         let slot = self.slots.get_mut(&segment).expect("its files are there");

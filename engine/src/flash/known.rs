@@ -227,14 +227,30 @@ impl Known {
     }
 
     /// Looks at every word, and drops those whose spot is doomed.
-    pub(super) fn sweep(&mut self, mut is_doomed: impl FnMut(Spot) -> bool) {
-        for run in 0..RUN_COUNT as u16 {
+    pub(super) fn sweep(&mut self, is_doomed: impl FnMut(Spot) -> bool) {
+        self.sweep_from(0, usize::MAX, is_doomed);
+    }
+
+    /// The same from one part of the index on, until so many words were looked at. The part that is next, if any is.
+    pub(super) fn sweep_from(
+        &mut self,
+        first: u16,
+        count_max: usize,
+        mut is_doomed: impl FnMut(Spot) -> bool,
+    ) -> Option<u16> {
+        let mut count = 0;
+        for run in first..RUN_COUNT as u16 {
+            if count_max <= count {
+                return Some(run);
+            }
+            count += self.0.len_in(run);
             let doomed = self.0.words(run).filter(|(_, place)| is_doomed(Spot::of(*place)));
             for (tag, place) in doomed.collect::<Vec<_>>() {
                 let found = self.0.remove(run, tag, place);
                 assert!(found, "it was found just now");
             }
         }
+        None
     }
 
     fn place(&self, mark: Mark) -> Option<Place> {

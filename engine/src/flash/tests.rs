@@ -37,7 +37,10 @@ fn a_key_on_disk_takes_less_than_ten_bytes_of_memory() {
         let there = !number % 2 == 0;
         assert_eq!(known.get(mark(number)), there.then(|| spot(number)), "{number}");
     }
-    known.sweep(|spot| spot.segment == 1);
+    let mut next = Some(0);
+    while let Some(first) = next {
+        next = known.sweep_from(first, 1, |spot| spot.segment == 1);
+    }
     assert_eq!(known.get(mark(1025)), None);
     assert_eq!(known.get(mark(1027)), Some(spot(1027)));
 }

@@ -16,7 +16,7 @@ use crate::index::Tag;
 pub(super) const BUCKET_SLOT_COUNT_MAX: u16 = 64;
 /// Deltas lighter than this are never a reason to write a base anew, in bytes.
 const DELTA_SIZE_MIN: u64 = 1024;
-/// So many of them always are: a restart fetches each by itself.
+/// So many of their pages always are, unless the base has more: a restart fetches each by itself.
 const DELTA_COUNT_MAX: usize = 16;
 /// What a record that compaction writes adds to key and value, in bytes: its fields, a deadline, a tag.
 pub(super) const COPY_OVERHEAD: usize = 32;
@@ -65,6 +65,8 @@ pub(super) struct Census {
     change_bytes: u64,
     /// The sum of `Bucket::chosen`.
     chosen_bytes: u64,
+    /// So much of one of those is written.
+    pub(super) draft: Option<Draft>,
     /// No bucket's `bytes` are more; the largest one's are no less than fifteen sixteenths of it.
     bucket_bytes_max: u64,
 }
@@ -86,6 +88,20 @@ pub(super) struct Bucket {
     pub(super) chosen: Option<u64>,
 }
 
+/// The first slices of a base. It lives no longer than the checkpoint that has chosen it, so nobody empties the segments
+/// of its pages.
+pub(super) struct Draft {
+    /// By its number.
+    pub(super) bucket: usize,
+    /// What the pages take in the log.
+    pub(super) bytes: u64,
+    pub(super) pages: Vec<Location>,
+    pub(super) next: Cursor,
+}
+
+/// A place in the order of the index: a hash slot, and a tag in it.
+pub(super) type Cursor = (u16, Tag);
+
 impl Bucket {
     /// Whether the next checkpoint has anything to say of it.
     pub(super) fn is_due(&self) -> bool {
@@ -101,7 +117,8 @@ impl Bucket {
     fn gain(&self, is_short: bool) -> Option<u64> {
         let (base, deltas) = (weigh(&self.base), weigh(&self.deltas));
         let gain = (base + deltas).saturating_sub(self.bytes);
-        let is_due = base.max(DELTA_SIZE_MIN) < deltas || DELTA_COUNT_MAX <= self.deltas.len();
+        let are_many = DELTA_COUNT_MAX.max(self.base.len()) <= self.deltas.len();
+        let is_due = base.max(DELTA_SIZE_MIN) < deltas || are_many;
         let gives_some = is_short && self.bytes.max(DELTA_SIZE_MIN) / 4 < gain;
         (is_due || gives_some || self.is_spoiled).then_some(gain)
     }
@@ -184,7 +201,7 @@ impl Census {
     }
 
     pub(super) fn change_bytes(&self) -> u64 {
-        self.change_bytes + self.chosen_bytes
+        self.change_bytes + self.chosen_bytes.saturating_sub(self.draft_bytes())
     }
 
     pub(super) fn bucket_bytes_max(&self) -> u64 {
@@ -206,7 +223,7 @@ impl Census {
     /// the order in which they were written, and leave whole segments, not a hole in each.
     pub(super) fn choose_bases(&mut self, allowance: Allowance) {
         let mut worth = Vec::new();
-        self.chosen_bytes = 0;
+        (self.chosen_bytes, self.draft) = (0, None);
         for (number, bucket) in self.buckets.iter_mut().enumerate() {
             bucket.chosen = None;
             if bucket.gain(allowance.is_short).is_some() {
@@ -236,6 +253,15 @@ impl Census {
 
     pub(super) fn bucket(&self, number: usize) -> &Bucket {
         &self.buckets[number]
+    }
+
+    /// What is written of a bucket's base is no part of it any more.
+    pub(super) fn take_draft(&mut self, number: usize) -> Option<Draft> {
+        self.draft.take_if(|draft| draft.bucket == number)
+    }
+
+    fn draft_bytes(&self) -> u64 {
+        self.draft.as_ref().map_or(0, |draft| draft.bytes)
     }
 
     pub(super) fn take_changes(&mut self, number: usize) -> Changes {
@@ -317,6 +343,7 @@ impl Census {
                 drop(self.take_changes(number));
                 self.set_pages(number, Vec::new(), Vec::new());
                 self.buckets[number].is_spoiled = false;
+                self.take_draft(number);
             }
         }
     }
@@ -368,10 +395,12 @@ impl Census {
 
     /// Marks the buckets with a page in this segment that is not `sound`. How many such pages there are.
     pub(super) fn spoil(&mut self, segment: u32, sound: impl Fn(Location) -> bool) -> usize {
+        let is_lost = |page: &Location| page.segment == segment && !sound(*page);
+        self.draft.take_if(|draft| draft.pages.iter().any(is_lost)); // It begins anew.
         let mut count = 0;
         for bucket in &mut self.buckets {
             let pages = bucket.base.iter().chain(&bucket.deltas);
-            let lost = pages.filter(|page| page.segment == segment && !sound(**page)).count();
+            let lost = pages.filter(|page| is_lost(page)).count();
             bucket.is_spoiled |= lost != 0;
             count += lost;
         }
@@ -384,6 +413,7 @@ impl Census {
 
     /// The bucket was written anew.
     pub(super) fn renewed(&mut self, number: usize) {
+        self.take_draft(number);
         let bucket = &mut self.buckets[number];
         bucket.is_spoiled = false;
         self.chosen_bytes -= bucket.chosen.take().unwrap_or(0);

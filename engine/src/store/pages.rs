@@ -21,7 +21,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::census::{self, Allowance, Changes, Live, Stale};
+use super::census::{self, Allowance, Changes, Cursor, Draft, Live, Stale};
 use super::item::{self, Header, Home};
 use super::{Store, Value};
 use crate::bugs::{Bug, planted};
@@ -37,6 +37,9 @@ const PAGE_SIZE: usize = 32 * 1024;
 const TAG_GONE: u8 = 0;
 const TAG_THERE: u8 = 1;
 const TAG_EXPIRING: u8 = 2;
+
+/// Puts a page into the log.
+pub type Append<'a> = dyn FnMut(&[u8]) -> Result<Location, EngineError> + 'a;
 
 impl Store {
     /// From now on the store notes what changes, for `write_pages`; `shards` are the ranges of slots
@@ -83,7 +86,7 @@ impl Store {
     }
 
     /// Writes what has changed in the buckets of these slots, or all of a bucket that was chosen, as far as that
-    /// may take `size_min` bytes or more. `append` puts a page into the log. Returns the bytes of pages.
+    /// may take `size_min` bytes or more. Returns the bytes of pages.
     ///
     /// # Errors
     /// Those of `append`; nothing has changed for the bucket whose page could not be written.
@@ -91,7 +94,7 @@ impl Store {
         &mut self,
         slots: &Range<u16>,
         size_min: u64,
-        append: &mut dyn FnMut(&[u8]) -> Result<Location, EngineError>,
+        append: &mut Append<'_>,
     ) -> Result<u64, EngineError> {
         let mut bytes = 0;
         for number in self.census.buckets_of(slots) {
@@ -115,17 +118,53 @@ impl Store {
         Ok(bytes)
     }
 
+    /// Writes some `page_count` pages of a base that was chosen in these slots and is larger than that: one hash tag may
+    /// have millions of keys. Anything may change between two slices; `write_pages` tells it behind the base. Returns the
+    /// bytes of pages, 0 if no such base is left.
+    ///
+    /// # Errors
+    /// Those of `append`; the same slice is next.
+    pub fn write_slice(
+        &mut self,
+        slots: &Range<u16>,
+        page_count: usize,
+        append: &mut Append<'_>,
+    ) -> Result<u64, EngineError> {
+        let is_large = |number: &usize| {
+            let chosen = self.census.bucket(*number).chosen;
+            chosen.is_some_and(|bytes| ((page_count * PAGE_SIZE) as u64) < bytes)
+        };
+        let Some(number) = self.census.buckets_of(slots).find(is_large) else { return Ok(0) };
+        let draft = self.census.draft.as_ref().filter(|draft| draft.bucket == number);
+        let (slice, next) =
+            self.write_base(number, draft.map(|draft| draft.next), page_count, append)?;
+        let bytes = census::weigh(&slice);
+        let mut pages = self.census.take_draft(number).map_or(Vec::new(), |draft| draft.pages);
+        pages.extend(slice);
+        match next {
+            Some(next) => {
+                let bytes = census::weigh(&pages);
+                self.census.draft = Some(Draft { bucket: number, bytes, pages, next });
+            }
+            None => {
+                self.census.set_pages(number, pages, Vec::new());
+                self.census.renewed(number);
+            }
+        }
+        Ok(bytes)
+    }
+
     fn write_bucket(
         &mut self,
         number: usize,
         is_base: bool,
-        append: &mut dyn FnMut(&[u8]) -> Result<Location, EngineError>,
+        append: &mut Append<'_>,
     ) -> Result<Vec<Location>, EngineError> {
         let mut changes = self.census.take_changes(number);
         changes.hints.sort_unstable();
         changes.hints.dedup();
         let written = if is_base {
-            self.write_base(number, append)
+            self.write_base(number, None, usize::MAX, append).map(|(pages, _)| pages)
         } else {
             self.write_delta(&changes, append)
         };
@@ -144,24 +183,35 @@ impl Store {
         }
     }
 
+    /// A bucket's keys from a place on, or from its beginning, until so many pages are full; and where the rest begins.
     fn write_base(
         &self,
         number: usize,
-        append: &mut dyn FnMut(&[u8]) -> Result<Location, EngineError>,
-    ) -> Result<Vec<Location>, EngineError> {
-        let mut writer = Writer::new(append);
-        for slot in self.census.bucket(number).slots.clone() {
-            for place in self.index.places(slot) {
+        first: Option<Cursor>,
+        page_count: usize,
+        append: &mut Append<'_>,
+    ) -> Result<(Vec<Location>, Option<Cursor>), EngineError> {
+        let (slots, lowest) = (&self.census.bucket(number).slots, Tag::from_number(0));
+        let (first_slot, first_tag) = first.unwrap_or((slots.start, lowest));
+        let (mut writer, mut last) = (Writer::new(append), None);
+        for slot in first_slot..slots.end {
+            let from = if slot == first_slot { first_tag } else { lowest };
+            for (tag, place) in self.index.words_from(slot, from) {
+                // Keys with one tag have no order that lasts: they stay together.
+                let is_next = last.replace((slot, tag)).is_some_and(|last| last != (slot, tag));
+                if is_next && page_count <= writer.pages.len() {
+                    return Ok((writer.finish()?, Some((slot, tag))));
+                }
                 writer.there(slot, self.key(place), &self.header(place))?;
             }
         }
-        writer.finish()
+        Ok((writer.finish()?, None))
     }
 
     fn write_delta(
         &self,
         changes: &Changes,
-        append: &mut dyn FnMut(&[u8]) -> Result<Location, EngineError>,
+        append: &mut Append<'_>,
     ) -> Result<Vec<Location>, EngineError> {
         let mut writer = Writer::new(append);
         for (slot, key) in &changes.gone {
@@ -313,14 +363,14 @@ fn locations(list: &mut &[u8]) -> Option<Vec<Location>> {
     Some(pages)
 }
 
-struct Writer<'a> {
-    append: &'a mut dyn FnMut(&[u8]) -> Result<Location, EngineError>,
+struct Writer<'a, 'b> {
+    append: &'a mut Append<'b>,
     page: Vec<u8>,
     pages: Vec<Location>,
 }
 
-impl<'a> Writer<'a> {
-    fn new(append: &'a mut dyn FnMut(&[u8]) -> Result<Location, EngineError>) -> Writer<'a> {
+impl<'a, 'b> Writer<'a, 'b> {
+    fn new(append: &'a mut Append<'b>) -> Writer<'a, 'b> {
         Writer { append, page: Vec::new(), pages: Vec::new() }
     }
 

@@ -14,10 +14,32 @@ use crate::Location;
 use crate::histogram::Histogram;
 use crate::index::{Index, Place, Tag};
 
+/// So many keys go in one step of `clear_some`: some milliseconds.
+const CLEARED_COUNT_MAX: usize = 8_192;
+
+/// Where a key is among those of its hash slot, for as long as its store lives. A few keys may share one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Rank(u32);
+
 impl Store {
     /// The keys of a slot, each once; the order depends only on the keys.
     pub fn keys_in(&self, slot: u16) -> impl Iterator<Item = (&[u8], Found<'_>)> {
         self.index.places(slot).map(|place| (self.key(place), self.found(place)))
+    }
+
+    /// The same from a rank on, in order of their ranks: for whoever cannot look at all of a slot in one go.
+    pub fn keys_from(
+        &self,
+        slot: u16,
+        first: Rank,
+    ) -> impl Iterator<Item = (Rank, &[u8], Found<'_>)> {
+        let words = self.index.words_from(slot, Tag::from_number(first.0));
+        words.map(|(tag, place)| (Rank(tag.number()), self.key(place), self.found(place)))
+    }
+
+    /// The rank that a key has, or would have.
+    pub fn rank(&self, key: &[u8]) -> Rank {
+        Rank(Tag::of(self.hash(key)).number())
     }
 
     /// The keys of a slot whose values lie in one segment of the log, with their versions and homes.
@@ -165,21 +187,7 @@ impl Store {
             return self.begin_anew();
         }
         let order = self.order.take_if(|_| is_all);
-        for slot in slots.clone() {
-            if self.index.len_in(slot) == 0 {
-                continue;
-            }
-            let is_told = !self.census.goes_whole(slot, &slots);
-            let places: Vec<Place> = self.index.places(slot).collect();
-            // From the last one, so that no word has to move.
-            for place in places.into_iter().rev() {
-                let tag = Tag::of(self.hash(self.key(place)));
-                if is_told {
-                    self.census.gone(slot, item::key(self.tier, self.arena.item(place)));
-                }
-                self.drop_key(slot, tag, place);
-            }
-        }
+        self.drop_keys(&slots, usize::MAX);
         if order.is_some() {
             self.keep_order();
         }
@@ -187,12 +195,35 @@ impl Store {
         while self.tidy() {}
     }
 
-    /// Forgets the keys of the first of these slots, as many as a checkpoint keeps together, and takes them out of the
-    /// range: for whoever has others to attend to in between.
+    /// Forgets some thousand keys of the first of these slots, for whoever has others to attend to in between. As many
+    /// slots as a checkpoint keeps together leave the range when they are empty; no checkpoint of them may be taken before.
     pub fn clear_some(&mut self, slots: &mut Range<u16>) {
-        let end = slots.end.min(slots.start.saturating_add(BUCKET_SLOT_COUNT_MAX));
-        self.clear_slots(slots.start..end);
-        slots.start = end;
+        let first = slots.start..slots.end.min(slots.start.saturating_add(BUCKET_SLOT_COUNT_MAX));
+        if first.clone().map(|slot| self.len_in(slot)).sum::<usize>() <= CLEARED_COUNT_MAX {
+            slots.start = first.end;
+            return self.clear_slots(first);
+        }
+        self.drop_keys(&first, CLEARED_COUNT_MAX);
+        while self.tidy() {}
+    }
+
+    /// So many of slots that are being cleared.
+    fn drop_keys(&mut self, slots: &Range<u16>, mut count_max: usize) {
+        for slot in slots.clone() {
+            if self.index.len_in(slot) == 0 {
+                continue;
+            }
+            let is_told = !self.census.goes_whole(slot, slots);
+            let words: Vec<(Tag, Place)> = self.index.words(slot).take(count_max).collect();
+            count_max -= words.len();
+            // From the last one, so that no word has to move.
+            for (tag, place) in words.into_iter().rev() {
+                if is_told {
+                    self.census.gone(slot, item::key(self.tier, self.arena.item(place)));
+                }
+                self.drop_key(slot, tag, place);
+            }
+        }
     }
 
     fn begin_anew(&mut self) {

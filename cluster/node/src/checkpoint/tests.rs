@@ -1,4 +1,5 @@
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::pin;
 use std::task::Poll;
 
@@ -8,41 +9,67 @@ use evenkeel_wire::reply::Reply;
 use super::*;
 use crate::common;
 
-/// Alone, with 40,000 keys in one shard, in a few dozen of its hash slots.
-async fn node_with_a_large_shard() -> Rc<Node> {
+/// Alone, with 40,000 keys in one shard, under so many hash tags.
+async fn node_with_a_large_shard(tag_count: u32) -> Rc<Node> {
     let mut config = common::config(&common::cluster(1, 1), 0);
     config.engine.segment_size = 32 << 20; // It has no reason to take a checkpoint by itself.
     let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
     common::serving(&[&node]).await;
-    for batch in 0..100 {
-        let key = |key| format!("{{{}}} a key of some length {batch:03} {key:03}", batch % 25);
-        let keys: Vec<String> = (0..400).map(key).collect();
-        let pairs = keys.iter().flat_map(|key| [key.as_str(), "value"]);
-        let words: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
-        assert_eq!(common::run(&node, &words).await, Reply::OK);
-    }
+    set(&node, 0..100, tag_count).await;
     node
 }
 
+/// Four hundred keys a batch.
+async fn set(node: &Rc<Node>, batches: Range<u32>, tag_count: u32) {
+    for batch in batches {
+        let key =
+            |key| format!("{{{}}} a key of some length {batch:03} {key:03}", batch % tag_count);
+        let keys: Vec<String> = (0..400).map(key).collect();
+        let pairs = keys.iter().flat_map(|key| [key.as_str(), "value"]);
+        let words: Vec<&str> = std::iter::once("MSET").chain(pairs).collect();
+        assert_eq!(common::run(node, &words).await, Reply::OK);
+    }
+}
+
+/// Takes a checkpoint: all bytes of its pages, and the most that were written between two waits. Time would say more
+/// about the machine.
+async fn checkpoint(node: &Rc<Node>) -> (u64, u64) {
+    let written = || node.metrics.page_bytes.get();
+    let (before, mut longest) = (written(), 0);
+    let mut checkpoint = pin!(node.checkpoint(Plan::default()));
+    poll_fn(|context| {
+        let before = written();
+        let polled = checkpoint.as_mut().poll(context);
+        longest = longest.max(written() - before);
+        polled
+    })
+    .await;
+    (written() - before, longest)
+}
+
 /// Goal: nobody waits long for a checkpoint, however many keys a shard has.
-/// Method: counts what is written between two waits. Time would say more about the machine.
 #[test]
 fn a_large_shard_is_written_in_small_steps() {
     runtime::block_on(async {
-        let node = node_with_a_large_shard().await;
-        let written = || node.metrics.page_bytes.get();
-        let (before, mut longest) = (written(), 0);
-        let mut checkpoint = pin!(node.checkpoint(Plan::default()));
-        poll_fn(|context| {
-            let before = written();
-            let polled = checkpoint.as_mut().poll(context);
-            longest = longest.max(written() - before);
-            polled
-        })
-        .await;
-        let all = written() - before;
+        let (all, longest) = checkpoint(&node_with_a_large_shard(25).await).await;
         assert!(1 << 20 <= all, "{all} bytes are no large shard");
         assert!(longest <= all / 8, "{longest} of {all} bytes were written while everybody waited");
+    });
+}
+
+/// Goal: nor however many one hash tag has; and they are not all written again for each few that change. Method: the
+/// first checkpoint tells of changes, the second one makes a base of them; then two fifths of them change.
+#[test]
+fn a_large_hash_slot_is_written_anew_in_small_steps_and_seldom() {
+    runtime::block_on(async {
+        let node = node_with_a_large_shard(1).await;
+        checkpoint(&node).await;
+        let (all, longest) = checkpoint(&node).await;
+        assert!(1 << 20 <= all, "{all} bytes are no large slot");
+        assert!(longest <= all / 5, "{longest} of {all} bytes were written while everybody waited");
+        set(&node, 0..40, 1).await;
+        assert!(16 * 32 * 1024 < checkpoint(&node).await.0, "more than sixteen pages");
+        assert_eq!(checkpoint(&node).await.0, 0);
     });
 }
 
@@ -51,7 +78,7 @@ fn a_large_shard_is_written_in_small_steps() {
 #[test]
 fn a_checkpoint_ends_with_its_node() {
     runtime::block_on(async {
-        let node = node_with_a_large_shard().await;
+        let node = node_with_a_large_shard(25).await;
         let before = node.metrics.page_bytes.get();
         let mut checkpoint = pin!(node.checkpoint(Plan::default()));
         poll_fn(|context| {

@@ -79,18 +79,30 @@ fn what_is_written_later_is_not_in_it() {
 /// many slots between any two parts; a model remembers what was there at the beginning.
 #[test]
 fn slots_that_are_given_out_at_different_times_are_as_of_one_moment() {
+    check_one_moment("key-");
+}
+
+/// Goal: so are the slices of one hash slot, and no more than one is held. Method: the same, with one `{tag}`.
+#[test]
+fn slices_that_are_given_out_at_different_times_are_as_of_one_moment() {
+    check_one_moment("{tag}");
+}
+
+fn check_one_moment(prefix: &str) {
     let mut store = store();
-    let names: Vec<String> = (0..200).map(|number| format!("key-{number}")).collect();
+    let names: Vec<String> = (0..200).map(|number| format!("{prefix}{number}")).collect();
     for (name, version) in names.iter().zip(1..) {
         if version % 3 != 0 {
             put(&mut store, name, version);
         }
     }
     let model = rest(&Cut::new(Slot(200), all(), usize::MAX), &store);
-    let cut = Cut::new(Slot(200), all(), usize::MAX);
+    assert_eq!(model.len(), 134);
+    let cut = Cut { slice_count: 3, ..Cut::new(Slot(200), all(), usize::MAX) };
     let (mut found, mut version) = (BTreeMap::new(), 1_000);
     loop {
         let some = cut.next(&store, 200).unwrap();
+        assert!(cut.rest.borrow().len() < 50);
         if some.is_empty() {
             break;
         }

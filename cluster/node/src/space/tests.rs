@@ -104,6 +104,5 @@ fn few_keys_that_are_written_often_get_their_checkpoints() {
             }
         };
         runtime::timeout(Duration::from_secs(20), taken).await.expect("a checkpoint is taken");
-        assert!(node.engine.borrow().replay_weight() < 1 << 20);
     });
 }

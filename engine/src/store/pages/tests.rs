@@ -45,9 +45,18 @@ enum Step {
         taken: usize,
         rebase: u64,
     },
+    /// The same, after slices of one key each, before each of which something else happens; some are refused.
+    Slices(Vec<(u8, Step)>),
 }
 
 fn any_step() -> impl Strategy<Value = (u8, Step)> {
+    let write = (prop_oneof![0_usize..4, Just(1000)], 0_u64..3000)
+        .prop_map(|(taken, rebase)| (0, Step::Write { taken, rebase }));
+    let slices = prop::collection::vec(any_change(), 0..40).prop_map(|all| (0, Step::Slices(all)));
+    prop_oneof![26 => any_change(), 3 => write, 1 => slices]
+}
+
+fn any_change() -> impl Strategy<Value = (u8, Step)> {
     let deadline = prop_oneof![3 => Just(0), 1 => 1_u64..20];
     let step = prop_oneof![
         12 => (0_usize..200, deadline)
@@ -57,8 +66,6 @@ fn any_step() -> impl Strategy<Value = (u8, Step)> {
         4 => Just(Step::Move),
         2 => Just(Step::Fill),
         1 => (0_usize..2).prop_map(Step::Clear),
-        3 => (prop_oneof![0_usize..4, Just(1000)], 0_u64..3000)
-            .prop_map(|(taken, rebase)| Step::Write { taken, rebase }),
     ];
     (any::<u8>(), step)
 }
@@ -68,17 +75,25 @@ fn any_step() -> impl Strategy<Value = (u8, Step)> {
 struct Pages(BTreeMap<(u32, u32), Vec<u8>>);
 
 impl Pages {
+    fn add(&mut self, page: &[u8]) -> Location {
+        let (segment, offset) = (1_000_000, self.0.len() as u32);
+        self.0.insert((segment, offset), page.to_vec());
+        Location { segment, offset, size: page.len() as u32 }
+    }
+
+    fn check(&self, store: &Store) {
+        assert_eq!(store.change_count(), 0);
+        let restored = self.restore(store);
+        assert_eq!(everything(&restored), everything(store));
+        assert_eq!(restored.live(), store.live());
+        assert_eq!(restored.volatile_len(), store.volatile_len());
+    }
+
     fn write(&mut self, store: &mut Store, taken: usize, rebase: u64) -> bool {
         let mut left = taken;
         let mut append = |page: &[u8]| {
             left = left.checked_sub(1).ok_or(EngineError::Busy { pending: 0, max: 0 })?;
-            let location = Location {
-                segment: 1_000_000,
-                offset: self.0.len() as u32,
-                size: page.len() as u32,
-            };
-            self.0.insert((location.segment, location.offset), page.to_vec());
-            Ok(location)
+            Ok(self.add(page))
         };
         store.choose_bases(Allowance { room: u64::MAX, usual: rebase, is_short: rebase % 2 == 1 });
         let mut write = |size_min| {
@@ -156,12 +171,23 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
         }
         Step::Write { taken, rebase } => {
             if pages.write(store, taken, rebase) {
-                assert_eq!(store.change_count(), 0);
-                let restored = pages.restore(store);
-                assert_eq!(everything(&restored), everything(store));
-                assert_eq!(restored.live(), store.live());
-                assert_eq!(restored.volatile_len(), store.volatile_len());
+                pages.check(store);
             }
+        }
+        Step::Slices(changes) => {
+            let all = 0..SLOT_COUNT;
+            store.replace_pages(1_000_000, |_| false);
+            store.choose_bases(Allowance { room: u64::MAX, usual: u64::MAX, is_short: false });
+            for (count, (name, change)) in (0..).zip(changes) {
+                self::step(store, pages, 10_000 + 40 * number + count, &[name % 40, b'k'], change);
+                let refusal = EngineError::Busy { pending: 0, max: 0 };
+                let mut refusal = Some(refusal).filter(|_| name % 5 == 0);
+                let mut append =
+                    |page: &[u8]| refusal.take().map_or_else(|| Ok(pages.add(page)), Err);
+                let _later = store.write_slice(&all, 0, &mut append);
+            }
+            store.write_pages(&all, 0, &mut |page| Ok(pages.add(page))).unwrap();
+            pages.check(store);
         }
     }
 }
@@ -201,6 +227,38 @@ fn a_key_that_changes_often_is_one_change() {
     assert_eq!((store.change_count(), pages.0.len()), (0, 1));
     assert!(pages.write(&mut store, 10, 0));
     assert_eq!(pages.0.len(), 1, "nothing has changed");
+}
+
+/// Goal: a slice that is written needs no room any more, and one that has rotted becomes no part of a base.
+#[test]
+fn a_slice_counts_until_it_is_lost() {
+    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    (1..4).for_each(|number| store.put(0, &[0, number as u8], b"", number, 0, Some(place(number))));
+    assert!(pages.write(&mut store, 10, 0));
+    store.replace_pages(1_000_000, |_| false);
+    store.choose_bases(Allowance { room: u64::MAX, usual: 0, is_short: false });
+    let whole = store.change_bytes();
+    let slice = store.write_slice(&SHARDS[0], 0, &mut |page| Ok(pages.add(page))).unwrap();
+    assert_eq!(store.change_bytes(), whole - slice);
+    pages.0.values_mut().for_each(Vec::clear);
+    store.replace_pages(1_000_000, |_| false);
+    while store.write_slice(&SHARDS[0], 0, &mut |page| Ok(pages.add(page))).unwrap() != 0 {}
+    pages.check(&store);
+}
+
+/// Goal: nobody waits long while a shard goes, however many keys one hash slot has, and no page says that they are gone.
+#[test]
+fn a_large_slot_is_cleared_in_steps() {
+    let mut store = new(u64::MAX);
+    for number in 0..20_000_u32 {
+        store.put_away(0, &(number << 8).to_le_bytes(), 0, 1, 0, place(1));
+    }
+    let (mut slots, mut lens) = (SHARDS[0].clone(), Vec::new());
+    while !slots.is_empty() {
+        store.clear_some(&mut slots);
+        lens.push(store.len());
+    }
+    assert_eq!((lens, store.change_count()), (vec![11_808, 3_616, 0, 0], 0));
 }
 
 #[test]
