@@ -30,7 +30,20 @@ pub(crate) fn used_by_ended_us() -> u64 {
 /// # Errors
 /// The kernel does not tell (`CONFIG_SCHED_INFO`).
 pub(crate) fn thread_ns() -> Result<u64, BenchError> {
-    let path = "/proc/thread-self/schedstat";
+    run_ns("/proc/thread-self/schedstat")
+}
+
+/// The same of the threads that a process has now: `used_us` is too coarse for one that does next to nothing.
+///
+/// # Errors
+/// As `thread_ns`, or the process is gone.
+pub(crate) fn threads_ns(process: u32) -> Result<u64, BenchError> {
+    let path = format!("/proc/{process}/task");
+    let threads = fs::read_dir(&path).map_err(BenchError::file(&path))?;
+    threads.flatten().map(|thread| run_ns(&format!("{}/schedstat", thread.path().display()))).sum()
+}
+
+fn run_ns(path: &str) -> Result<u64, BenchError> {
     let text = fs::read_to_string(path).map_err(BenchError::file(path))?;
     let first = text.split_whitespace().next().and_then(|word| word.parse().ok());
     first.ok_or_else(|| BenchError::Broken(format!("`{path}` says `{}`", text.trim())))

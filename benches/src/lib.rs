@@ -20,6 +20,7 @@ pub use crate::error::BenchError;
 pub use crate::expiry::ExpiryArguments;
 pub use crate::failover::FailoverArguments;
 pub use crate::hit_ratio::HitRatioArguments;
+pub use crate::idle::IdleArguments;
 pub use crate::load::LoadArguments;
 pub use crate::overflow::OverflowArguments;
 pub use crate::pauses::PausesArguments;
@@ -43,6 +44,7 @@ mod etcd;
 mod expiry;
 mod failover;
 mod hit_ratio;
+mod idle;
 mod ledger;
 mod load;
 mod overflow;
@@ -79,6 +81,8 @@ pub enum Experiment {
     Restart(RestartArguments),
     /// Ask a server all the time while it has something large to do: the longest wait.
     Pauses(PausesArguments),
+    /// Leave servers alone: how much of a processor each of their processes takes.
+    Idle(IdleArguments),
     /// Our log and index beside other engines, and beside the bare device.
     #[cfg(feature = "peers")]
     Engines(EnginesArguments),
@@ -103,6 +107,7 @@ pub fn run(experiment: &Experiment) -> Result<(), BenchError> {
         Experiment::Overflow(arguments) => overflow::run(arguments),
         Experiment::Restart(arguments) => restart::run(arguments),
         Experiment::Pauses(arguments) => pauses::run(arguments),
+        Experiment::Idle(arguments) => idle::run(arguments),
         #[cfg(feature = "peers")]
         Experiment::Engines(arguments) => engines::run(arguments),
         #[cfg(feature = "peers")]

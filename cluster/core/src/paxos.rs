@@ -134,6 +134,11 @@ impl Paxos {
         self
     }
 
+    /// `Status::configuration`, without a copy of anything.
+    pub fn configuration(&self) -> &Configuration {
+        self.log.configuration()
+    }
+
     /// Who voted as of a slot: what a snapshot up to there must carry. `None` below `Status::first`.
     pub fn configuration_at(&self, slot: Slot) -> Option<&Configuration> {
         self.log.configuration_at(slot)

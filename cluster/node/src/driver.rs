@@ -356,12 +356,15 @@ impl Node {
             runtime::sleep(self.until_next_tick()).await;
             let before = std::mem::replace(&mut reported, self.disk_reported.get());
             let others_wait = before != reported && !self.unflushed.borrow().is_empty();
-            for group in 0..self.groups.len() {
+            let now = now();
+            for (number, group) in (0..).zip(&self.groups) {
                 if others_wait {
-                    let persisted = self.groups[group].borrow().persisted;
-                    self.step(group as u32, Input::Persisted(persisted));
+                    let persisted = group.borrow().persisted;
+                    self.step(number, Input::Persisted(persisted));
                 }
-                self.step(group as u32, Input::Tick);
+                if group.borrow().core.due_at() <= now {
+                    self.step(number, Input::Tick);
+                }
             }
         }
     }

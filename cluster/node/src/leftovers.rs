@@ -30,7 +30,7 @@ impl Node {
     /// Whether this replica has, or had, keys of a shard that is others' by the map.
     pub(crate) fn has_moved_away(&self, number: u32) -> bool {
         let group = self.groups[number as usize].borrow();
-        !self.is_voter(number) && Slot(0) < group.machine.applied && !group.is_leader()
+        !group.is_leader() && Slot(0) < group.machine.applied && !self.is_voter(number)
     }
 
     /// Gives up what has moved away, if there is anything and others can do without it.

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, ReplicaId, Slot};
+use evenkeel_core::consensus::{ReplicaId, Slot};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::EngineError;
 use evenkeel_engine::compaction::{self, ROOM_MOVE_SEGMENTS};
@@ -220,7 +220,7 @@ impl Node {
     fn holders_of(&self, number: u32) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
         let mut holders = {
             let group = self.groups[number as usize].borrow();
-            group.core.status().configuration.voters.clone()
+            group.core.configuration().voters.clone()
         };
         let map = self.map.borrow();
         let shard = map.shards().get((number as usize).wrapping_sub(1));

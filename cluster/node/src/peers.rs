@@ -393,7 +393,7 @@ impl Peers {
 /// One timer for all links: else each would set and cancel one for everything that it sends.
 async fn beat(peers: Rc<Peers>) {
     while !peers.stopped.get() {
-        runtime::sleep(Duration::from_micros(SILENCE_US_MAX / 2 / QUIET_BEATS_MAX)).await;
+        runtime::next_beat(Duration::from_micros(SILENCE_US_MAX / 2 / QUIET_BEATS_MAX)).await;
         for link in &*peers.links.borrow() {
             link.quiet_beats.update(|beats| beats + 1);
             if QUIET_BEATS_MAX <= link.quiet_beats.get() {

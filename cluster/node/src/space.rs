@@ -37,7 +37,7 @@ impl Node {
     pub(crate) async fn run_compaction(self: Rc<Node>) {
         let (mut pause, mut planner) = (PAUSE, Planner::default());
         loop {
-            runtime::sleep(pause).await;
+            runtime::next_beat(pause).await;
             self.wait_for_pins().await;
             if self.stopping.get() {
                 return;

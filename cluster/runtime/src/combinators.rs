@@ -1,4 +1,4 @@
-//! Waiting for one of two things. The same code in both worlds: no tie is broken by chance.
+//! Waiting for one of two things, and with others. The same code in both worlds: no tie is broken by chance.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pin_project_lite::pin_project;
 
-use crate::ground::sleep;
+use crate::ground::{clock, sleep};
 
 /// Which of two futures was ready first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +44,15 @@ pub async fn either<A: Future, B: Future>(first: A, second: B) -> Either<A::Outp
         second.as_mut().poll(context).map(Either::Right)
     })
     .await
+}
+
+/// Waits until this node's monotonic clock shows the next multiple of `period`, which is a microsecond at least.
+///
+/// For what is done again and again: tasks whose periods divide each other are woken together, and to be woken is most of
+/// what an idle process pays for.
+pub fn next_beat(period: Duration) -> impl Future<Output = ()> {
+    let period_us = (period.as_micros() as u64).max(1);
+    sleep(Duration::from_micros(period_us - clock::monotonic_us() % period_us))
 }
 
 /// Waits for `future`, at most `duration` on this node's clock.

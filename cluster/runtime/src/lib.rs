@@ -12,7 +12,7 @@ use crate::production as ground;
 #[cfg(madsim)]
 use crate::simulated::ground;
 
-pub use crate::combinators::{Either, Elapsed, either, timeout};
+pub use crate::combinators::{Either, Elapsed, either, next_beat, timeout};
 pub use crate::digest::digest;
 pub use crate::ground::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
 

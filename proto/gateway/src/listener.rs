@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime::net::{TcpListener, TcpStream};
-use evenkeel_runtime::{Task, clock, sleep, spawn};
+use evenkeel_runtime::{Task, clock, next_beat, sleep, spawn};
 
 use crate::clients::{Client, Ending};
 use crate::connection;
@@ -37,7 +37,7 @@ pub(crate) fn listen<S: Service>(door: Rc<Door<S>>, listener: TcpListener) -> Ta
 pub(crate) fn keep_house<S: Service>(door: Rc<Door<S>>) -> Task<()> {
     spawn(async move {
         loop {
-            sleep(HOUSEKEEPING_INTERVAL).await;
+            next_beat(HOUSEKEEPING_INTERVAL).await;
             door.keep_house();
         }
     })

@@ -250,7 +250,7 @@ impl Paxos {
             return; // Late, or repeated.
         }
         progress.round = round;
-        let started = leadership.rounds.iter().find(|&&(number, _)| number == round);
+        let started = leadership.rounds.iter().rfind(|&&(number, _)| number == round);
         let started = started.map(|&(_, started)| started);
         progress.round_started = if planted(Bug::LeaseFromReceipt) { Some(now) } else { started };
         if progress.has_lost_vouch(have, leadership.round) {

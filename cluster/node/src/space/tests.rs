@@ -15,6 +15,7 @@ async fn node_with_room(segments: u64, left: u64) -> Rc<Node> {
     config.engine.log_size_max = segments * SEGMENT_SIZE;
     let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
     common::serving(&[&node]).await;
+    node.stopping.set(true); // So nothing is compacted.
     let value = "v".repeat(20 << 10);
     // The last of them is awaited: what is unapplied is owed.
     for number in 0.. {

@@ -73,8 +73,8 @@ impl TimerId {
     }
 }
 
-/// The horizon moves to so far behind the next timer, in nanoseconds: less than time-outs are.
-const HORIZON_NS: u64 = 64_000_000;
+/// The horizon moves to so far behind the next timer, in nanoseconds: less than heartbeats take.
+const HORIZON_NS: u64 = 16_000_000;
 
 /// Only timers before a horizon are kept in order. Most others are time-outs, and cancelled before it gets to them.
 ///

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use evenkeel_runtime::simulated::{self, Kill, clocks, create_node, now_ns, sleep_true};
-use evenkeel_runtime::{clock, sleep, spawn, timeout};
+use evenkeel_runtime::{clock, next_beat, sleep, spawn, timeout};
 
 use super::{finish, ip, with_echo};
 
@@ -23,6 +23,20 @@ fn sleeps_are_exact_to_the_microsecond_and_cancelled_ones_leave_nothing() {
             timeout(Duration::MAX, sleep(Duration::from_micros(50))).await.unwrap();
         }
         assert!(clock::monotonic_us() - before < 52_000);
+    });
+}
+
+/// Goal: beats fall together, whenever each was begun and however long the work in between takes.
+#[test]
+fn beats_are_multiples_of_their_period() {
+    with_echo(|_| async {
+        for (work_ms, period_ms) in [(7, 50), (0, 50), (130, 100), (1, 250)] {
+            sleep(Duration::from_millis(work_ms)).await;
+            let (before_us, period_us) = (clock::monotonic_us(), period_ms * 1_000);
+            next_beat(Duration::from_millis(period_ms)).await;
+            let late_us = clock::monotonic_us() - (before_us / period_us + 1) * period_us;
+            assert!(late_us <= 1, "{late_us} us");
+        }
     });
 }
 
