@@ -31,25 +31,32 @@ const SPAN_AT: u32 = PAGE_BITS + SEGMENT_BITS;
 const USED: u64 = 1 << (SPAN_AT + SPAN_BITS);
 const MORE_AT: u32 = SPAN_AT + SPAN_BITS + 1;
 
-const GROUP_BITS: u32 = 25;
+/// So many bits of a mark choose its word in a `Crowd`, and six more each of so many bits in there.
+const WORD_BITS: u32 = 19;
+const BIT_COUNT: u32 = 3;
 
-/// Any number of keys in 4 MiB: whoever is among them is, and of others one in thirty if there are a million.
+const _: () = assert!(WORD_BITS + BIT_COUNT * u64::BITS.ilog2() <= MARK_BITS);
+
+/// Any number of keys in 4 MiB: whoever is among them is, and of others one in 600 if there are a million, one in 25
+/// if four. A Bloom filter that looks at one word for a key (Putze, Sanders, Singler, "Cache-, Hash- and Space-Efficient
+/// Bloom Filters", 2007).
 pub struct Crowd(Vec<u64>);
 
 impl Crowd {
     /// Nobody.
     pub fn new() -> Crowd {
-        Crowd(vec![0; 1 << (GROUP_BITS - u64::BITS.ilog2())])
+        Crowd(vec![0; 1 << WORD_BITS])
     }
 
     /// One more.
     pub fn add(&mut self, KeyHash(hash): KeyHash) {
-        let group = Mark::of_hash(hash, u64::MAX).group();
-        self.0[group / 64] |= 1 << (group % 64);
+        let (word, bits) = Mark::of_hash(hash, u64::MAX).in_crowd();
+        self.0[word] |= bits;
     }
 
     pub(super) fn may_have(&self, mark: Mark) -> bool {
-        self.0[mark.group() / 64] & 1 << (mark.group() % 64) != 0
+        let (word, bits) = mark.in_crowd();
+        self.0[word] & bits == bits
     }
 }
 
@@ -92,9 +99,11 @@ impl Mark {
         Mark(number & ((1 << MARK_BITS) - 1))
     }
 
-    /// Of `GROUP_BITS` bits: which group of a `Crowd` it is in.
-    fn group(self) -> usize {
-        (self.0 >> (MARK_BITS - GROUP_BITS)) as usize
+    /// Its word in a `Crowd`, and its bits there.
+    fn in_crowd(self) -> (usize, u64) {
+        let bit = |index: u32| 1 << ((self.0 >> (index * u64::BITS.ilog2())) % 64);
+        let bits = (0..BIT_COUNT).fold(0, |bits, index| bits | bit(index));
+        ((self.0 >> (MARK_BITS - WORD_BITS)) as usize, bits)
     }
 
     fn run(self) -> u16 {

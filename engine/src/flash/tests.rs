@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
-use super::known::{Known, Mark, Span, Spot};
+use super::KeyHash;
+use super::known::{Crowd, Known, Mark, Span, Spot};
 use super::rate::Rate;
 use super::stream::{ITEM_PAGES_MAX, Item, Search, Stream};
 
@@ -100,4 +101,15 @@ fn no_more_is_written_in_a_second_than_may_be() {
     }
     assert!((10_000_000..11_010_000).contains(&written), "{written}");
     assert!((0..100).all(|_| Rate::new(0).take(1 << 30)));
+}
+
+/// Goal: what is written during a restart takes few others with it. Method: a million keys, and as many strangers.
+#[test]
+fn a_crowd_has_its_own_and_few_others() {
+    let mut crowd = Crowd::new();
+    (0..1_000_000_u32).for_each(|key| crowd.add(KeyHash::of(&key.to_le_bytes())));
+    let has = |key: &u32| crowd.may_have(Mark::of(&key.to_le_bytes(), u64::MAX));
+    assert_eq!((0..1_000_000).filter(has).count(), 1_000_000);
+    let strangers = (1_000_000..2_000_000).filter(has).count();
+    assert!(strangers < 2_000, "{strangers}");
 }
