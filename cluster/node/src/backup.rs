@@ -317,7 +317,7 @@ impl Node {
             let Some(frozen) = frozen else {
                 return Err(gone("the shard has changed too much since it was begun"));
             };
-            if frozen.is_empty() {
+            if frozen.is_empty() && backup.cut.is_over() {
                 return Ok(Reply::Null);
             }
             let take = |frozen: &Frozen, value: &[u8]| {

@@ -41,6 +41,8 @@ const ENTRY_OVERHEAD: usize = 32;
 const NOTE_OVERHEAD: usize = 160;
 /// So many keys of one hash slot are taken from the index at a time: a `{tag}` may have millions.
 const SLICE_COUNT_MAX: usize = 4_096;
+/// So many slices' worth are looked at for one part, though nothing in them is old enough to be given out.
+const PART_SLICES_MAX: usize = 16;
 /// So many values are read from the log side by side: reads for clients must find the disk free.
 const READS_AHEAD_MAX: usize = 16;
 
@@ -99,51 +101,60 @@ impl Cut {
         }
     }
 
-    /// The next keys: as many as fit into so many bytes with their values, and at least one; none at the
-    /// end. `None`: it is broken.
+    /// The next keys: as many as fit into so many bytes with their values, or one that does not. There may be none
+    /// before it `is_over`: let others have their turn then. `None`: it is broken.
     pub(crate) fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<Frozen>> {
         if self.is_broken.get() {
             return None;
         }
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let (mut taken, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
         let mut rest = self.rest.borrow_mut();
-        while !rest.is_empty() || self.refill(&mut rest, store) {
-            let front = rest.front().expect("there is one");
+        loop {
+            while rest.is_empty()
+                && !self.left.borrow().is_empty()
+                && looked_at < PART_SLICES_MAX * self.slice_count
+            {
+                looked_at += self.refill(&mut rest, store);
+            }
+            let Some(front) = rest.front() else { return Some(taken) };
             bytes += ENTRY_OVERHEAD + front.key.len() + front.size as usize;
             if bytes_max < bytes && !taken.is_empty() {
-                break;
+                return Some(taken);
             }
             taken.extend(rest.pop_front());
         }
-        Some(taken)
     }
 
-    /// Takes the next slice that has keys. `false`: there is none.
-    fn refill(&self, rest: &mut VecDeque<Frozen>, store: &Store) -> bool {
+    /// Whether all of it has been given out.
+    pub(crate) fn is_over(&self) -> bool {
+        !self.is_broken.get() && self.left.borrow().is_empty() && self.rest.borrow().is_empty()
+    }
+
+    /// Takes the next slice, of keys and of notes. How many keys it has looked at.
+    fn refill(&self, rest: &mut VecDeque<Frozen>, store: &Store) -> usize {
         let (mut left, mut notes) = (self.left.borrow_mut(), self.notes.borrow_mut());
-        while rest.is_empty() && !left.is_empty() {
-            let slot = left.start;
-            let mut end = (slot + 1, Rank::default());
-            let mut last = None;
-            for (count, (rank, key, found)) in store.keys_from(slot, self.rank.get()).enumerate() {
-                if self.slice_count <= count && last != Some(rank) {
-                    end = (slot, rank);
-                    break;
-                }
-                last = Some(rank);
-                let is_noted = || notes.get(&(slot, rank)).is_some_and(|noted| has(noted, key));
-                if found.version <= self.position.0 && !is_noted() {
-                    rest.push_back(freeze(slot, key, &found, store));
-                }
+        let slot = left.start;
+        let mut end = (slot + 1, Rank::default());
+        end = notes.range(..end).nth(self.slice_count).map_or(end, |(place, _)| *place);
+        let (mut last, mut count) = (None, 0);
+        for (rank, key, found) in store.keys_from(slot, self.rank.get()) {
+            if end <= (slot, rank) || self.slice_count <= count && last != Some(rank) {
+                end = end.min((slot, rank));
+                break;
             }
-            for was in notes.extract_if(..end, |_, _| true).flat_map(|(_, noted)| noted) {
-                self.note_bytes.set(self.note_bytes.get() - note_size(&was.key));
-                rest.push_back(was);
+            (last, count) = (Some(rank), count + 1);
+            let is_noted = || notes.get(&(slot, rank)).is_some_and(|noted| has(noted, key));
+            if found.version <= self.position.0 && !is_noted() {
+                rest.push_back(freeze(slot, key, &found, store));
             }
-            left.start = end.0;
-            self.rank.set(end.1);
         }
-        !rest.is_empty()
+        for was in notes.extract_if(..end, |_, _| true).flat_map(|(_, noted)| noted) {
+            self.note_bytes.set(self.note_bytes.get() - note_size(&was.key));
+            rest.push_back(was);
+        }
+        left.start = end.0;
+        self.rank.set(end.1);
+        count
     }
 
     /// Notes what the keys are that this batch is about to change.

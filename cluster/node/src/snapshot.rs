@@ -120,7 +120,11 @@ impl Node {
             let size = if whim(Whim::KeyByKey) { 1 } else { CHUNK_BYTES };
             let frozen = cut.next(&self.store.borrow(), size)?;
             if frozen.is_empty() {
-                break;
+                if cut.is_over() {
+                    break;
+                }
+                runtime::yield_now().await;
+                continue;
             }
             let mut items = Vec::with_capacity(frozen.len());
             let take = |frozen: &Frozen, value: &[u8]| items.push(item(frozen, value));
@@ -303,7 +307,7 @@ impl Node {
         };
         let configuration = codec::voters_from(begin.configuration?)?;
         let configuration = match planted(Bug::SnapshotWithoutVoters) {
-            true => self.groups[number as usize].borrow().core.status().configuration,
+            true => self.groups[number as usize].borrow().core.configuration().clone(),
             false => configuration,
         };
         let mark = SnapshotMark { slot: Slot(begin.slot), configuration: configuration.clone() };

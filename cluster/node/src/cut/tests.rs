@@ -49,7 +49,7 @@ fn rest(cut: &Cut, store: &Store) -> BTreeMap<Bytes, u64> {
     let mut found = BTreeMap::new();
     loop {
         let some = cut.next(store, 100).expect("nothing broke it");
-        if some.is_empty() {
+        if some.is_empty() && cut.is_over() {
             return found;
         }
         for frozen in some {
@@ -103,7 +103,7 @@ fn check_one_moment(prefix: &str) {
     loop {
         let some = cut.next(&store, 200).unwrap();
         assert!(cut.rest.borrow().len() < 50);
-        if some.is_empty() {
+        if some.is_empty() && cut.is_over() {
             break;
         }
         for frozen in some {
@@ -116,6 +116,22 @@ fn check_one_moment(prefix: &str) {
     }
     assert!(1_010 < version, "there were writes in between");
     assert_eq!(found, model);
+}
+
+/// Goal: a step stays small where all of a large hash slot has gone since the cut was taken, or has come.
+#[test]
+fn what_has_gone_or_come_since_is_taken_in_slices_too() {
+    let names: Vec<String> = (0..200).map(|number| format!("{{tag}}{number}")).collect();
+    let change = |is_put| names.iter().map(|name| (name.as_str(), is_put)).collect::<Vec<_>>();
+    let cut_at = |slot| Cut { slice_count: 3, ..Cut::new(Slot(slot), all(), usize::MAX) };
+    let (mut store, empty) = (store(), cut_at(0));
+    write(&empty, &mut store, 1, &change(true));
+    assert_eq!((empty.next(&store, 100), empty.is_over()), (Some(Vec::new()), false));
+    assert_eq!(rest(&empty, &store).len(), 0);
+    let full = cut_at(1);
+    write(&full, &mut store, 2, &change(false));
+    assert_eq!((full.next(&store, 0).unwrap().len(), full.rest.borrow().len()), (1, 2));
+    assert_eq!(rest(&full, &store).len(), 199);
 }
 
 #[test]
