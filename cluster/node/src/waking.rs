@@ -27,9 +27,9 @@ pub(crate) struct Sleepers {
     groups: RefCell<BTreeMap<u32, RecoveredGroup>>,
     /// Somebody waits for these.
     wanted: RefCell<BTreeSet<u32>>,
-    /// Where the checkpoint's pages are, until all shards are awake: the next restart fetches them again,
-    /// whatever makes them superfluous later in the log.
-    page_segments: RefCell<Option<BTreeSet<u32>>>,
+    /// Until all shards are awake, the segments with the checkpoint's pages, and with the values of each shard as it
+    /// woke: the next restart comes to the same, whatever makes them superfluous meanwhile.
+    needed: RefCell<Option<BTreeSet<u32>>>,
 }
 
 impl Sleepers {
@@ -37,8 +37,8 @@ impl Sleepers {
         groups: BTreeMap<u32, RecoveredGroup>,
         page_segments: BTreeSet<u32>,
     ) -> Sleepers {
-        let page_segments = RefCell::new(Some(page_segments));
-        Sleepers { groups: RefCell::new(groups), wanted: RefCell::default(), page_segments }
+        let needed = RefCell::new(Some(page_segments));
+        Sleepers { groups: RefCell::new(groups), wanted: RefCell::default(), needed }
     }
 
     /// How many shards have not had their turn.
@@ -75,10 +75,10 @@ impl Node {
                 return;
             }
         }
-        let Some(page_segments) = self.sleepers.page_segments.take() else { return };
+        let Some(needed) = self.sleepers.needed.take() else { return };
         let store = self.store.borrow();
         self.engine.borrow_mut().give_up_unneeded(|segment| {
-            page_segments.contains(&segment) || store.live().contains_key(&segment)
+            needed.contains(&segment) || store.live().contains_key(&segment)
         });
         if 0 < count {
             let ms = (runtime::clock::monotonic_us() - begun_us) / 1_000;
@@ -96,6 +96,9 @@ impl Node {
             if self.closing.get() {
                 return None;
             }
+        }
+        if let Some(needed) = &mut *self.sleepers.needed.borrow_mut() {
+            needed.extend(self.store.borrow().live().keys());
         }
         let voters = first_voters(&self.genesis, self.founder, self.replica, number);
         let total = Rc::clone(&self.unapplied_bytes);

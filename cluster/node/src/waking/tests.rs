@@ -86,6 +86,45 @@ fn shards_wake_with_all_that_they_had() {
     });
 }
 
+/// Goal: no segment goes that the next restart would refer to. Method: a value with a segment of its own leaves the
+/// index when its shard is awake, and the last one, which has many keys, is not.
+#[test]
+fn what_changes_while_shards_wake_gives_no_segment_back() {
+    let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
+    let (key, segment) = runtime::block_on(async {
+        let node = start(&cluster, &disk).await;
+        common::serving(&[&node]).await;
+        let group_of = |key: &String| node.group_of(slots::slot(key.as_bytes()));
+        let keys =
+            |number| (0..).map(|key| format!("{key}")).filter(move |key| group_of(key) == number);
+        let (large, value) = (keys(1).take(3).collect::<Vec<_>>(), "v".repeat(40 << 10));
+        for key in &large {
+            assert_eq!(common::run(&node, &["SET", key, &value]).await, Reply::OK);
+        }
+        checkpoint(&node).await;
+        for key in keys(SHARD_COUNT).take(2_000) {
+            assert_eq!(common::run(&node, &["SET", &key, "v"]).await, Reply::OK);
+        }
+        let key = large[1].clone().into_bytes();
+        let (home, _) = node.store.borrow().home(slots::slot(&key), &key).unwrap();
+        (key, home.segment)
+    });
+    let disk = disk.process_killed();
+    runtime::block_on(async {
+        let node = start(&cluster, &disk).await;
+        while node.groups[1].borrow().installing {
+            runtime::yield_now().await;
+        }
+        assert!(node.sleepers.needed.borrow().is_some(), "all are awake");
+        node.store.borrow_mut().remove(slots::slot(&key), &key);
+        assert!(!node.store.borrow().live().contains_key(&segment));
+        while node.sleepers.needed.borrow().is_some() {
+            runtime::yield_now().await;
+        }
+        assert!(node.engine.borrow().has_segment(segment));
+    });
+}
+
 #[test]
 fn who_is_waited_for_wakes_first() {
     let groups = (1..=4).map(|number| (number, RecoveredGroup::default()));
