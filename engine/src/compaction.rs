@@ -191,22 +191,14 @@ fn choose(candidates: &[Candidate], wanted: u64, moves_max: u64) -> Vec<u32> {
 /// What the planner has to know, read off an engine and its store. What is `spoiled` gives nothing back;
 /// `owed` as for `Room::of`.
 fn situation(engine: &Engine, store: &Store, spoiled: &BTreeSet<u32>, owed: u64) -> Situation {
-    let start = engine.start_segment();
-    let (mut used, mut replay) = (0, 0);
-    for (segment, size) in engine.segments() {
-        used += if spoiled.contains(&segment) { 0 } else { size };
-        if start <= segment && !engine.is_aside(segment) {
-            replay += size;
-        }
-    }
     let lost = spoiled.iter().filter_map(|segment| store.live().get(segment));
     let situation = Situation {
         segment_size: engine.segment_size(),
-        used,
+        used: engine.bytes_without(spoiled),
         live: store.live_total().bytes - lost.map(|live| live.bytes).sum::<u64>(),
         stale: 0,
         room: Room::of(engine, store, owed).to_put,
-        replay,
+        replay: engine.replay_bytes(),
         changed: store.change_count(),
         changed_bytes: store.change_bytes(),
     };

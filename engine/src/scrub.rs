@@ -21,7 +21,7 @@ use std::ops::Range;
 use crate::batch::{Batch, Operation};
 use crate::bugs::{Bug, planted};
 use crate::log::Piece;
-use crate::store::Store;
+use crate::store::{Rank, Store};
 use crate::{Engine, Location, Record, RecordKind, Sequence};
 
 /// One time through the log.
@@ -212,10 +212,24 @@ impl Look {
     /// The values of a slot's keys that should have been found in this segment. One that can be read all
     /// the same must leave too: without its chunk's header, a restart may not know whose it is. (Keys that
     /// came since are among them. That costs a copy.)
-    pub fn lost_in(&self, store: &Store, slot: u16) -> Vec<Lost> {
-        let here = store.homes_in(slot, self.segment);
-        let lost = here.filter(|(_, _, (location, _))| !self.has(*location));
-        lost.map(|(key, version, home)| Lost { slot, key: key.into(), version, home }).collect()
+    ///
+    /// Of some `count` keys from a rank on: a `{tag}` may have millions. With them, where the rest begins.
+    pub fn lost_in(
+        &self,
+        store: &Store,
+        (slot, first): (u16, Rank),
+        count: usize,
+    ) -> (Vec<Lost>, Option<Rank>) {
+        let (mut lost, mut last) = (Vec::new(), None);
+        for (index, (rank, key, version, home)) in store.homes_from(slot, first).enumerate() {
+            if last.replace(rank).is_some_and(|last| last != rank) && count <= index {
+                return (lost, Some(rank));
+            }
+            if !self.has(home.0) {
+                lost.push(Lost { slot, key: key.into(), version, home });
+            }
+        }
+        (lost, None)
     }
 }
 
@@ -230,7 +244,7 @@ fn live_in(
     match record.kind {
         RecordKind::State => return 0,
         RecordKind::Page => {
-            let is_needed = store.has_page(slots, location);
+            let is_needed = store.has_page(slots, location) || store.is_drafted(location);
             return if is_needed { u64::from(location.size) } else { 0 };
         }
         RecordKind::Entry | RecordKind::Item | RecordKind::Moved => (),

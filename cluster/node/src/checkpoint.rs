@@ -30,7 +30,7 @@ const WAITS_MAX: u32 = 2_000;
 const SNAPSHOT_WAITS_MAX: u32 = 200;
 /// So many hash slots are looked at before others have their turn.
 const AHEAD_SLOT_COUNT: u16 = 64;
-/// And so many pages are written of them, unless they are what has changed.
+/// And so many pages are written of them, unless clients change keys faster.
 const AHEAD_PAGE_COUNT: usize = 8;
 /// What takes less is left for the group's turn: two small pages cost more than one.
 const AHEAD_SIZE_MIN: u64 = 32 * 1024;
@@ -50,7 +50,7 @@ impl Node {
     async fn checkpoint_from_here(&self, plan: Plan) {
         self.grant(&plan); // Others may have given it back while this waited.
         let Plan { mut victims, is_short, .. } = plan;
-        let start = self.engine.borrow_mut().mark();
+        let mut start = self.engine.borrow_mut().mark();
         let mut upto = Sequence(0);
         {
             let mut store = self.store.borrow_mut();
@@ -68,9 +68,11 @@ impl Node {
                 let must_wait = self.groups[number as usize].borrow().installing
                     || self.is_backlogged()
                     || !self.can_write_open_again(number);
+                let weight = self.engine.borrow().replay_weight();
                 match if must_wait { None } else { self.checkpoint_group(number) } {
                     Some(sequence) => {
                         upto = sequence;
+                        start.weight += self.engine.borrow().replay_weight() - weight;
                         break;
                     }
                     None => runtime::sleep(WAIT).await,
@@ -203,16 +205,17 @@ impl Node {
                 continue;
             }
             let some = slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
+            let mut is_slice = false;
             let written = self.write_pages(number, |store, append| {
-                match store.write_slice(&some, page_count, append)? {
-                    0 => store
-                        .write_pages(&some, size_min, append)
-                        .inspect(|_| slots.start = some.end),
-                    bytes => Ok(bytes),
-                }
+                let slice = store.write_slice(&some, page_count, append)?;
+                is_slice = slice.is_some();
+                slice.map_or_else(|| store.write_pages(&some, size_min, append), Ok)
             });
+            if written.is_some() && !is_slice {
+                slots.start = some.end;
+            }
             match written {
-                Some(0) => (),
+                Some(0) if !is_slice => (),
                 Some(_) => runtime::yield_now().await,
                 None => runtime::sleep(WAIT).await,
             }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::scrub::{Look, Pass};
+use evenkeel_engine::store::Rank;
 use evenkeel_runtime as runtime;
 use tokio::sync::{Notify, oneshot};
 
@@ -20,6 +21,7 @@ use crate::api::ScrubStatus;
 use crate::group::PLACEMENT_GROUP;
 use crate::mend::Mend;
 use crate::node::Node;
+use crate::whims::{Whim, whim};
 
 /// What is read at most when somebody waits for it.
 const FAST_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
@@ -308,12 +310,15 @@ impl Node {
     async fn mend_all(self: &Rc<Node>, look: &Look) -> Option<(u64, u64, u64)> {
         let (mut sound, mut moved, mut left, mut keys) = (0, 0, 0, 0);
         self.scrub.left_in_a_row.set(0);
-        for slot in 0..SLOT_COUNT {
-            let lost = {
+        let mut next = (0, Rank::default());
+        while next.0 < SLOT_COUNT {
+            let (lost, rest) = {
                 let store = self.store.borrow();
-                keys += store.len_in(slot);
-                look.lost_in(&store, slot)
+                keys += store.len_in(next.0);
+                let count = if whim(Whim::KeyByKey) { 1 } else { KEYS_PER_TURN };
+                look.lost_in(&store, next, count)
             };
+            next = rest.map_or((next.0 + 1, Rank::default()), |rest| (next.0, rest));
             for lost in lost {
                 if self.stopping.get() {
                     return None;

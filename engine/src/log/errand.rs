@@ -79,8 +79,8 @@ impl Engine {
         if planted(Bug::VictimFreedEarly) {
             self.give_up(std::mem::take(&mut checkpoint.victims));
         }
+        self.replay_weight = self.replay_weight.saturating_sub(checkpoint.start.weight);
         self.checkpoint = Some(checkpoint);
-        self.replay_weight = 0; // Its own records are no reason for another one.
         self.wake();
     }
 

@@ -50,6 +50,8 @@ pub(super) struct Segments {
     free: BTreeMap<u32, u64>,
     /// Bytes of all files, free ones included.
     bytes: u64,
+    /// The sum of `claimed`.
+    claimed_bytes: u64,
     /// Those that are claimed and do not exist yet.
     unmade: BTreeSet<u32>,
     /// The highest number claimed.
@@ -108,6 +110,7 @@ impl Segments {
         Segments {
             frontier: incarnations.keys().next_back().copied().unwrap_or(0),
             bytes: sizes.values().sum(),
+            claimed_bytes: incarnations.keys().filter_map(|segment| sizes.get(segment)).sum(),
             unmade: incarnations
                 .keys()
                 .filter(|segment| !sizes.contains_key(segment))
@@ -166,11 +169,22 @@ impl Segments {
         self.asides.contains(&segment)
     }
 
-    /// Those with records in them that exist, in order, with their sizes in bytes.
-    pub(super) fn claimed(&self) -> impl Iterator<Item = (u32, u64)> {
-        let claimed =
-            self.sizes.iter().filter(|(segment, _)| self.incarnations.contains_key(segment));
-        claimed.map(|(&segment, &size)| (segment, size))
+    /// Those with records in them that exist, in order from `first` on, with their sizes in bytes.
+    pub(super) fn claimed(&self, first: u32) -> impl Iterator<Item = (u32, u64)> {
+        let sizes = self.sizes.range(first..).map(|(&segment, &size)| (segment, size));
+        sizes.filter(|(segment, _)| self.incarnations.contains_key(segment))
+    }
+
+    /// What all of them take, in bytes.
+    pub(super) fn claimed_bytes(&self) -> u64 {
+        debug_assert_eq!(self.claimed_bytes, self.claimed(0).map(|(_, size)| size).sum::<u64>());
+        self.claimed_bytes
+    }
+
+    /// What one of them takes; 0 of any other.
+    pub(super) fn claimed_size(&self, segment: u32) -> u64 {
+        let size = self.sizes.get(&segment).filter(|_| self.incarnations.contains_key(&segment));
+        size.copied().unwrap_or(0)
     }
 
     /// Those that exist and may have been written to, whatever is known of them.
@@ -286,6 +300,7 @@ impl Segments {
         assert!(self.frontier < segment, "a number is claimed once");
         self.frontier = segment;
         self.incarnations.insert(segment, incarnation);
+        self.claimed_bytes += self.claimed_size(segment);
         if !self.exists(segment) {
             self.unmade.insert(segment);
         }
@@ -376,6 +391,7 @@ impl Segments {
         self.bytes += size;
         self.unmade.remove(&segment);
         self.sizes.insert(segment, size);
+        self.claimed_bytes += self.claimed_size(segment);
     }
 
     fn forget_free(&mut self, free: u32) {
@@ -384,6 +400,7 @@ impl Segments {
 
     /// Nobody needs what is in it any more.
     pub(super) fn release(&mut self, segment: u32) {
+        self.claimed_bytes -= self.claimed_size(segment);
         let size = self.sizes.remove(&segment).expect("a segment is released once");
         self.incarnations.remove(&segment);
         self.recycled.remove(&segment);

@@ -1,5 +1,7 @@
 //! Room in the log: what there is, who keeps it, and how it is given back.
 
+use std::collections::BTreeSet;
+
 use super::{Engine, Event, Side};
 use crate::disk::BLOCK_SIZE;
 use crate::error::EngineError;
@@ -15,6 +17,9 @@ pub struct Mark {
     pub offset: u32,
     /// Of the first record behind it.
     pub sequence: Sequence,
+    /// What a checkpoint from here takes off `Engine::replay_weight`. Whoever writes one adds what its own records
+    /// weigh: they are no reason for another one.
+    pub weight: u64,
 }
 
 /// As long as it is held, nothing leaves that was there when it was taken.
@@ -44,7 +49,8 @@ impl Engine {
         let cursor = gather.cursor();
         let offset = u32::try_from(cursor.offset).expect("a segment has a bound");
         assert!((offset as usize).is_multiple_of(BLOCK_SIZE), "chunks end at blocks");
-        Mark { segment: cursor.segment, offset, sequence: Sequence(cursor.sequence + 1) }
+        let (sequence, weight) = (Sequence(cursor.sequence + 1), self.replay_weight);
+        Mark { segment: cursor.segment, offset, sequence, weight }
     }
 
     /// Replay should not come to this segment any more: something in it is not as it was written, and one
@@ -97,9 +103,27 @@ impl Engine {
     /// Segments with records, in order, with their sizes in bytes; the last ones of both lanes are
     /// still being written.
     pub fn segments(&self) -> impl Iterator<Item = (u32, u64)> {
-        self.segments
-            .claimed()
-            .filter(|(segment, _)| !self.leaving.iter().any(|leaving| leaving.segment == *segment))
+        self.segments_from(0)
+    }
+
+    fn segments_from(&self, first: u32) -> impl Iterator<Item = (u32, u64)> {
+        let leaving: BTreeSet<u32> = self.leaving.iter().map(|leaving| leaving.segment).collect();
+        self.segments.claimed(first).filter(move |(segment, _)| !leaving.contains(segment))
+    }
+
+    /// What `segments` take but for these, in bytes. Cost: none that grows with the log.
+    pub(crate) fn bytes_without(&self, segments: &BTreeSet<u32>) -> u64 {
+        let leaving = self.leaving.iter().map(|leaving| leaving.segment);
+        let others = leaving.filter(|segment| !segments.contains(segment));
+        let left_out = others.chain(segments.iter().copied());
+        self.segments.claimed_bytes()
+            - left_out.map(|segment| self.segments.claimed_size(segment)).sum::<u64>()
+    }
+
+    /// What those of them take that a restart would replay, in bytes.
+    pub(crate) fn replay_bytes(&self) -> u64 {
+        let behind = self.segments_from(self.start_segment());
+        behind.filter(|(segment, _)| !self.is_aside(*segment)).map(|(_, size)| size).sum()
     }
 
     /// Replay would begin in here: what lies before is found by its place only.
@@ -215,13 +239,15 @@ impl Engine {
         }
         let oldest = self.pins.keys().next().map_or(u64::MAX, |pin| pin.0);
         let mut index = 0;
-        while index < self.leaving.len() {
-            let Leaving { segment, pin } = self.leaving[index];
-            if oldest < pin || self.reads.touches(segment) || self.scans.touches(segment) {
+        // They are in order of their pins: thousands may wait for one, and this is called at every turn.
+        while let Some(&Leaving { segment, pin }) = self.leaving.get(index)
+            && pin <= oldest
+        {
+            if self.reads.touches(segment) || self.scans.touches(segment) {
                 index += 1;
                 continue;
             }
-            self.leaving.swap_remove(index);
+            self.leaving.remove(index);
             self.segments.release(segment);
             self.keyring.forget(segment);
             self.status.segments_released += 1;

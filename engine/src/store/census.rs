@@ -86,6 +86,8 @@ pub(super) struct Bucket {
     bytes: u64,
     /// The next checkpoint writes a base of so many bytes at most.
     pub(super) chosen: Option<u64>,
+    /// So many changes were left by the last slice of them, if this checkpoint has written one.
+    unsliced: Option<usize>,
 }
 
 /// The first slices of a base. It lives no longer than the checkpoint that has chosen it, so nobody empties the segments
@@ -111,6 +113,13 @@ impl Bucket {
     /// What that takes, in bytes, at most.
     pub(super) fn due_bytes(&self) -> u64 {
         if self.chosen.is_some() { self.bytes } else { self.changes.bytes }
+    }
+
+    /// How many changes a slice of them must tell at least: twice as many as have come since the last one, so that
+    /// there is an end to it however fast they come.
+    pub(super) fn slice_count_min(&self) -> usize {
+        let added = self.unsliced.map_or(0, |left| self.changes.len().saturating_sub(left));
+        (2 * added).max(1)
     }
 
     /// What writing it anew would give back, if that is worth it.
@@ -146,6 +155,10 @@ impl Changes {
         self.hints.is_empty() && self.gone.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.hints.len() + self.gone.len()
+    }
+
     fn count(&self) -> usize {
         let gone = self.gone.iter().map(|(_, key)| gone_count(key));
         self.hints.len() + gone.sum::<usize>()
@@ -153,7 +166,7 @@ impl Changes {
 }
 
 /// What a page takes to say something of a key, in bytes.
-fn entry_size(key_size: usize) -> u64 {
+pub(super) fn entry_size(key_size: usize) -> u64 {
     (key_size + ENTRY_OVERHEAD) as u64
 }
 
@@ -225,7 +238,7 @@ impl Census {
         let mut worth = Vec::new();
         (self.chosen_bytes, self.draft) = (0, None);
         for (number, bucket) in self.buckets.iter_mut().enumerate() {
-            bucket.chosen = None;
+            (bucket.chosen, bucket.unsliced) = (None, None);
             if bucket.gain(allowance.is_short).is_some() {
                 let pages = bucket.base.iter().chain(&bucket.deltas);
                 let oldest = pages.map(|page| (page.segment, page.offset)).min();
@@ -269,6 +282,25 @@ impl Census {
         self.change_count -= changes.count();
         self.change_bytes -= changes.bytes;
         changes
+    }
+
+    /// A slice has told of the first so many keys that are gone and of the last so many hints. The keys that it has
+    /// found by those were counted with `bytes`.
+    pub(super) fn sliced(&mut self, number: usize, gone: usize, hints: usize, mut bytes: u64) {
+        let bucket = &mut self.buckets[number];
+        let changes = &mut bucket.changes;
+        for (_, key) in std::iter::from_fn(|| changes.gone.pop_first()).take(gone) {
+            self.change_count -= gone_count(&key);
+            bytes += entry_size(key.len());
+        }
+        changes.hints.truncate(changes.hints.len() - hints);
+        self.change_count -= hints;
+        // A hint whose key has gone was counted too.
+        let bytes = if changes.is_empty() { changes.bytes } else { bytes };
+        assert!(bytes <= changes.bytes, "what is told was counted when it changed");
+        changes.bytes -= bytes;
+        self.change_bytes -= bytes;
+        bucket.unsliced = Some(changes.len());
     }
 
     /// What was taken is not written yet after all.
@@ -364,13 +396,17 @@ impl Census {
             std::mem::replace(&mut bucket.base, base.clone()),
             std::mem::replace(&mut bucket.deltas, deltas.clone()),
         ];
-        let size = |page: &Location| Live { bytes: u64::from(page.size), index_bytes: 0 };
         for page in before.iter().flatten() {
-            self.subtract(page.segment, size(page));
+            self.subtract(page.segment, Live::of_page(page));
         }
         for page in base.iter().chain(&deltas) {
-            self.add(page.segment, size(page));
+            self.add(page.segment, Live::of_page(page));
         }
+    }
+
+    pub(super) fn add_deltas(&mut self, number: usize, pages: &[Location]) {
+        self.buckets[number].deltas.extend(pages);
+        pages.iter().for_each(|page| self.add(page.segment, Live::of_page(page)));
     }
 
     /// The page of these slots that lies here lies there now. False if it is none of theirs.
@@ -437,6 +473,10 @@ impl Census {
 impl Live {
     fn of(header: &Header) -> Live {
         Live { bytes: weight(header), index_bytes: entry_size(header.key_size as usize) }
+    }
+
+    fn of_page(page: &Location) -> Live {
+        Live { bytes: u64::from(page.size), index_bytes: 0 }
     }
 
     fn add(&mut self, other: Live) {

@@ -18,7 +18,7 @@
 //! earlier one. When the deltas outweigh the base, the base is written anew and says nothing of keys
 //! that are gone: no older page is left in which they could be found. So a tombstone goes by proof.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::census::{self, Allowance, Changes, Cursor, Draft, Live, Stale};
@@ -27,12 +27,15 @@ use super::{Store, Value};
 use crate::bugs::{Bug, planted};
 use crate::error::EngineError;
 use crate::format::varint;
-use crate::index::{Place, Tag};
+use crate::index::Tag;
 use crate::whims::{Whim, whim};
 use crate::{Location, batch};
 
 /// A page is closed when it holds this much, in bytes.
 const PAGE_SIZE: usize = 32 * 1024;
+
+/// A slice looks at so many changes, though they fill no pages: of keys that came and went.
+const SLICE_COUNT_MAX: usize = 16_384;
 
 const TAG_GONE: u8 = 0;
 const TAG_THERE: u8 = 1;
@@ -109,18 +112,15 @@ impl Store {
                 self.census.set_pages(number, pages, Vec::new());
                 self.census.renewed(number);
             } else {
-                let bucket = self.census.bucket(number);
-                let (base, mut deltas) = (bucket.base.clone(), bucket.deltas.clone());
-                deltas.extend(pages);
-                self.census.set_pages(number, base, deltas);
+                self.census.add_deltas(number, &pages);
             }
         }
         Ok(bytes)
     }
 
-    /// Writes some `page_count` pages of a base that was chosen in these slots and is larger than that: one hash tag may
-    /// have millions of keys. Anything may change between two slices; `write_pages` tells it behind the base. Returns the
-    /// bytes of pages, 0 if no such base is left.
+    /// Writes some `page_count` pages of what is due in these slots and larger than that, a base or a delta: one hash tag
+    /// may have millions of keys. Anything may change between two slices. Returns the bytes of pages; `None` if what is
+    /// left is for `write_pages`.
     ///
     /// # Errors
     /// Those of `append`; the same slice is next.
@@ -129,12 +129,30 @@ impl Store {
         slots: &Range<u16>,
         page_count: usize,
         append: &mut Append<'_>,
+    ) -> Result<Option<u64>, EngineError> {
+        for number in self.census.buckets_of(slots) {
+            let bucket = self.census.bucket(number);
+            if bucket.due_bytes() <= (page_count * PAGE_SIZE) as u64 {
+                continue;
+            }
+            // No delta before its base is whole: that takes the place of all older pages.
+            if bucket.chosen.is_some() {
+                return self.slice_base(number, page_count, append).map(Some);
+            }
+            if bucket.slice_count_min() < bucket.changes.len() {
+                return self.slice_delta(number, page_count, append).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// What changes meanwhile is told behind the base.
+    fn slice_base(
+        &mut self,
+        number: usize,
+        page_count: usize,
+        append: &mut Append<'_>,
     ) -> Result<u64, EngineError> {
-        let is_large = |number: &usize| {
-            let chosen = self.census.bucket(*number).chosen;
-            chosen.is_some_and(|bytes| ((page_count * PAGE_SIZE) as u64) < bytes)
-        };
-        let Some(number) = self.census.buckets_of(slots).find(is_large) else { return Ok(0) };
         let draft = self.census.draft.as_ref().filter(|draft| draft.bucket == number);
         let (slice, next) =
             self.write_base(number, draft.map(|draft| draft.next), page_count, append)?;
@@ -154,6 +172,43 @@ impl Store {
         Ok(bytes)
     }
 
+    /// Any part of the changes is a delta: an entry says what its key is now, and of two the later one counts.
+    fn slice_delta(
+        &mut self,
+        number: usize,
+        page_count: usize,
+        append: &mut Append<'_>,
+    ) -> Result<u64, EngineError> {
+        let bucket = self.census.bucket(number);
+        let (changes, count_min) = (&bucket.changes, bucket.slice_count_min());
+        let takes_more = |writer: &Writer<'_, '_>, count: usize| {
+            count < count_min || writer.pages.len() < page_count && count < SLICE_COUNT_MAX
+        };
+        let (mut writer, mut gone_count, mut hint_count) = (Writer::new(append), 0, 0);
+        for (slot, key) in &changes.gone {
+            if !takes_more(&writer, gone_count) {
+                break;
+            }
+            self.tell_gone(&mut writer, *slot, key)?;
+            gone_count += 1;
+        }
+        let mut told = BTreeSet::new();
+        for &hint in changes.hints.iter().rev() {
+            if !takes_more(&writer, gone_count + hint_count) {
+                break;
+            }
+            if told.insert(hint) {
+                self.tell_changed(&mut writer, hint)?;
+            }
+            hint_count += 1;
+        }
+        let pages = writer.finish()?;
+        let bytes = self.settle(&told);
+        self.census.sliced(number, gone_count, hint_count, bytes);
+        self.census.add_deltas(number, &pages);
+        Ok(census::weigh(&pages))
+    }
+
     fn write_bucket(
         &mut self,
         number: usize,
@@ -169,18 +224,25 @@ impl Store {
             self.write_delta(&changes, append)
         };
         match written {
-            Ok(_) => self.settle(&changes),
+            Ok(_) => _ = self.settle(&changes.hints),
             Err(_) => self.census.put_back(number, changes),
         }
         written
     }
 
-    /// Pages have these keys as they are.
-    fn settle(&mut self, changes: &Changes) {
-        for &(slot, tag) in &changes.hints {
-            let places: Vec<Place> = self.index.candidates(slot, tag).collect();
-            places.into_iter().for_each(|place| item::clear_changed(self.arena.item_mut(place)));
+    /// Pages have these keys as they are. Returns what those were counted with that had changed, in bytes.
+    fn settle<'a>(&mut self, hints: impl IntoIterator<Item = &'a (u16, Tag)>) -> u64 {
+        let mut bytes = 0;
+        for &(slot, tag) in hints {
+            for place in self.index.candidates(slot, tag) {
+                let header = self.header(place);
+                if header.is_changed {
+                    bytes += census::entry_size(header.key_size as usize);
+                    item::clear_changed(self.arena.item_mut(place));
+                }
+            }
         }
+        bytes
     }
 
     /// A bucket's keys from a place on, or from its beginning, until so many pages are full; and where the rest begins.
@@ -215,20 +277,39 @@ impl Store {
     ) -> Result<Vec<Location>, EngineError> {
         let mut writer = Writer::new(append);
         for (slot, key) in &changes.gone {
-            // Who came back is marked as changed.
-            if self.peek(*slot, key).is_none() && !planted(Bug::TombstoneForgotten) {
-                writer.gone(*slot, key)?;
-            }
+            self.tell_gone(&mut writer, *slot, key)?;
         }
-        for &(slot, tag) in &changes.hints {
-            for place in self.index.candidates(slot, tag) {
-                let header = self.header(place);
-                if header.is_changed {
-                    writer.there(slot, self.key(place), &header)?;
-                }
-            }
+        for &hint in &changes.hints {
+            self.tell_changed(&mut writer, hint)?;
         }
         writer.finish()
+    }
+
+    /// Unless it is back: then it is marked as changed.
+    fn tell_gone(
+        &self,
+        writer: &mut Writer<'_, '_>,
+        slot: u16,
+        key: &[u8],
+    ) -> Result<(), EngineError> {
+        if self.peek(slot, key).is_none() && !planted(Bug::TombstoneForgotten) {
+            writer.gone(slot, key)?;
+        }
+        Ok(())
+    }
+
+    fn tell_changed(
+        &self,
+        writer: &mut Writer<'_, '_>,
+        (slot, tag): (u16, Tag),
+    ) -> Result<(), EngineError> {
+        for place in self.index.candidates(slot, tag) {
+            let header = self.header(place);
+            if header.is_changed {
+                writer.there(slot, self.key(place), &header)?;
+            }
+        }
+        Ok(())
     }
 
     /// The list of pages of these slots' buckets, for a checkpoint to keep.
@@ -313,6 +394,11 @@ impl Store {
     /// Whether this is a page of these slots that a checkpoint needs.
     pub fn has_page(&self, slots: &Range<u16>, page: Location) -> bool {
         self.census.has_page(slots, page)
+    }
+
+    /// Whether this is a page of a base that is not whole yet.
+    pub fn is_drafted(&self, page: Location) -> bool {
+        self.census.draft.as_ref().is_some_and(|draft| draft.pages.contains(&page))
     }
 
     /// Pages in this segment that are not `sound` are superfluous once what they say was written anew,

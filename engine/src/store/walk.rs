@@ -42,19 +42,18 @@ impl Store {
         Rank(Tag::of(self.hash(key)).number())
     }
 
-    /// The keys of a slot whose values lie in one segment of the log, with their versions and homes.
-    pub fn homes_in(
+    /// As `keys_from`, with the versions of the keys and where the log has their values.
+    pub fn homes_from(
         &self,
         slot: u16,
-        segment: u32,
-    ) -> impl Iterator<Item = (&[u8], u64, (Location, u32))> {
-        let here = self.index.places(slot).filter_map(move |place| {
+        first: Rank,
+    ) -> impl Iterator<Item = (Rank, &[u8], u64, (Location, u32))> {
+        let words = self.index.words_from(slot, Tag::from_number(first.0));
+        words.filter(|_| self.tier == Tier::BackedByLog).map(|(tag, place)| {
             let header = self.header(place);
             let Home { location, operation } = header.home;
-            let is_here = location.segment == segment;
-            is_here.then(|| (self.key(place), header.version, (location, operation)))
-        });
-        here.filter(|_| self.tier == Tier::BackedByLog)
+            (Rank(tag.number()), self.key(place), header.version, (location, operation))
+        })
     }
 
     /// What a key counts in `live`, if the index refers to this place for it.

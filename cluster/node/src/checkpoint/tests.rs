@@ -63,13 +63,34 @@ fn a_large_shard_is_written_in_small_steps() {
 fn a_large_hash_slot_is_written_anew_in_small_steps_and_seldom() {
     runtime::block_on(async {
         let node = node_with_a_large_shard(1).await;
-        checkpoint(&node).await;
-        let (all, longest) = checkpoint(&node).await;
-        assert!(1 << 20 <= all, "{all} bytes are no large slot");
-        assert!(longest <= all / 5, "{longest} of {all} bytes were written while everybody waited");
+        for _ in ["a delta", "a base"] {
+            let (all, longest) = checkpoint(&node).await;
+            assert!(1 << 20 <= all, "{all} bytes are no large slot");
+            assert!(longest <= all / 5, "{longest} of {all} bytes were written in one step");
+        }
         set(&node, 0..40, 1).await;
         assert!(16 * 32 * 1024 < checkpoint(&node).await.0, "more than sixteen pages");
         assert_eq!(checkpoint(&node).await.0, 0);
+    });
+}
+
+/// Goal: what is written while a checkpoint is taken is a reason for the next one, and its own records are none.
+/// Method: it stands still behind its mark while a client writes.
+#[test]
+fn what_is_written_during_a_checkpoint_is_left_to_replay() {
+    runtime::block_on(async {
+        let node = node_with_a_large_shard(25).await;
+        let weight = || node.engine.borrow().replay_weight();
+        let mut checkpoint = pin!(node.checkpoint(Plan::default()));
+        assert!(
+            poll_fn(|context| Poll::Ready(checkpoint.as_mut().poll(context))).await.is_pending()
+        );
+        let before = weight();
+        set(&node, 0..10, 25).await;
+        let meanwhile = weight() - before;
+        checkpoint.await;
+        // Their two chunks are not told from others.
+        assert!((meanwhile..=meanwhile + 8_192).contains(&weight()), "{} of {meanwhile}", weight());
     });
 }
 

@@ -52,7 +52,8 @@ fn it_knows_what_there_is() {
     segments.add(10);
     segments.mark_recycled(9);
     assert!(segments.fresh().eq([8, 10]));
-    assert!(segments.claimed().eq((3..=6).map(|segment| (segment, SIZE))));
+    assert!(segments.claimed(0).eq((3..=6).map(|segment| (segment, SIZE))));
+    assert_eq!((segments.claimed(5).count(), segments.claimed_bytes()), (2, 4 * SIZE));
     assert!(segments.used().eq(3..=7) && segments.newest().eq([7, 6, 5, 4]));
     assert_eq!((segments.count(), segments.free_count(), segments.bytes()), (10, 2, 1_000));
     assert_eq!((segments.frontier(), segments.size_min(), segments.room()), (7, SIZE, u64::MAX));

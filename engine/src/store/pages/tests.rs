@@ -45,15 +45,17 @@ enum Step {
         taken: usize,
         rebase: u64,
     },
-    /// The same, after slices of one key each, before each of which something else happens; some are refused.
-    Slices(Vec<(u8, Step)>),
+    /// The same, after slices of one key each, before each of which something else happens; some are refused. Whether
+    /// all bases are due.
+    Slices(Vec<(u8, Step)>, bool),
 }
 
 fn any_step() -> impl Strategy<Value = (u8, Step)> {
     let write = (prop_oneof![0_usize..4, Just(1000)], 0_u64..3000)
         .prop_map(|(taken, rebase)| (0, Step::Write { taken, rebase }));
-    let slices = prop::collection::vec(any_change(), 0..40).prop_map(|all| (0, Step::Slices(all)));
-    prop_oneof![26 => any_change(), 3 => write, 1 => slices]
+    let slices = (prop::collection::vec(any_change(), 0..40), any::<bool>())
+        .prop_map(|(all, are_due)| (0, Step::Slices(all, are_due)));
+    prop_oneof![26 => any_change(), 3 => write, 2 => slices]
 }
 
 fn any_change() -> impl Strategy<Value = (u8, Step)> {
@@ -174,9 +176,9 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
                 pages.check(store);
             }
         }
-        Step::Slices(changes) => {
+        Step::Slices(changes, are_due) => {
             let all = 0..SLOT_COUNT;
-            store.replace_pages(1_000_000, |_| false);
+            store.replace_pages(1_000_000, |_| !are_due);
             store.choose_bases(Allowance { room: u64::MAX, usual: u64::MAX, is_short: false });
             for (count, (name, change)) in (0..).zip(changes) {
                 self::step(store, pages, 10_000 + 40 * number + count, &[name % 40, b'k'], change);
@@ -239,10 +241,36 @@ fn a_slice_counts_until_it_is_lost() {
     store.choose_bases(Allowance { room: u64::MAX, usual: 0, is_short: false });
     let whole = store.change_bytes();
     let slice = store.write_slice(&SHARDS[0], 0, &mut |page| Ok(pages.add(page))).unwrap();
-    assert_eq!(store.change_bytes(), whole - slice);
+    assert_eq!(store.change_bytes(), whole - slice.unwrap());
     pages.0.values_mut().for_each(Vec::clear);
     store.replace_pages(1_000_000, |_| false);
-    while store.write_slice(&SHARDS[0], 0, &mut |page| Ok(pages.add(page))).unwrap() != 0 {}
+    while store.write_slice(&SHARDS[0], 0, &mut |page| Ok(pages.add(page))).unwrap().is_some() {}
+    pages.check(&store);
+}
+
+/// Goal: slices of changes come to an end however fast keys change, and what they have told needs no room any more.
+/// Method: between two of them more keys come than a page has.
+#[test]
+fn slices_outrun_those_who_write() {
+    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    let mut numbers = 0_u32..;
+    let mut put = |store: &mut Store, count| {
+        for number in numbers.by_ref().take(count) {
+            store.put_away(0, &(number << 8).to_le_bytes(), 0, 1, 0, place(1));
+        }
+    };
+    put(&mut store, 40_000);
+    let mut slice_count = 0;
+    while store.write_slice(&SHARDS[0], 1, &mut |page| Ok(pages.add(page))).unwrap().is_some() {
+        // Of keys with one tag, all are told with the first.
+        let count = store.change_bytes() / census::entry_size(4);
+        assert!(store.change_count().abs_diff(count as usize) < 100, "{count} are counted");
+        put(&mut store, 5_000);
+        slice_count += 1;
+        assert!(slice_count < 20, "there is no end to it");
+    }
+    assert!(store.change_count() <= 10_000, "{} are left", store.change_count());
+    assert!(pages.write(&mut store, usize::MAX, 0));
     pages.check(&store);
 }
 

@@ -3,6 +3,7 @@
 use evenkeel_engine::disk::memory::{MemoryDisk, SECTOR_SIZE};
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 use evenkeel_engine::scrub::{Look, Lost, Pass};
+use evenkeel_engine::store::Rank;
 use evenkeel_engine::{Event, Piece, compaction};
 
 use super::{Journal, Keeper, SEGMENT_SIZE, SHARDS, Work, expected, shard_of, slot_of};
@@ -152,7 +153,16 @@ impl Keeper {
     }
 
     fn find_lost(&self, look: &Look) -> Vec<Lost> {
-        (0..100).flat_map(|slot| look.lost_in(&self.store, slot)).collect()
+        let mut lost = Vec::new();
+        for slot in 0..100 {
+            let mut next = Some(Rank::default());
+            while let Some(first) = next {
+                let (some, rest) = look.lost_in(&self.store, (slot, first), 1);
+                lost.extend(some);
+                next = rest;
+            }
+        }
+        lost
     }
 
     /// Gets a value from the journal.
