@@ -101,6 +101,8 @@ pub enum Bug {
     EvaluatedTooEarly,
     /// A write that may have to be tried again lets those behind it on its connection pass.
     UnsurePlaceCounts,
+    /// An entry that no client has asked for says how late it is, and its leader does not listen.
+    OwnTimeUnheard,
     /// `laggard`: what is written while somebody is sent a state may be forgotten before he asks for it.
     StateIsNeverEnough,
     /// `lead`: a key whose time is over is served until somebody removes it.
@@ -156,6 +158,7 @@ impl Bug {
         Bug::ReadUnsaysRead,
         Bug::EvaluatedTooEarly,
         Bug::UnsurePlaceCounts,
+        Bug::OwnTimeUnheard,
         Bug::StateIsNeverEnough,
         Bug::ExpiredKeyServed,
     ];
@@ -209,6 +212,7 @@ impl Bug {
             Bug::ReadUnsaysRead => "read-unsays-read",
             Bug::EvaluatedTooEarly => "evaluated-too-early",
             Bug::UnsurePlaceCounts => "unsure-place-counts",
+            Bug::OwnTimeUnheard => "own-time-unheard",
             Bug::StateIsNeverEnough => "state-is-never-enough",
             Bug::ExpiredKeyServed => "expired-key-served",
         }

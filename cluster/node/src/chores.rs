@@ -1,152 +1,45 @@
 //! What a node does now and then: expiry, watermarks, and bringing the voters in line with the map.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use evenkeel_core::consensus::{Configuration, Consensus, Input, ReplicaId, Slot};
+use evenkeel_core::consensus::{Configuration, Input, ReplicaId};
 use evenkeel_core::placement::{MapError, PlacementMap};
-use evenkeel_engine::batch::BatchBuilder;
-use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
-use evenkeel_engine::store::Due;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::MapReply;
 use evenkeel_wire::reply::Reply;
 
-use crate::clock::Moment;
-use crate::entry::{CONDITION_COUNT_MAX, Leading, SessionStamp, WriteContext};
+use crate::expiry::Walk;
 use crate::genesis::placement_voters;
-use crate::group::{Group, PLACEMENT_GROUP, group_of};
-use crate::lead::{Attempt, Proposal};
+use crate::group::{PLACEMENT_GROUP, group_of};
 use crate::node::Node;
 use crate::operate::stale;
 use crate::request::NotHere;
 
 const CHORES_PAUSE: Duration = Duration::from_millis(50);
-/// Between two turns of expiry while there is more to do.
-const EXPIRY_PAUSE: Duration = Duration::from_millis(2);
-/// After so many, other chores have their turn.
-const EXPIRY_TURNS_MAX: usize = 16;
-/// How many expired keys one turn looks at. All of them may be one shard's, which deletes them in one entry.
-const EXPIRED_COUNT_MAX: usize = 4096;
-/// How many bytes their names may have, which stand there twice.
-const EXPIRED_BYTES_PER_ENTRY_MAX: usize = RECORD_PAYLOAD_SIZE_MAX / 4;
-
-const _: () = assert!(EXPIRED_COUNT_MAX <= CONDITION_COUNT_MAX);
 
 impl Node {
     /// Runs for as long as the node.
     pub(crate) async fn run_chores(self: Rc<Node>) {
-        let (mut passed, mut pause) = (Due::default(), CHORES_PAUSE);
+        let (mut walk, mut is_more) = (Walk::default(), false);
         loop {
-            runtime::sleep(pause).await;
+            if !is_more {
+                runtime::next_beat(CHORES_PAUSE).await;
+            }
             if self.closing.get() {
                 return;
             }
             self.engine.borrow_mut().tick();
             self.overflow.tick(runtime::clock::monotonic_us());
-            pause = self.expire(&mut passed).await;
+            is_more = self.expire(&mut walk).await;
             if !self.stopping.get() {
                 (0..self.groups.len() as u32).for_each(|group| self.reconcile(group));
                 self.note_moves();
                 self.notice_removal();
                 self.clear_out();
+                self.share_history();
             }
         }
-    }
-
-    /// Many keys may be over at once: they go in small steps, with requests in between. Returns how long that can rest.
-    async fn expire(self: &Rc<Node>, passed: &mut Due) -> Duration {
-        for _ in 0..EXPIRY_TURNS_MAX {
-            if self.closing.get() {
-                break; // Nothing may be appended to a log that is being closed.
-            }
-            let more_in_cache = self.expire_cache();
-            let more_in_default = self.expire_default(passed);
-            if !more_in_cache && !more_in_default {
-                return CHORES_PAUSE;
-            }
-            runtime::sleep(EXPIRY_PAUSE).await;
-        }
-        Duration::ZERO
-    }
-
-    /// Deletes what has expired in the shards this node leads, through the log: a replica must not
-    /// judge by its own clock.
-    /// Whether there may be more of them.
-    ///
-    /// Others' shards may have left any number of keys here that are longer overdue. Where a whole look has
-    /// found nothing else, the next one goes on behind it (`passed`), until there is nothing more.
-    fn expire_default(self: &Rc<Node>, passed: &mut Due) -> bool {
-        let times_ms = self.times_of_led();
-        let latest_ms = times_ms.iter().copied().max().unwrap_or_default();
-        let mut expired: BTreeMap<u32, Vec<Bytes>> = BTreeMap::new();
-        let (mut looked_at, mut proposed, mut is_ahead, mut last) = (0, 0, false, *passed);
-        {
-            let store = self.store.borrow();
-            for due in store.due(*passed, latest_ms).take(EXPIRED_COUNT_MAX) {
-                (looked_at, last) = (looked_at + 1, due);
-                let group = group_of(due.slot(), self.config.cluster.shard_count);
-                if times_ms[group as usize] < due.time_ms() {
-                    continue; // Another node's, or not over by its own time.
-                }
-                let keys = expired.entry(group).or_default();
-                let names = store.keys_due(due).take(EXPIRED_COUNT_MAX - keys.len());
-                keys.extend(names.map(Bytes::copy_from_slice));
-            }
-        }
-        let is_whole = looked_at == EXPIRED_COUNT_MAX;
-        if !is_whole {
-            *passed = Due::default(); // That was all. This node may lead other shards by now.
-        } else if expired.is_empty() {
-            *passed = last;
-        }
-        if expired.is_empty() {
-            return is_whole;
-        }
-        let size = |keys: &Vec<Bytes>| keys.iter().map(Bytes::len).sum::<usize>();
-        let is_more =
-            is_whole || expired.values().any(|keys| EXPIRED_BYTES_PER_ENTRY_MAX < size(keys));
-        for (number, keys) in expired {
-            let mut group = self.groups[number as usize].borrow_mut();
-            if group.machine.applied < group.expiring {
-                is_ahead = true; // These may be the same.
-                continue;
-            }
-            // Only what no pending write is about to change.
-            let keys = keys.into_iter().filter(|key| group.overlay.newest(key).is_none());
-            let mut left = EXPIRED_BYTES_PER_ENTRY_MAX;
-            let fits = |key: &Bytes| {
-                let fits = key.len() <= left;
-                left = left.saturating_sub(key.len());
-                fits
-            };
-            let keys: Vec<Bytes> = keys.take_while(fits).collect();
-            let payload = expiry_payload(group.leading, &keys, times_ms[number as usize]);
-            if !keys.is_empty() && !self.is_out_of_room() {
-                proposed += keys.len();
-                if let Attempt::Proposed { fate, .. } = self.propose_unattended(&mut group, payload)
-                    && group.machine.applied < fate
-                {
-                    group.expiring = fate;
-                    keys.iter().for_each(|key| group.overlay.will_vanish(key, fate));
-                }
-            }
-        }
-        is_more && (0 < proposed || is_ahead)
-    }
-
-    /// By group, how late it is in those that this node leads; 0 in all others.
-    fn times_of_led(&self) -> Vec<u64> {
-        let now = Moment::now();
-        let time_ms = |group: &RefCell<Group>| {
-            let group = group.borrow();
-            // Without a lease, too: who was deposed proposes in vain.
-            if group.is_leader() { group.clock.time_ms(now) } else { 0 }
-        };
-        self.groups.iter().map(time_ms).collect()
     }
 
     /// Moves a led group's voters one step towards what the map says.
@@ -155,24 +48,24 @@ impl Node {
         if !group.is_leader() || group.installing {
             return;
         }
-        let wanted = {
-            let map = self.map.borrow();
-            match number {
-                PLACEMENT_GROUP => placement_voters(&map),
-                shard => map.shards()[shard as usize - 1].voters.clone(),
+        let next = {
+            let (map, current) = (self.map.borrow(), group.core.configuration());
+            let wanted = match number {
+                PLACEMENT_GROUP => &placement_voters(&map),
+                shard => &map.shards()[shard as usize - 1].voters,
+            };
+            if current == wanted {
+                return;
             }
+            let state = |voter| match map.node(voter) {
+                None => Presence::Lost,
+                Some(_) if voter == self.replica => Presence::There,
+                Some(node) if self.peers.is_connected(&node.name) => Presence::There,
+                Some(_) => Presence::Away,
+            };
+            next_voters(current, wanted, self.replica, state)
         };
-        let current = group.core.status().configuration;
-        if current == wanted {
-            return;
-        }
-        let state = |voter| match self.map.borrow().node(voter) {
-            None => Presence::Lost,
-            Some(_) if voter == self.replica => Presence::There,
-            Some(node) if self.peers.is_connected(&node.name) => Presence::There,
-            Some(_) => Presence::Away,
-        };
-        if let Some(next) = next_voters(&current, &wanted, self.replica, state) {
+        if let Some(next) = next {
             let id = group.next_proposal();
             self.step_group(&mut group, Input::Reconfigure(id, next));
             group.proposed = None; // Refused or not, the next turn looks again.
@@ -217,24 +110,6 @@ impl Node {
         self.step(group, Input::Transfer(None));
         NotHere::Damaged
     }
-
-    /// Proposes something nobody waits for.
-    fn propose_unattended(self: &Rc<Node>, group: &mut Group, payload: Bytes) -> Attempt<Slot> {
-        self.propose(group, Proposal::of(payload))
-    }
-}
-
-/// One entry that deletes keys which are over by `now_ms`, each only if it still is what it was: an
-/// absent key has version 0, and so has one that is over. The entry's own time makes them absent, and
-/// the operations then remove what is left of them.
-fn expiry_payload(evaluated_in: Leading, keys: &[Bytes], now_ms: u64) -> Bytes {
-    let conditions = keys.iter().map(|key| (&key[..], 0)).collect();
-    let session = SessionStamp::default();
-    let context =
-        WriteContext { evaluated_in, time_ms: now_ms, session, reply: b"+OK\r\n", conditions };
-    let mut batch = BatchBuilder::new(&context.encode());
-    keys.iter().for_each(|key| batch.delete(key));
-    batch.finish()
 }
 
 /// Whether a replica can be counted on.
@@ -276,118 +151,7 @@ fn next_voters(
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_core::consensus::Role;
-    use evenkeel_core::placement::slots;
-    use evenkeel_engine::Location;
-    use evenkeel_engine::disk::memory::MemoryDisk;
-
     use super::*;
-    use crate::common;
-
-    /// Goal: keys end in the shards that this node leads, whatever others' shards have left behind here.
-    /// Method: more leftovers than one look takes in, all longer overdue, in a shard that it does not lead.
-    #[test]
-    fn leftovers_are_not_in_the_way_of_expiry() {
-        runtime::block_on(async {
-            let config = common::config(&common::cluster(1, 2), 0);
-            let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
-            common::serving(&[&node]).await;
-            let group = |key: &str| node.group_of(slots::slot(key.as_bytes()));
-            let keys = |number| {
-                (0..).map(|index| format!("{index}")).filter(move |key| group(key) == number)
-            };
-            node.groups[2].borrow_mut().role = Role::Follower { leader: None };
-            for key in keys(2).take(3 * EXPIRED_COUNT_MAX) {
-                let (key, home) = (key.as_bytes(), Some((Location::default(), 0)));
-                node.store.borrow_mut().put(slots::slot(key), key, b"", 1, 1, home);
-            }
-            for key in keys(1).take(3) {
-                assert_eq!(common::run(&node, &["SET", &key, "v", "PX", "1"]).await, Reply::OK);
-            }
-            let gone = async {
-                while 3 * EXPIRED_COUNT_MAX < node.store.borrow().len() {
-                    runtime::sleep(Duration::from_millis(5)).await;
-                }
-            };
-            runtime::timeout(Duration::from_secs(10), gone).await.expect("they are deleted");
-        });
-    }
-
-    /// Alone, with one shard, and so many keys of one `{tag}` that are long over; their names have so many bytes.
-    async fn node_with_overdue(count: usize, size: usize) -> Rc<Node> {
-        let config = common::config(&common::cluster(1, 1), 0);
-        let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
-        common::serving(&[&node]).await;
-        for key in (0..count).map(|index| format!("{{tag}}{index:size$}")) {
-            let (key, home) = (key.as_bytes(), Some((Location::default(), 0)));
-            node.store.borrow_mut().put(slots::slot(key), key, b"", 1, 1, home);
-        }
-        node
-    }
-
-    /// Goal: one shard keeps up with as many keys as all of them do. Method: what one turn proposes, and whether it asks
-    /// for the next one.
-    #[test]
-    fn nothing_that_is_over_waits_for_the_next_round() {
-        for (count, size, is_more) in [(4_000, 8, false), (100, 4_000, true)] {
-            runtime::block_on(async {
-                let node = node_with_overdue(count, size).await;
-                assert_eq!(node.expire_default(&mut Due::default()), is_more);
-                let last = node.groups[1].borrow().expiring;
-                while node.groups[1].borrow().machine.applied < last {
-                    runtime::yield_now().await;
-                }
-                assert!(is_more || node.store.borrow().is_empty());
-            });
-        }
-    }
-
-    /// Goal: expiry does not rest while keys are over. Method: more of them than a round takes, twice over, since the node
-    /// does its own chores beside.
-    #[test]
-    fn expiry_rests_when_all_is_done() {
-        runtime::block_on(async {
-            let node = node_with_overdue(0, 0).await;
-            for key in (0..200_000_u32).map(u32::to_le_bytes) {
-                node.cache.borrow_mut().put(slots::slot(&key), &key, b"", 1, 1, None);
-            }
-            while node.expire(&mut Due::default()).await != CHORES_PAUSE {}
-            assert!(node.cache.borrow().is_empty());
-        });
-    }
-
-    /// Goal: a node that stops while keys expire closes its log. Method: an append would end this very process.
-    #[test]
-    fn expiry_ends_with_its_node() {
-        runtime::block_on(async {
-            let node = node_with_overdue(10, 8).await;
-            runtime::either(node.stop(), node.expire(&mut Due::default())).await;
-            assert_eq!(node.store.borrow().len(), 10);
-        });
-    }
-
-    /// Goal: keys with long names end like others. Method: as many at once as one entry could never hold, with one
-    /// `{tag}`, so that they are one shard's, and with one deadline.
-    #[test]
-    fn long_names_end_in_several_entries() {
-        runtime::block_on(async {
-            let config = common::config(&common::cluster(1, 1), 0);
-            let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
-            common::serving(&[&node]).await;
-            let end_ms = (node.time_ms(&node.groups[1].borrow()) + 400).to_string();
-            for index in 0..600 {
-                let key = format!("{{tag}}{index}{}", "n".repeat(4_000));
-                let set = ["SET", &key, "v", "PXAT", &end_ms];
-                assert_eq!(common::run(&node, &set).await, Reply::OK);
-            }
-            let gone = async {
-                while !node.store.borrow().is_empty() {
-                    runtime::sleep(Duration::from_millis(5)).await;
-                }
-            };
-            runtime::timeout(Duration::from_secs(10), gone).await.expect("they are deleted");
-        });
-    }
 
     fn voters(ids: &[u64]) -> Configuration {
         Configuration { voters: ids.iter().map(|id| ReplicaId(*id)).collect() }

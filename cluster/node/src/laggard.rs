@@ -192,6 +192,19 @@ impl Node {
         vouched.map_or(Slot(0), |(_, vouched)| vouched)
     }
 
+    /// Shares out among the groups with laggards what their histories may hold.
+    pub(crate) fn share_history(&self) {
+        let lagging = self.groups.iter().filter(|group| !group.borrow().laggards.is_empty());
+        let holds = |group: &Group| group.laggards.values().any(|one| one.held().is_some());
+        let (holders, others): (Vec<_>, Vec<_>) = lagging.partition(|group| holds(&group.borrow()));
+        for group in &holders {
+            group.borrow_mut().history.share(holders.len(), self.history_max());
+        }
+        for group in others {
+            group.borrow_mut().history.release(self.history_max());
+        }
+    }
+
     /// Of so many entries of each group it is remembered where they are.
     pub(crate) fn history_max(&self) -> usize {
         self.config.history_max / self.groups.len()

@@ -295,9 +295,7 @@ impl Node {
         }
         match self.write_proposal(group, &evaluated, (stamp, request.is_copy), now_ms) {
             Ok(proposal) => {
-                // What is evaluated next must not think that it is earlier.
-                group.clock.hear(now_ms, now().0);
-                let attempt = self.propose(group, proposal);
+                let attempt = self.propose_at(group, now_ms, proposal);
                 if planted(Bug::ReplyBeforeCommit) && matches!(attempt, Attempt::Proposed { .. }) {
                     return Attempt::Answered(evaluated.reply);
                 }
@@ -365,7 +363,8 @@ impl Node {
             // It never holds, which is what has the request tried again.
             conditions: vec![(b"", VERSION_OF_NONE)],
         };
-        self.propose(group, Proposal::of(BatchBuilder::new(&context.encode()).finish()))
+        let payload = BatchBuilder::new(&context.encode()).finish();
+        self.propose_at(group, now_ms, Proposal::of(payload))
     }
 
     /// A reply that rests on applied state alone: may it go out?
@@ -437,6 +436,19 @@ impl Node {
         {
             use_keys(&mut self.store.borrow_mut(), &command);
         }
+    }
+
+    /// Proposes an entry that says how late it is: what is evaluated next must not think that it is earlier.
+    pub(crate) fn propose_at(
+        self: &Rc<Node>,
+        group: &mut Group,
+        time_ms: u64,
+        proposal: Proposal<'_>,
+    ) -> Attempt<Slot> {
+        if !(planted(Bug::OwnTimeUnheard) && proposal.writes.is_empty()) {
+            group.clock.hear(time_ms, now().0);
+        }
+        self.propose(group, proposal)
     }
 
     pub(crate) fn propose(

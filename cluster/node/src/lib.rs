@@ -21,6 +21,7 @@ mod entry;
 mod errand;
 pub mod error;
 mod evaluate;
+mod expiry;
 mod forward;
 #[cfg(fuzzing)]
 pub mod fuzzing;

@@ -28,6 +28,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/ghost-chain-applied", "ghost-chain"),
     ("node/gone-client-awaited", "lonely-start"),
     ("node/mend-not-kept", "rot"),
+    ("node/own-time-unheard", "twitching-clock"),
     ("node/read-unsays-read", "tallies"),
     ("node/removed-lives-on", "readmit"),
     ("node/repeated-under-new-number", "asked-twice"),
