@@ -194,7 +194,8 @@ impl Look {
     /// Whether less was found than the index refers to.
     pub fn is_short(&self, store: &Store) -> bool {
         let live = store.live().get(&self.segment).map_or(0, |live| live.bytes);
-        !self.is_open && self.live < live
+        let drafted = store.drafted().iter().filter(|page| page.segment == self.segment);
+        !self.is_open && self.live < live + drafted.map(|page| u64::from(page.size)).sum::<u64>()
     }
 
     /// Whether something may be missing: then each slot is to be asked for what is `lost_in` it.
@@ -244,7 +245,7 @@ fn live_in(
     match record.kind {
         RecordKind::State => return 0,
         RecordKind::Page => {
-            let is_needed = store.has_page(slots, location) || store.is_drafted(location);
+            let is_needed = store.has_page(slots, location) || store.drafted().contains(&location);
             return if is_needed { u64::from(location.size) } else { 0 };
         }
         RecordKind::Entry | RecordKind::Item | RecordKind::Moved => (),
@@ -260,3 +261,6 @@ fn live_in(
     }
     live
 }
+
+#[cfg(test)]
+mod tests;

@@ -12,6 +12,7 @@ use evenkeel_wire::reply::Reply;
 use crate::expiry::Walk;
 use crate::genesis::placement_voters;
 use crate::group::{PLACEMENT_GROUP, group_of};
+use crate::history::HELD_COUNT_MAX;
 use crate::node::Node;
 use crate::operate::stale;
 use crate::request::NotHere;
@@ -37,7 +38,7 @@ impl Node {
                 self.note_moves();
                 self.notice_removal();
                 self.clear_out();
-                self.share_history();
+                self.bound_histories(HELD_COUNT_MAX);
             }
         }
     }

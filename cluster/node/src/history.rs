@@ -9,16 +9,14 @@ use evenkeel_core::consensus::Slot;
 use evenkeel_engine::Location;
 
 /// For somebody who will need them, more are remembered than usual, but of all groups of a node no more than this:
-/// 192 MiB. Who takes a state while more than its share of that is written has to begin anew.
-const HELD_COUNT_MAX: usize = 16 << 20;
+/// 192 MiB. Who takes a state while more than that is written has to begin anew.
+pub(crate) const HELD_COUNT_MAX: usize = 16 << 20;
 
 /// See the module's text. The places are those of consecutive slots.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     first: Slot,
     places: VecDeque<Location>,
-    /// So many other groups hold theirs for somebody, too.
-    rival_count: usize,
 }
 
 impl History {
@@ -33,9 +31,8 @@ impl History {
         if slot.0 != self.first.0 + self.places.len() as u64 {
             self.places.clear(); // A snapshot took the place of what came between.
         }
-        let held_max = self.held_max();
         let is_held = |count: usize| {
-            count < held_max && held.is_some_and(|held| held.0 + count as u64 <= slot.0)
+            count < HELD_COUNT_MAX && held.is_some_and(|held| held.0 + count as u64 <= slot.0)
         };
         while count_max <= self.places.len() && !is_held(self.places.len()) {
             if self.places.pop_front().is_none() {
@@ -46,16 +43,8 @@ impl History {
         self.first = Slot(slot.0 + 1 - self.places.len() as u64);
     }
 
-    /// It is one of so many groups that hold more than `count_max` for somebody.
-    pub(crate) fn share(&mut self, holder_count: usize, count_max: usize) {
-        let before = std::mem::replace(&mut self.rival_count, holder_count - 1);
-        if before < self.rival_count {
-            self.release(count_max.max(self.held_max()));
-        }
-    }
-
-    fn held_max(&self) -> usize {
-        HELD_COUNT_MAX / (self.rival_count + 1)
+    pub(crate) fn len(&self) -> usize {
+        self.places.len()
     }
 
     /// Nobody needs more than so many any more.
@@ -104,22 +93,6 @@ mod tests {
         assert_eq!(offsets(&history, 9), [9]);
         history.push(Slot(10), place(10), 0, None);
         assert_eq!(offsets(&history, 9), [], "nothing is to be remembered");
-    }
-
-    /// Goal: what a node holds does not grow with the number of its groups that lag. Method: a share of four places.
-    #[test]
-    fn groups_share_what_may_be_held() {
-        let mut history = History::default();
-        let push =
-            |history: &mut History, slot| history.push(Slot(slot), place(slot), 2, Some(Slot(1)));
-        (1..=6).for_each(|slot| push(&mut history, slot));
-        history.share(HELD_COUNT_MAX / 4, 2);
-        assert_eq!((offsets(&history, 2), offsets(&history, 3)), (vec![], vec![3, 4, 5, 6]));
-        push(&mut history, 7);
-        assert_eq!((offsets(&history, 3), offsets(&history, 4)), (vec![], vec![4, 5, 6, 7]));
-        history.share(1, 2);
-        push(&mut history, 8);
-        assert_eq!(offsets(&history, 4).len(), 5);
     }
 
     /// Goal: what is written while somebody takes a state is there when he asks for it. Method: room for two, and

@@ -11,7 +11,7 @@
 //! **Invariant.** From the moment on at which a state is taken until its receiver has all that was written
 //! behind it, the log gives nothing back of that, unless clients are refused for want of room.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -192,16 +192,15 @@ impl Node {
         vouched.map_or(Slot(0), |(_, vouched)| vouched)
     }
 
-    /// Shares out among the groups with laggards what their histories may hold.
-    pub(crate) fn share_history(&self) {
-        let lagging = self.groups.iter().filter(|group| !group.borrow().laggards.is_empty());
-        let holds = |group: &Group| group.laggards.values().any(|one| one.held().is_some());
-        let (holders, others): (Vec<_>, Vec<_>) = lagging.partition(|group| holds(&group.borrow()));
-        for group in &holders {
-            group.borrow_mut().history.share(holders.len(), self.history_max());
-        }
-        for group in others {
-            group.borrow_mut().history.release(self.history_max());
+    /// If the histories of all groups with laggards have more than so many places, the longest is given up: without its
+    /// beginning none of it is of use.
+    pub(crate) fn bound_histories(&self, count_max: usize) {
+        let lagging = || self.groups.iter().filter(|group| !group.borrow().laggards.is_empty());
+        let len = |group: &&RefCell<Group>| group.borrow().history.len();
+        if count_max < lagging().map(|group| len(&group)).sum() {
+            let mut group = lagging().max_by_key(len).expect("one has places").borrow_mut();
+            group.laggards.values().for_each(|laggard| laggard.held.set(None));
+            group.history.release(self.history_max());
         }
     }
 
@@ -238,11 +237,44 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_core::placement::slots;
     use evenkeel_engine::disk::memory::MemoryDisk;
     use evenkeel_wire::reply::Reply;
 
     use super::*;
     use crate::common;
+    use crate::config::NodeConfig;
+
+    /// Goal: what a node holds for laggards does not grow with the number of its groups, and no more of them pay for that
+    /// than must. Method: two shards with somebody who needs everything.
+    #[test]
+    fn the_longest_history_is_given_up() {
+        runtime::block_on(async {
+            let config = NodeConfig { history_max: 0, ..common::config(&common::cluster(1, 2), 0) };
+            let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+            common::serving(&[&node]).await;
+            let set = async |number: u32, count| {
+                let mut keys = (0..).map(|key| format!("{key}"));
+                let key = keys.find(|key| node.group_of(slots::slot(key.as_bytes())) == number);
+                for _ in 0..count {
+                    common::run(&node, &["SET", key.as_ref().unwrap(), "v"]).await;
+                }
+            };
+            for (number, count) in [(1, 10), (2, 20)] {
+                set(number, 1).await; // Its session is open.
+                let laggard = Rc::new(Laggard::default());
+                laggard.takes_state(node.groups[number as usize].borrow().machine.applied);
+                node.groups[number as usize].borrow_mut().laggards.insert(ReplicaId(9), laggard);
+                set(number, count).await;
+            }
+            let lens = || [1, 2].map(|number| node.groups[number].borrow().history.len());
+            node.bound_histories(30);
+            assert_eq!(lens(), [10, 20]);
+            node.bound_histories(29);
+            set(2, 5).await;
+            assert_eq!(lens(), [10, 0]);
+        });
+    }
 
     /// Goal: who lags all the time holds back what it lacks, and not all that was written since it began to. Method: one
     /// key is written over and over, by rounds that end with a checkpoint; the laggard is one round behind.

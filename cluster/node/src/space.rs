@@ -36,8 +36,13 @@ impl Node {
     /// Runs for as long as the node.
     pub(crate) async fn run_compaction(self: Rc<Node>) {
         let (mut pause, mut planner) = (PAUSE, Planner::default());
+        let mut has_cycled = false;
         loop {
-            runtime::next_beat(pause).await;
+            match std::mem::take(&mut has_cycled) {
+                // All of the pause: in a full log that is when clients have room to write.
+                true => runtime::sleep(pause).await,
+                false => runtime::next_beat(pause).await,
+            }
             self.wait_for_pins().await;
             if self.stopping.get() {
                 return;
@@ -76,6 +81,7 @@ impl Node {
             // Large values leave ends of segments that look like room to be had, and are none.
             let is_in_vain = is_short && self.own_room() <= before;
             pause = if is_in_vain { PAUSE_MAX.min(2 * pause) } else { PAUSE };
+            has_cycled = true;
             self.note_cycle("has ended", &[]);
         }
     }

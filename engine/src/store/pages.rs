@@ -396,9 +396,9 @@ impl Store {
         self.census.has_page(slots, page)
     }
 
-    /// Whether this is a page of a base that is not whole yet.
-    pub fn is_drafted(&self, page: Location) -> bool {
-        self.census.draft.as_ref().is_some_and(|draft| draft.pages.contains(&page))
+    /// The pages of a base that is not whole yet: they will be needed, and are not in `live`.
+    pub fn drafted(&self) -> &[Location] {
+        self.census.draft.as_ref().map_or(&[], |draft| &draft.pages)
     }
 
     /// Pages in this segment that are not `sound` are superfluous once what they say was written anew,

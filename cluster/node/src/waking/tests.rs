@@ -102,6 +102,7 @@ fn what_changes_while_shards_wake_gives_no_segment_back() {
             assert_eq!(common::run(&node, &["SET", key, &value]).await, Reply::OK);
         }
         checkpoint(&node).await;
+        node.stopping.set(true); // So nothing is compacted.
         for key in keys(SHARD_COUNT).take(2_000) {
             assert_eq!(common::run(&node, &["SET", &key, "v"]).await, Reply::OK);
         }
