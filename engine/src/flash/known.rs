@@ -37,7 +37,7 @@ const BIT_COUNT: u32 = 3;
 
 const _: () = assert!(WORD_BITS + BIT_COUNT * u64::BITS.ilog2() <= MARK_BITS);
 
-/// Any number of keys in 4 MiB: whoever is among them is, and of others one in 600 if there are a million, one in 25
+/// Any number of keys in 4 MiB: whoever is among them is, and of others one in 600 if there are a million, one in 30
 /// if four. A Bloom filter that looks at one word for a key (Putze, Sanders, Singler, "Cache-, Hash- and Space-Efficient
 /// Bloom Filters", 2007).
 pub struct Crowd(Vec<u64>);
