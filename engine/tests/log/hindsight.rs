@@ -157,7 +157,7 @@ fn a_segment_that_looks_blank_is_kept_while_it_has_a_page() {
     assert!(events.contains(&Event::Read { ticket, result: Ok("page".into()) }), "{events:?}");
 }
 
-/// Goal: what one restart had to replay the next one has, too, until there is a checkpoint.
+/// Goal: what one restart had to replay the next one has, too; after a checkpoint, what lies behind its mark.
 #[test]
 fn a_restart_knows_what_it_has_replayed() {
     let mut first = Process::start(MemoryDisk::new());
@@ -168,7 +168,7 @@ fn a_restart_knows_what_it_has_replayed() {
     let mut second = Process::start(first.kill());
     assert_eq!(second.life.engine.replay_weight(), weight);
     second.checkpoint(Vec::new());
-    assert_eq!(second.life.engine.replay_weight(), 0);
+    assert_eq!(second.life.engine.replay_weight(), 10 + 256 + BLOCK_SIZE as u64);
 }
 
 /// Goal: nothing is written before the start of replay. Method: the segment in which that lies is lost.
