@@ -89,8 +89,8 @@ fn what_is_written_during_a_checkpoint_is_left_to_replay() {
         set(&node, 0..10, 25).await;
         let meanwhile = weight() - before;
         checkpoint.await;
-        // Their two chunks are not told from others.
-        assert!((meanwhile..=meanwhile + 8_192).contains(&weight()), "{} of {meanwhile}", weight());
+        // The blocks of their chunks, two at most, are not told from others.
+        assert!([0, 4_096, 8_192].contains(&(weight() - meanwhile)), "{} of {meanwhile}", weight());
     });
 }
 
