@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 use super::super::*;
 use crate::disk::memory::{MemoryDisk, finish};
 use crate::store::{Eviction, StoreOptions, Tier};
-use crate::{Identity, Options};
+use crate::{Checkpoint, Identity, Options};
 
 const SEGMENT: u64 = 64 * 1024;
 const SLOTS: Range<u16> = 0..64;
@@ -161,6 +161,18 @@ fn room_is_granted_if_less_than_half_of_what_is_stale_can_be_had_without() {
 
 /// Goal: a checkpoint is due after the same work for a restart, be that many records or large ones, and later with a
 /// large index.
+/// Goal: what waits for a pin is no garbage to be had, and what is spoiled too is left out once.
+#[test]
+fn segments_that_are_leaving_are_not_used() {
+    let Log { mut engine, store } = Log::new(6, 0);
+    let (_pin, start, upto) = (engine.pin(), engine.mark(), engine.durable());
+    engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: 0, victims: vec![1, 2] });
+    while engine.poll(&mut Context::from_waker(Waker::noop()), &mut Vec::new()).is_ready() {}
+    assert_eq!(engine.leaving_count(), 2);
+    let used = |spoiled| situation(&engine, &store, &spoiled, 0).used / SEGMENT;
+    assert_eq!([NONE, [2, 3].into()].map(used), [4, 3]);
+}
+
 #[test]
 fn a_replay_is_long_above_a_limit() {
     let count_until_long = |Log { mut engine, store }: Log, size| {
