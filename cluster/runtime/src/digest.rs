@@ -14,10 +14,16 @@ pub fn digest(state: u64, bytes: &[u8]) -> u64 {
         let [a, b, c, d] = [0, 1, 2, 3].map(|word: usize| u64::from_le_bytes(words[word]));
         [mix(first, a, b), mix(second, c, d)]
     };
-    let (pieces, rest) = bytes.as_chunks();
-    let mut last = [0; 32];
-    last[..rest.len()].copy_from_slice(rest);
-    let [first, second] = add(pieces.iter().fold([state, bytes.len() as u64], add), &last);
+    let lanes = bytes.as_chunks().0.iter().fold([state, bytes.len() as u64], add);
+    // The last piece overlaps those before: to fill one up with zeros would take longer than all the rest.
+    let [first, second] = match bytes.last_chunk() {
+        Some(last) => add(lanes, last),
+        None => {
+            let mut all = [0; 32];
+            all[..bytes.len()].copy_from_slice(bytes);
+            add(lanes, &all)
+        }
+    };
     mix(first, second, 0)
 }
 

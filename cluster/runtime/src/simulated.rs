@@ -14,11 +14,10 @@
 //! **Invariant.** Whatever happens is a function of the seed: every choice is drawn from a stream,
 //! every collection that is walked is ordered, and nothing reads the host.
 
-pub use self::executor::{NodeId, now_ns};
+pub use self::executor::{NodeId, now_ns, this_node};
 pub use self::nodes::{
     Failure, Kill, create_node, delays, failures, incarnation, is_running, kill, name,
     next_failure, pause, restart, resume, set_address, slow_down, supervisor, suspend, terminate,
-    this_node,
 };
 pub use self::run::{Run, run, run_keeping, seed};
 pub use self::timers::{schedule, sleep_true};

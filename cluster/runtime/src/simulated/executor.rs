@@ -10,8 +10,6 @@
 //!
 //! One task of madsim's runs all of this. madsim stays around it for what dependencies ask of the system:
 //! randomness, clocks, the seeds of std's hash maps.
-//!
-//! **Invariant.** A task is in `READY` once or not at all: its signal says which.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -19,21 +17,22 @@ use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use madsim::time::TimeHandle;
 
+pub(crate) use self::wake::{TaskId, Wakeup};
 use super::streams::{Moments, Purpose};
 use super::timers::{Action, Timers};
+
+mod wake;
 
 /// Time that a turn takes, in nanoseconds: from the first to the second.
 const TURN_NS: (u64, u64) = (50, 100);
 /// Who asks the system for the time finds a coarse clock, as of a kernel with 250 ticks a second; in nanoseconds.
 const SYSTEM_TICK_NS: u64 = 4_000_000;
-/// The place of the supervisor's main task, which is not among the others.
+/// The place of the supervisor's main task, which is the first there is.
 const MAIN: usize = 0;
 
 /// Names a simulated node.
@@ -50,14 +49,10 @@ impl fmt::Display for NodeId {
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
 
 thread_local! {
-    /// The places of those that want a turn.
-    static READY: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
     /// Nothing is asked for more often, so it is kept where that takes one instruction.
     static NOW_NS: Cell<u64> = const { Cell::new(0) };
     /// The same of the node whose turn it is.
     static THIS_NODE: Cell<NodeId> = const { Cell::new(NodeId(0)) };
-    /// Of the task that has its turn, or had the last one.
-    static THIS_TASK: RefCell<Option<Wakeup>> = const { RefCell::new(None) };
 }
 
 /// True time in nanoseconds since the run began.
@@ -66,93 +61,10 @@ pub fn now_ns() -> u64 {
     NOW_NS.get()
 }
 
-/// A waker that stays on this thread: to keep one takes no atomic instruction, and sockets and timers keep one at
-/// nearly every turn.
-#[derive(Clone)]
-pub(crate) struct Wakeup(Rc<Waker>);
-
-impl Wakeup {
-    pub(crate) fn of(context: &Context<'_>) -> Wakeup {
-        let own = THIS_TASK.with_borrow(|own| own.clone().filter(|own| own.is_of(context)));
-        own.unwrap_or_else(|| Wakeup(Rc::new(context.waker().clone())))
-    }
-
-    /// As `Waker::will_wake`.
-    pub(crate) fn is_of(&self, context: &Context<'_>) -> bool {
-        self.0.will_wake(context.waker())
-    }
-
-    pub(crate) fn wake(self) {
-        self.0.wake_by_ref();
-    }
-}
-
-/// Wakes one task. (Only this thread ever does, but a waker may be sent anywhere.)
-pub(crate) struct Signal {
-    place: usize,
-    state: AtomicU8,
-    is_aborted: AtomicBool,
-}
-
-const ASLEEP: u8 = 0;
-const AWAKE: u8 = 1;
-const RUNNING: u8 = 2;
-/// It was woken while it ran.
-const RESTLESS: u8 = 3;
-const OVER: u8 = 4;
-
-impl Signal {
-    /// Of a task that wants its first turn.
-    fn new(place: usize) -> Arc<Signal> {
-        let (state, is_aborted) = (AtomicU8::new(AWAKE), AtomicBool::new(false));
-        Arc::new(Signal { place, state, is_aborted })
-    }
-
-    fn state(&self) -> u8 {
-        self.state.load(Ordering::Relaxed)
-    }
-
-    fn set(&self, state: u8) {
-        self.state.store(state, Ordering::Relaxed);
-    }
-
-    /// The task is to be dropped at its next turn.
-    pub(crate) fn abort(self: &Arc<Signal>) {
-        self.is_aborted.store(true, Ordering::Relaxed);
-        self.wake_by_ref();
-    }
-
-    /// A turn has ended, and the task has not.
-    fn rest(&self) {
-        if self.state() == RESTLESS {
-            self.set(AWAKE);
-            enqueue(self.place);
-        } else {
-            self.set(ASLEEP);
-        }
-    }
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Signal>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Signal>) {
-        match self.state() {
-            ASLEEP => {
-                self.set(AWAKE);
-                enqueue(self.place);
-            }
-            RUNNING => self.set(RESTLESS),
-            _ => (),
-        }
-    }
-}
-
-fn enqueue(place: usize) {
-    // When the thread ends nobody gets a turn any more.
-    let _ended = READY.try_with(|ready| ready.borrow_mut().push(place));
+/// The node whose turn it is.
+#[inline]
+pub fn this_node() -> NodeId {
+    THIS_NODE.get()
 }
 
 /// One life of a node, as far as its tasks go.
@@ -167,9 +79,9 @@ pub(crate) struct Process {
     /// How often a task had to wait for that.
     delays: Cell<u64>,
     /// In the order in which they were made; some may be over.
-    tasks: RefCell<Vec<Arc<Signal>>>,
+    tasks: RefCell<Vec<TaskId>>,
     /// Those that wanted a turn while it was paused or busy.
-    waiting: RefCell<Vec<usize>>,
+    waiting: RefCell<Vec<TaskId>>,
 }
 
 impl Process {
@@ -189,7 +101,7 @@ impl Process {
     /// All its tasks are dropped, each at a turn of its own.
     pub(crate) fn end(&self) {
         self.is_dead.set(true);
-        self.tasks.take().iter().for_each(Wake::wake_by_ref);
+        self.tasks.take().into_iter().for_each(TaskId::wake);
     }
 
     pub(crate) fn pause(&self) {
@@ -198,7 +110,7 @@ impl Process {
 
     pub(crate) fn resume(&self) {
         self.is_paused.set(false);
-        self.waiting.take().into_iter().for_each(enqueue);
+        self.waiting.take().into_iter().for_each(TaskId::enqueue);
     }
 
     pub(crate) fn slow_down(&self, turn_ns: u64) {
@@ -213,84 +125,80 @@ impl Process {
     fn end_turn(&self) {
         self.is_busy.set(false);
         if !self.is_paused.get() {
-            self.waiting.take().into_iter().for_each(enqueue);
+            self.waiting.take().into_iter().for_each(TaskId::enqueue);
         }
     }
 
-    fn remember(&self, signal: &Arc<Signal>) {
+    fn remember(&self, task: TaskId) {
         let mut tasks = self.tasks.borrow_mut();
         if tasks.len() == tasks.capacity() {
-            tasks.retain(|task| task.state() != OVER);
+            tasks.retain(|task| !task.is_over());
         }
-        tasks.push(Arc::clone(signal));
+        tasks.push(task);
     }
 }
 
 struct Task {
-    work: Work,
+    /// Not while it has its turn, nor when it is over.
+    work: Option<(Work, Waker)>,
     process: Rc<Process>,
-    signal: Arc<Signal>,
-    wakeup: Wakeup,
-}
-
-#[derive(Default)]
-struct Tasks {
-    /// By place; nothing where there is none, or where it has its turn.
-    all: Vec<Option<Box<Task>>>,
-    free: Vec<usize>,
+    is_aborted: bool,
 }
 
 /// See the module's text.
 pub(crate) struct Executor {
     pub(crate) timers: RefCell<Timers>,
-    tasks: RefCell<Tasks>,
+    /// By place.
+    tasks: RefCell<Vec<Task>>,
     /// Decides whose turn it is, and how long that takes.
     random: RefCell<Moments>,
-    /// Whose turn it is.
-    current: RefCell<Rc<Process>>,
+    /// The place of the task whose turn it is; between two turns it is the supervisor's.
+    current: Cell<usize>,
 }
 
 impl Executor {
-    pub(crate) fn new(seed: u64) -> Rc<Executor> {
-        Rc::new(Executor {
+    pub(crate) fn new(seed: u64) -> Executor {
+        let main = Task { work: None, process: Process::new(NodeId(0)), is_aborted: false };
+        Executor {
             timers: RefCell::default(),
-            tasks: RefCell::new(Tasks { all: vec![None], free: Vec::new() }),
+            tasks: RefCell::new(vec![main]),
             random: RefCell::new(Moments::new(seed, Purpose::Turns, 0)),
-            current: RefCell::new(Process::new(NodeId(0))),
-        })
+            current: Cell::new(MAIN),
+        }
     }
 
     /// The process whose turn it is.
     pub(crate) fn current(&self) -> Rc<Process> {
-        Rc::clone(&self.current.borrow())
-    }
-
-    /// The node whose turn it is.
-    pub(crate) fn this_node(&self) -> NodeId {
-        THIS_NODE.get()
+        Rc::clone(&self.tasks.borrow()[self.current.get()].process)
     }
 
     /// Adds a task to a process. If that is dead the task never runs.
-    pub(crate) fn spawn(&self, process: &Rc<Process>, work: Work) -> Arc<Signal> {
+    pub(crate) fn spawn(&self, process: Rc<Process>, work: Work) -> TaskId {
+        let id = TaskId::new();
+        process.remember(id);
+        let task = Task { work: Some((work, id.waker())), process, is_aborted: false };
         let mut tasks = self.tasks.borrow_mut();
-        let place = tasks.free.pop().unwrap_or_else(|| {
-            tasks.all.push(None);
-            tasks.all.len() - 1
-        });
-        let signal = Signal::new(place);
-        process.remember(&signal);
-        let (process, wakeup) = (Rc::clone(process), Wakeup(Rc::new(Arc::clone(&signal).into())));
-        tasks.all[place] =
-            Some(Box::new(Task { work, process, signal: Arc::clone(&signal), wakeup }));
-        enqueue(place);
-        signal
+        match tasks.get_mut(id.place()) {
+            Some(over) => *over = task,
+            None => tasks.push(task),
+        }
+        id
+    }
+
+    /// The task is to be dropped at its next turn.
+    pub(crate) fn abort(&self, id: TaskId) {
+        if !id.is_over() {
+            self.tasks.borrow_mut()[id.place()].is_aborted = true;
+            id.wake();
+        }
     }
 
     /// Ends a process; what waits for it to be resumed is dropped at once.
     pub(crate) fn kill(&self, process: &Process) {
-        for place in process.waiting.take() {
-            let task = self.tasks.borrow_mut().all[place].take();
-            self.bury(*task.expect("whoever waits for a turn is there"));
+        for id in process.waiting.take() {
+            let work = self.tasks.borrow_mut()[id.place()].work.take();
+            drop(work.expect("whoever waits for a turn is there"));
+            id.end();
         }
         process.end();
     }
@@ -304,16 +212,16 @@ impl Executor {
         let clock = TimeHandle::current();
         let mut told_ns = clock.elapsed().as_nanos() as u64;
         let mut main = Main::new(main);
-        enqueue(MAIN);
         loop {
-            while let Some(place) = self.draw() {
-                let took_time = if place == MAIN {
+            let choose = |count| self.random.borrow_mut().at(now_ns()).below(count);
+            while let Some(id) = wake::draw(choose) {
+                let took_time = if id.place() == MAIN {
                     if let Some(output) = main.turn() {
                         return output;
                     }
                     true
                 } else {
-                    self.turn(place)
+                    self.turn(id)
                 };
                 if took_time {
                     let (least, most) = TURN_NS;
@@ -331,60 +239,42 @@ impl Executor {
         }
     }
 
-    /// One of those that are ready.
-    #[inline]
-    fn draw(&self) -> Option<usize> {
-        READY.with_borrow_mut(|ready| match ready.len() as u64 {
-            0 | 1 => ready.pop(),
-            count => {
-                let drawn = self.random.borrow_mut().at(now_ns()).below(count);
-                Some(ready.swap_remove(drawn as usize))
-            }
-        })
-    }
-
     /// It is later, and whatever is due by now happens, as the supervisor's doing.
     #[inline]
     fn pass_to(&self, now_ns: u64) {
         NOW_NS.set(now_ns);
-        while self.timers.borrow().may_be_due(now_ns) && self.let_happen(now_ns) {}
+        while let Some(action) = self.pop_due(now_ns) {
+            action.happen();
+        }
     }
 
-    /// The next thing that is due; whether there was one.
-    #[inline(never)]
-    fn let_happen(&self, now_ns: u64) -> bool {
-        let due = self.timers.borrow_mut().pop_due(now_ns);
-        due.map(Action::happen).is_some()
+    #[inline]
+    fn pop_due(&self, now_ns: u64) -> Option<Action> {
+        self.timers.borrow_mut().pop_due(now_ns)
     }
 
     /// Whether it took any time.
-    fn turn(&self, place: usize) -> bool {
-        let task = self.tasks.borrow_mut().all[place].take();
-        let task = task.expect("whoever wants a turn is there");
-        let process = Rc::clone(&task.process);
-        let is_condemned = process.is_dead.get() || task.signal.is_aborted.load(Ordering::Relaxed);
+    fn turn(&self, id: TaskId) -> bool {
+        let mut tasks = self.tasks.borrow_mut();
+        let Task { work, process, is_aborted } = &mut tasks[id.place()];
+        let is_condemned = process.is_dead.get() || *is_aborted;
         if (process.is_paused.get() || process.is_busy.get()) && !is_condemned {
             process.delays.set(process.delays.get() + u64::from(process.is_busy.get()));
-            process.waiting.borrow_mut().push(place);
-            self.tasks.borrow_mut().all[place] = Some(task);
+            process.waiting.borrow_mut().push(id);
             return false;
         }
-        self.occupy(&process);
-        THIS_NODE.set(process.node);
-        let _here = Here { executor: self, before: self.current.replace(process) };
-        let mut task = task; // Dropped before `_here`, should it panic.
-        if is_condemned {
-            self.bury(*task);
-            return true;
-        }
-        task.signal.set(RUNNING);
-        THIS_TASK.set(Some(task.wakeup.clone()));
-        match task.work.as_mut().poll(&mut Context::from_waker(&task.wakeup.0)) {
-            Poll::Ready(()) => self.bury(*task),
-            Poll::Pending => {
-                task.signal.rest();
-                self.tasks.borrow_mut().all[place] = Some(task);
-            }
+        self.occupy(process);
+        let _here = Here::enter(self, id, process.node);
+        // Dropped before `_here`, should it panic.
+        let (mut work, waker) = work.take().expect("whoever wants a turn is there");
+        drop(tasks);
+        id.run(&waker);
+        if is_condemned || work.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+            drop(work);
+            id.end();
+        } else {
+            id.rest();
+            self.tasks.borrow_mut()[id.place()].work = Some((work, waker));
         }
         true
     }
@@ -398,57 +288,54 @@ impl Executor {
             self.timers.borrow_mut().add(end_ns, Action::Run(Box::new(move || process.end_turn())));
         }
     }
-
-    /// Drops what a task holds, and gives its place to others.
-    fn bury(&self, task: Task) {
-        let Task { work, signal, .. } = task;
-        drop(work);
-        signal.set(OVER);
-        self.tasks.borrow_mut().free.push(signal.place);
-    }
 }
 
-/// While it exists, another process has its turn.
-struct Here<'a> {
-    executor: &'a Executor,
-    before: Rc<Process>,
+/// While it exists, it is not the supervisor's main task that has its turn.
+struct Here<'a>(&'a Executor);
+
+impl Here<'_> {
+    fn enter(executor: &Executor, task: TaskId, node: NodeId) -> Here<'_> {
+        THIS_NODE.set(node);
+        executor.current.set(task.place());
+        Here(executor)
+    }
 }
 
 impl Drop for Here<'_> {
     fn drop(&mut self) {
-        THIS_NODE.set(self.before.node);
-        mem::swap(&mut *self.executor.current.borrow_mut(), &mut self.before);
+        THIS_NODE.set(NodeId(0));
+        self.0.current.set(MAIN);
     }
 }
 
 /// The supervisor's main task. It may borrow, so it is not kept with the others.
 struct Main<F: Future> {
     work: Option<Pin<Box<F>>>,
-    signal: Arc<Signal>,
+    id: TaskId,
+    waker: Waker,
 }
 
 impl<F: Future> Main<F> {
     fn new(main: F) -> Main<F> {
-        Main { work: Some(Box::pin(main)), signal: Signal::new(MAIN) }
+        let id = TaskId::new();
+        assert_eq!(
+            id.place(),
+            MAIN,
+            "a thread holds one world: start the next one in a new thread"
+        );
+        Main { work: Some(Box::pin(main)), id, waker: id.waker() }
     }
 
     /// What it has come to, if it has: nobody gets a turn after that.
     fn turn(&mut self) -> Option<F::Output> {
         let mut work = self.work.take().expect("it ends once");
-        self.signal.set(RUNNING);
-        let waker = Waker::from(Arc::clone(&self.signal));
-        match work.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => {
-                drop(work);
-                self.signal.set(OVER);
-                Some(output)
-            }
-            Poll::Pending => {
-                self.work = Some(work);
-                self.signal.rest();
-                None
-            }
-        }
+        self.id.run(&self.waker);
+        let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(&self.waker)) else {
+            self.work = Some(work);
+            self.id.rest();
+            return None;
+        };
+        Some(output)
     }
 }
 

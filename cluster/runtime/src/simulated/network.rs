@@ -92,7 +92,7 @@ pub fn is_blocked(from: NodeId, to: NodeId) -> bool {
 /// Returns how many there were.
 pub fn reset(left: NodeId, right: NodeId) -> usize {
     let world = world();
-    world.network.borrow_mut().reset_between(&world, left, right)
+    world.network.borrow_mut().reset_between(world, left, right)
 }
 
 /// Declares that whoever talks over connections to this port writes whole frames, each safe to
@@ -181,7 +181,7 @@ impl Network {
 /// A queued shipment's time has come. Called by the timers' driver.
 pub(crate) fn deliver(connection: u64, side: usize) {
     let world = world();
-    world.network.borrow_mut().deliver(&world, End { connection, side });
+    world.network.borrow_mut().deliver(world, End { connection, side });
 }
 
 fn schedule_delivery(world: &World, end: End, at_ns: u64) {

@@ -67,9 +67,9 @@ pub fn create_node<F: Future + 'static>(
     let id = NodeId(world.nodes.borrow().len() as u64);
     let mut clock = Clock::default();
     clock.restart(world.now_ns());
-    let node = Rc::new(Node::new(world.seed, id, name, address, clock, Rc::new(main)));
-    world.nodes.borrow_mut().push(Rc::clone(&node));
-    node.live(&world);
+    let node = Node::new(world.seed, id, name, address, clock, Rc::new(main));
+    world.nodes.borrow_mut().push(node);
+    node.live(world);
     record("create", id, || format!("{name} at {address}"));
     id
 }
@@ -81,7 +81,7 @@ pub fn kill(node: NodeId, how: Kill) {
         Kill::Process => "process",
         Kill::Power => "power",
     });
-    end_process(&world(), node, how);
+    end_process(world(), node, how);
 }
 
 /// Starts a dead node again, at the same address unless `set_address` has moved it.
@@ -97,14 +97,14 @@ pub fn restart(id: NodeId) {
         "node {id} is still alive: {state:?}"
     );
     if state == State::Exited {
-        end_process(&world, id, Kill::Process);
+        end_process(world, id, Kill::Process);
     }
     node.clock.borrow_mut().restart(world.now_ns());
     node.terminating.set(false);
     node.state.set(State::Running);
     record("restart", id, || format!("incarnation {}", node.incarnation.get()));
     *node.process.borrow_mut() = Process::new(id);
-    node.live(&world);
+    node.live(world);
 }
 
 /// Stops a running node as if its host were suspended: its tasks stand still, nothing reaches it,
@@ -216,11 +216,6 @@ pub(crate) fn names() -> Vec<(String, String)> {
     nodes.iter().map(|node| (node.id.to_string(), node.name.clone())).collect()
 }
 
-/// The node whose task runs at this moment.
-pub fn this_node() -> NodeId {
-    world().executor.this_node()
-}
-
 /// The world itself. It has an address (192.0.2.1) and perfect clocks, and cannot be killed.
 pub fn supervisor() -> NodeId {
     world().supervisor
@@ -268,8 +263,8 @@ impl Node {
         address: IpAddr,
         clock: Clock,
         main: Rc<dyn Fn() -> Work>,
-    ) -> Node {
-        Node {
+    ) -> &'static Node {
+        Box::leak(Box::new(Node {
             id,
             name: name.to_owned(),
             address: Cell::new(address),
@@ -285,7 +280,7 @@ impl Node {
             turn_ns: Cell::new(0),
             process: RefCell::new(Process::new(id)),
             main,
-        }
+        }))
     }
 
     /// Its process begins.
@@ -298,7 +293,7 @@ impl Node {
             ended();
             own.end();
         };
-        drop(world.executor.spawn(&process, Box::pin(life)));
+        world.executor.spawn(process, Box::pin(life));
     }
 
     /// Whether a packet that gets to this host is answered, be it with a reset.
@@ -337,7 +332,7 @@ pub(crate) fn fail(reason: &str) {
         at_ns: world.now_ns(),
         reason: reason.to_owned(),
     };
-    end_process(&world, node.id, Kill::Process);
+    end_process(world, node.id, Kill::Process);
     let mut failures = world.failures.borrow_mut();
     failures.all.push(failure.clone());
     failures.unseen.push_back(failure);

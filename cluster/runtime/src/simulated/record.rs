@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
+use std::ptr;
 
-use super::NodeId;
 use super::world::world;
+use super::{NodeId, now_ns};
 use crate::digest;
 
 /// Events kept for a failure report, at least. Older ones live on in the hash and the counts.
@@ -41,7 +42,13 @@ pub fn record<D: fmt::Display>(kind: &'static str, node: NodeId, detail: impl Fn
     world().record(kind, node, &detail);
 }
 
-/// The same for what happens often.
+/// The same, of a text that `write` appends to an empty one. It must record nothing itself.
+pub fn record_text(kind: &'static str, node: NodeId, write: impl FnOnce(&mut String)) {
+    world().recorder.borrow_mut().add_text(Place { at_ns: now_ns(), node }, kind, write);
+}
+
+/// The same for what happens most often.
+#[inline]
 pub fn record_brief(kind: &'static str, node: NodeId, brief: Brief) {
     world().record_brief(kind, node, brief);
 }
@@ -54,9 +61,12 @@ pub struct Brief {
     pub word: &'static str,
     /// What they are, `tell` knows.
     pub numbers: [u64; 6],
-    /// Puts it in words.
-    pub tell: fn(&Brief, &mut fmt::Formatter<'_>) -> fmt::Result,
+    /// Puts it in words: the same for all events of one kind and word.
+    pub tell: Tell,
 }
+
+/// See `Brief`.
+pub type Tell = fn(&Brief, &mut fmt::Formatter<'_>) -> fmt::Result;
 
 impl fmt::Display for Brief {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -95,7 +105,7 @@ pub fn counts() -> BTreeMap<&'static str, u64> {
     counts
 }
 
-/// From now on so many of the last events are kept, or as many as always if that is more.
+/// So many of the last events will be kept, or as many as always if that is more. Before the first one.
 pub(crate) fn keep(event_count: usize) {
     world().recorder.borrow_mut().event_count_max = event_count.max(EVENT_COUNT_MIN);
 }
@@ -112,24 +122,33 @@ pub(crate) struct Place {
     pub(crate) node: NodeId,
 }
 
-/// An event as it is remembered.
+/// An event as it is remembered: one line of the processor's cache.
+#[repr(align(64))]
 struct Kept {
-    place: Place,
-    kind: &'static str,
-    /// Else it has a text. That is kept elsewhere: so nobody has to look at an event to forget it.
-    brief: Option<Brief>,
+    at_ns: u64,
+    node: u32,
+    /// Its place among the kinds.
+    kind: u32,
+    /// Of a brief. A text is kept elsewhere: so nobody has to look at an event to forget it.
+    numbers: [u64; 6],
 }
 
-#[derive(Default)]
+/// So many guesses are kept at where a kind is: several times as many as there are kinds that happen often.
+const GUESS_COUNT: usize = 128;
+
 pub(crate) struct Recorder {
     hash: RollingHash,
-    recent: VecDeque<Kept>,
+    /// A ring, once it is full.
+    recent: Vec<Kept>,
+    oldest: usize,
     /// Of the recent events that have one, and of some before, each with the count of events up to it.
     texts: VecDeque<(u64, String)>,
     event_count_max: usize,
     event_count: u64,
     /// As they stand in the code: a word that stands there twice may be here twice.
     kinds: Vec<Kind>,
+    /// Places among them, by the addresses of name and word. Nothing but speed depends on those.
+    guesses: [u32; GUESS_COUNT],
 }
 
 /// Events of one name, and with one word.
@@ -139,69 +158,113 @@ struct Kind {
     /// Of both.
     digest: u64,
     count: u64,
+    /// Else they have texts.
+    tell: Option<Tell>,
+}
+
+impl Default for Recorder {
+    fn default() -> Recorder {
+        Recorder {
+            hash: RollingHash::default(),
+            recent: Vec::new(),
+            oldest: 0,
+            texts: VecDeque::new(),
+            event_count_max: EVENT_COUNT_MIN,
+            event_count: 0,
+            kinds: Vec::new(),
+            guesses: [0; GUESS_COUNT],
+        }
+    }
 }
 
 impl Recorder {
     pub(crate) fn add(&mut self, place: Place, kind: &'static str, detail: &dyn fmt::Display) {
+        self.add_text(place, kind, |text| {
+            write!(text, "{detail}").expect("a string takes whatever is written");
+        });
+    }
+
+    fn add_text(&mut self, place: Place, kind: &'static str, write: impl FnOnce(&mut String)) {
         let forgotten = self.event_count - self.recent.len() as u64;
         let spare = self.texts.pop_front_if(|(count, _)| *count <= forgotten);
         let (_, mut text) = spare.unwrap_or_default();
         text.clear();
-        write!(text, "{detail}").expect("a string takes whatever is written");
-        let what = self.count(kind, "");
-        self.hash.add([place.at_ns, place.node.0, what, text.len() as u64]);
-        self.hash.add_bytes(text.as_bytes());
+        write(&mut text);
+        self.keep(place, kind, "", None, [digest(0, text.as_bytes()), 0, 0, 0, 0, 0]);
         self.texts.push_back((self.event_count, text));
-        self.keep(Kept { place, kind, brief: None });
-    }
-
-    pub(crate) fn add_brief(&mut self, place: Place, kind: &'static str, brief: Brief) {
-        let what = self.count(kind, brief.word);
-        let [a, b, c, d, e, f] = brief.numbers;
-        self.hash.add([place.at_ns, place.node.0 ^ what, a, b]);
-        self.hash.add([c, d, e, f]);
-        self.keep(Kept { place, kind, brief: Some(brief) });
-    }
-
-    fn recent(&self) -> Vec<Event> {
-        let text_count = self.recent.iter().filter(|kept| kept.brief.is_none()).count();
-        let mut texts = self.texts.range(self.texts.len() - text_count..);
-        let tell = |&Kept { place: Place { at_ns, node }, kind, brief }| {
-            let detail = match brief {
-                Some(brief) => brief.to_string(),
-                None => texts.next().expect("they were counted").1.clone(),
-            };
-            Event { at_ns, node, kind, detail }
-        };
-        self.recent.iter().map(tell).collect()
-    }
-
-    /// One more of these; returns what stands for them in the hash.
-    fn count(&mut self, name: &'static str, word: &'static str) -> u64 {
-        let is_it = |kind: &Kind| std::ptr::eq(kind.word, word) && std::ptr::eq(kind.name, name);
-        let at = self.kinds.iter().position(is_it).unwrap_or_else(|| {
-            std::hint::cold_path();
-            let digest = digest(digest(0, name.as_bytes()), word.as_bytes());
-            self.kinds.push(Kind { name, word, digest, count: 0 });
-            self.kinds.len() - 1
-        });
-        self.event_count += 1;
-        self.kinds[at].count += 1;
-        let Kind { digest, count, .. } = self.kinds[at];
-        if 0 < at && self.kinds[at - 1].count < count {
-            self.kinds.swap(at, at - 1); // So those that happen often are found soon.
-        }
-        digest
     }
 
     #[inline]
-    fn keep(&mut self, event: Kept) {
-        if self.event_count_max.max(EVENT_COUNT_MIN) <= self.recent.len() {
-            self.recent.pop_front();
+    pub(crate) fn add_brief(&mut self, place: Place, kind: &'static str, brief: Brief) {
+        self.keep(place, kind, brief.word, Some(brief.tell), brief.numbers);
+    }
+
+    fn recent(&self) -> Vec<Event> {
+        let (newer, older) = self.recent.split_at(self.oldest);
+        let has_text = |kept: &&Kept| self.kinds[kept.kind as usize].tell.is_none();
+        let text_count = self.recent.iter().filter(has_text).count();
+        let mut texts = self.texts.range(self.texts.len() - text_count..);
+        let tell = |&Kept { at_ns, node, kind, numbers }| {
+            let Kind { name, word, tell, .. } = self.kinds[kind as usize];
+            let detail = match tell {
+                Some(tell) => Brief { word, numbers, tell }.to_string(),
+                None => texts.next().expect("they were counted").1.clone(),
+            };
+            Event { at_ns, node: NodeId(node.into()), kind: name, detail }
+        };
+        older.iter().chain(newer).map(tell).collect()
+    }
+
+    #[inline(never)]
+    fn keep(
+        &mut self,
+        Place { at_ns, node }: Place,
+        name: &'static str,
+        word: &'static str,
+        tell: Option<Tell>,
+        numbers: [u64; 6],
+    ) {
+        let at = self.kind(name, word, tell);
+        let kind = &mut self.kinds[at as usize];
+        kind.count += 1;
+        self.event_count += 1;
+        let [a, b, c, d, e, f] = numbers;
+        self.hash.add([at_ns, node.0 ^ kind.digest, a, b]);
+        self.hash.add([c, d, e, f]);
+        let event = Kept { at_ns, node: node.0 as u32, kind: at, numbers };
+        if self.recent.len() < self.event_count_max {
+            self.recent.push(event);
+        } else {
+            self.recent[self.oldest] = event;
+            self.oldest = if self.oldest + 1 == self.recent.len() { 0 } else { self.oldest + 1 };
         }
-        self.recent.push_back(event);
+    }
+
+    /// Its place among the kinds, from now on if it had none.
+    #[inline]
+    fn kind(&mut self, name: &'static str, word: &'static str, tell: Option<Tell>) -> u32 {
+        let is_it = |kind: &Kind| {
+            ptr::eq(kind.word, word)
+                & ptr::eq(kind.name, name)
+                & (kind.tell.is_some() == tell.is_some())
+        };
+        let addresses = (name.as_ptr().addr() ^ word.as_ptr().addr().rotate_left(17)) as u64;
+        let mixed = addresses.wrapping_mul(ODD) >> (u64::BITS - GUESS_COUNT.ilog2());
+        let guess = &mut self.guesses[mixed as usize];
+        if !self.kinds.get(*guess as usize).is_some_and(is_it) {
+            std::hint::cold_path();
+            *guess = self.kinds.iter().position(is_it).unwrap_or_else(|| {
+                let digest = digest(digest(0, name.as_bytes()), word.as_bytes());
+                self.kinds.push(Kind { name, word, digest, count: 0, tell });
+                self.kinds.len() - 1
+            }) as u32;
+        }
+        *guess
     }
 }
+
+/// A multiplier that spreads bits: the golden ratio.
+const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Four words at a time go into four lanes, which are then mixed by a permutation: of two states that differ, the
 /// same words never make one. Built to notice an accident, not an attacker.
@@ -211,23 +274,14 @@ struct RollingHash {
 }
 
 impl RollingHash {
+    #[inline]
     fn add(&mut self, words: [u64; 4]) {
-        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
         let [a, b, c, d] = std::array::from_fn(|lane| {
             let mixed = (self.lanes[lane] ^ !words[lane]).wrapping_mul(ODD);
             mixed ^ (mixed >> 29)
         });
         let (a, c) = (a.wrapping_add(b), c.wrapping_add(d));
         self.lanes = [b.rotate_left(13) ^ c, c, d.rotate_left(41) ^ a, a];
-    }
-
-    /// Filled up with zeros: their number is to be added beside them.
-    fn add_bytes(&mut self, bytes: &[u8]) {
-        for piece in bytes.chunks(size_of::<[u64; 4]>()) {
-            let mut words = [[0; 8]; 4];
-            words.as_flattened_mut()[..piece.len()].copy_from_slice(piece);
-            self.add(words.map(u64::from_le_bytes));
-        }
     }
 
     fn value(&self) -> EventHash {

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
 use std::thread;
 
 use madsim::Config;
 use madsim::runtime::Runtime;
 
-use super::executor::Executor;
 use super::nodes;
 use super::record::{self, Event, EventHash};
 use super::world::{self, world};
@@ -56,12 +54,9 @@ where
 {
     let simulation = move || {
         let runtime = Runtime::with_seed_and_config(seed, Config::default());
-        let executor = Executor::new(seed);
-        let supervisor = async {
-            world::begin(seed, &executor);
-            record::keep(event_count);
-            main().await
-        };
+        let executor = &world::begin(seed).executor;
+        record::keep(event_count);
+        let supervisor = async { main().await };
         let outcome =
             catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { executor.run(supervisor) })));
         let run = Run {
@@ -72,9 +67,6 @@ where
             names: nodes::names(),
         };
         world::end();
-        // Dropping it would drop the nodes' tasks outside of any node, where their destructors
-        // find neither clock nor world. A process runs few seeds.
-        std::mem::forget(Rc::clone(&executor));
         run
     };
     match thread::Builder::new().name(format!("seed {seed}")).spawn(simulation) {

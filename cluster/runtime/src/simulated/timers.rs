@@ -73,7 +73,7 @@ impl TimerId {
     }
 }
 
-/// The horizon moves to so far behind the next timer, in nanoseconds: less than heartbeats take.
+/// The horizon moves to so far ahead, in nanoseconds: less than heartbeats take.
 const HORIZON_NS: u64 = 16_000_000;
 
 /// Only timers before a horizon are kept in order. Most others are time-outs, and cancelled before it gets to them.
@@ -124,39 +124,31 @@ impl Timers {
         id
     }
 
-    /// When the next one is due.
-    pub(crate) fn next_ns(&mut self) -> Option<u64> {
-        self.first().map(TimerId::at_ns)
-    }
-
-    /// If not, none is.
+    /// When the next one is due, for whoever lets time jump there.
     #[inline]
-    pub(crate) fn may_be_due(&self, now_ns: u64) -> bool {
-        self.queue.last().map_or(self.horizon_ns, |first| first.at_ns()) <= now_ns
-    }
-
-    fn first(&mut self) -> Option<TimerId> {
-        if self.queue.is_empty() {
-            self.move_horizon();
+    pub(crate) fn next_ns(&mut self) -> Option<u64> {
+        match self.queue.last() {
+            Some(first) => Some(first.at_ns()),
+            None => self.ids.iter().min().filter(|id| **id != TimerId::NONE).map(|id| id.at_ns()),
         }
-        self.queue.last().copied()
     }
 
-    #[cold]
-    fn move_horizon(&mut self) {
-        let Some(next) = self.ids.iter().min().filter(|next| **next != TimerId::NONE) else {
-            return;
-        };
-        self.horizon_ns = next.at_ns() + HORIZON_NS;
-        let near = self.ids.iter().filter(|id| id.at_ns() < self.horizon_ns);
-        self.queue.extend(near);
-        self.queue.sort_unstable_by(|one, other| other.cmp(one));
-    }
-
+    #[inline]
     pub(crate) fn pop_due(&mut self, now_ns: u64) -> Option<Action> {
-        let first = self.first().filter(|first| first.at_ns() <= now_ns)?;
-        self.queue.pop();
+        if self.horizon_ns <= now_ns {
+            self.move_horizon(now_ns);
+        }
+        let first = self.queue.pop_if(|first| first.at_ns() <= now_ns)?;
         self.leave(first)
+    }
+
+    /// From now on, and not from the next timer: that may be a minute away, until somebody sets another.
+    #[cold]
+    fn move_horizon(&mut self, now_ns: u64) {
+        self.horizon_ns = now_ns + HORIZON_NS;
+        self.queue.clear();
+        self.queue.extend(self.ids.iter().filter(|id| id.at_ns() < self.horizon_ns));
+        self.queue.sort_unstable_by(|one, other| other.cmp(one));
     }
 
     /// The action of a timer, unless that is over.

@@ -1,13 +1,16 @@
 //! What one run consists of, kept per host thread because a run never leaves its own.
+//!
+//! It is never freed: its tasks would be dropped outside of any node, where their destructors find neither clock nor
+//! world. A process runs few seeds.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::net::IpAddr;
 use std::rc::Rc;
 
 use super::NodeId;
 use super::clocks::Clock;
-use super::executor::{Executor, Work, now_ns};
+use super::executor::{Executor, Work, now_ns, this_node};
 use super::network::Network;
 use super::nodes::{Failures, Node};
 use super::record::{Brief, Place, Recorder};
@@ -15,7 +18,7 @@ use super::streams::{Purpose, Stream};
 use super::timers::Timers;
 
 thread_local! {
-    static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
+    static WORLD: Cell<Option<&'static World>> = const { Cell::new(None) };
 }
 
 /// Where the supervisor's own connections come from (TEST-NET-1, RFC 5737).
@@ -26,9 +29,9 @@ pub(crate) struct World {
     /// What every perfect wall clock showed when the run began, in Unix milliseconds.
     pub(crate) wall_base_ms: u64,
     pub(crate) supervisor: NodeId,
-    pub(crate) executor: Rc<Executor>,
+    pub(crate) executor: Executor,
     /// By their numbers.
-    pub(crate) nodes: RefCell<Vec<Rc<Node>>>,
+    pub(crate) nodes: RefCell<Vec<&'static Node>>,
     pub(crate) network: RefCell<Network>,
     pub(crate) recorder: RefCell<Recorder>,
     pub(crate) failures: RefCell<Failures>,
@@ -36,24 +39,28 @@ pub(crate) struct World {
 
 impl World {
     /// True time, in nanoseconds since the run began.
+    #[inline]
     pub(crate) fn now_ns(&self) -> u64 {
         now_ns()
     }
 
+    #[inline]
     pub(crate) fn timers(&self) -> RefMut<'_, Timers> {
         self.executor.timers.borrow_mut()
     }
 
-    pub(crate) fn node(&self, id: NodeId) -> Rc<Node> {
-        Rc::clone(&self.nodes.borrow()[id.0 as usize])
+    #[inline]
+    pub(crate) fn node(&self, id: NodeId) -> &'static Node {
+        self.nodes.borrow()[id.0 as usize]
     }
 
-    pub(crate) fn this_node(&self) -> Rc<Node> {
-        self.node(self.executor.this_node())
+    #[inline]
+    pub(crate) fn this_node(&self) -> &'static Node {
+        self.node(this_node())
     }
 
-    pub(crate) fn node_at(&self, address: IpAddr) -> Option<Rc<Node>> {
-        self.nodes.borrow().iter().find(|node| node.address.get() == address).cloned()
+    pub(crate) fn node_at(&self, address: IpAddr) -> Option<&'static Node> {
+        self.nodes.borrow().iter().find(|node| node.address.get() == address).copied()
     }
 
     pub(crate) fn record(&self, kind: &'static str, node: NodeId, detail: &dyn fmt::Display) {
@@ -61,56 +68,46 @@ impl World {
         self.recorder.borrow_mut().add(place, kind, detail);
     }
 
+    #[inline]
     pub(crate) fn record_brief(&self, kind: &'static str, node: NodeId, brief: Brief) {
         let place = Place { at_ns: self.now_ns(), node };
         self.recorder.borrow_mut().add_brief(place, kind, brief);
     }
 }
 
-/// Makes this thread's world. Called once, from the supervisor.
-pub(crate) fn begin(seed: u64, executor: &Rc<Executor>) {
-    let supervisor = executor.this_node();
-    let world = Rc::new(World {
+/// Makes this thread's world.
+pub(crate) fn begin(seed: u64) -> &'static World {
+    let supervisor = this_node();
+    let main = Rc::new(|| -> Work { unreachable!("the world is not started again") });
+    let node = Node::new(seed, supervisor, "world", SUPERVISOR_ADDRESS, Clock::default(), main);
+    let world = Box::leak(Box::new(World {
         seed,
         wall_base_ms: wall_base_ms(seed),
         supervisor,
-        executor: Rc::clone(executor),
-        nodes: RefCell::default(),
+        executor: Executor::new(seed),
+        nodes: RefCell::new(vec![node]),
         network: RefCell::new(Network::new(seed)),
         recorder: RefCell::default(),
         failures: RefCell::default(),
-    });
-    let main = Rc::new(|| -> Work { unreachable!("the world is not started again") });
-    let node = Node::new(seed, supervisor, "world", SUPERVISOR_ADDRESS, Clock::default(), main);
-    world.nodes.borrow_mut().push(Rc::new(node));
-    WORLD.with(|slot| {
-        let previous = slot.borrow_mut().replace(world);
-        assert!(previous.is_none(), "a thread holds one world: start the next one in a new thread");
-    });
+    }));
+    WORLD.set(Some(world));
+    world
 }
 
 /// Takes the world away from this thread.
-pub(crate) fn end() -> Option<Rc<World>> {
-    WORLD.with(|slot| slot.borrow_mut().take())
+pub(crate) fn end() {
+    WORLD.set(None);
 }
 
-pub(crate) fn world() -> Rc<World> {
+#[inline]
+pub(crate) fn world() -> &'static World {
     try_world().expect("a simulated world exists: the code runs inside simulated::run")
 }
 
-/// A short look at the node whose turn it is.
-#[inline]
-pub(crate) fn with_this_node<T>(look: impl FnOnce(&Node) -> T) -> T {
-    WORLD.with_borrow(|world| {
-        let world =
-            world.as_ref().expect("a simulated world exists: the code runs inside simulated::run");
-        look(&world.nodes.borrow()[world.executor.this_node().0 as usize])
-    })
-}
-
 /// For destructors, which may run after the world is gone.
-pub(crate) fn try_world() -> Option<Rc<World>> {
-    WORLD.try_with(|slot| slot.borrow().clone()).ok().flatten()
+#[inline]
+pub(crate) fn try_world() -> Option<&'static World> {
+    WORLD.get()
 }
 
 /// Some moment of 2026, so that neither 1970 nor "now" hides a bug.

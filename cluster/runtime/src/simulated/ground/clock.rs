@@ -2,18 +2,16 @@
 
 use crate::simulated::bugs::{Bug, planted};
 use crate::simulated::now_ns;
-use crate::simulated::world::{with_this_node, world};
+use crate::simulated::world::world;
 
 /// Microseconds since this process started, those included for which its machine was suspended. Never goes
 /// back; says nothing about any other process.
 pub fn monotonic_us() -> u64 {
-    with_this_node(|node| {
-        node.clock_reads.set(node.clock_reads.get() + 1);
-        let clock = node.clock.borrow();
-        let stands_still = clock.has_slept() && planted(Bug::SleepNotCounted);
-        let now_ns = now_ns();
-        (if stands_still { clock.awake_ns(now_ns) } else { clock.monotonic_ns(now_ns) }) / 1000
-    })
+    let node = world().this_node();
+    node.clock_reads.set(node.clock_reads.get().wrapping_add(1));
+    let clock = node.clock.borrow();
+    let stands_still = clock.has_slept() && planted(Bug::SleepNotCounted);
+    (if stands_still { clock.awake_ns(now_ns()) } else { clock.monotonic_ns(now_ns()) }) / 1000
 }
 
 /// Unix time in milliseconds, as this node believes it. May jump either way.

@@ -4,7 +4,6 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -40,7 +39,7 @@ impl TcpListener {
     pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
         let world = world();
         let node = world.this_node();
-        let port = world.network.borrow_mut().listen(&node, address)?;
+        let port = world.network.borrow_mut().listen(node, address)?;
         let address = SocketAddr::new(address.ip(), port);
         world.record("listen", node.id, &address);
         Ok(TcpListener { node: node.id, incarnation: node.incarnation.get(), address })
@@ -70,7 +69,7 @@ impl Drop for TcpListener {
     fn drop(&mut self) {
         if let Some(world) = try_world() {
             let key = (self.node, self.address.port());
-            world.network.borrow_mut().unlisten(&world, key, self.incarnation);
+            world.network.borrow_mut().unlisten(world, key, self.incarnation);
         }
     }
 }
@@ -97,7 +96,7 @@ impl TcpStream {
         let local = SocketAddr::new(node.address.get(), port);
         let mut retry = CONNECT_RETRY;
         for _ in 0..=CONNECT_RETRY_COUNT_MAX {
-            match request(&node, port, address).await {
+            match request(node, port, address).await {
                 Request::Lost => sleep_true(retry).await,
                 Request::Refused { answer_ns } => {
                     sleep_true(Duration::from_nanos(answer_ns)).await;
@@ -141,15 +140,15 @@ impl TcpStream {
 }
 
 /// One connection request on its way.
-async fn request(node: &Rc<Node>, port: u16, address: SocketAddr) -> Request {
+async fn request(node: &Node, port: u16, address: SocketAddr) -> Request {
     let journey_ns = {
         let world = world();
-        world.network.borrow_mut().request_ns(&world, node, address)
+        world.network.borrow_mut().request_ns(world, node, address)
     };
     let Some(journey_ns) = journey_ns else { return Request::Lost };
     sleep_true(Duration::from_nanos(journey_ns)).await;
     let world = world();
-    world.network.borrow_mut().request(&world, node, port, address)
+    world.network.borrow_mut().request(world, node, port, address)
 }
 
 /// The receiving direction of a connection.
@@ -170,7 +169,7 @@ impl TcpReader {
         }
         poll_fn(|context| {
             let world = world();
-            world.network.borrow_mut().poll_read(&world, self.end, buffer, context)
+            world.network.borrow_mut().poll_read(world, self.end, buffer, context)
         })
         .await
     }
@@ -179,7 +178,7 @@ impl TcpReader {
 impl Drop for TcpReader {
     fn drop(&mut self) {
         if let Some(world) = try_world() {
-            world.network.borrow_mut().drop_reader(&world, self.end);
+            world.network.borrow_mut().drop_reader(world, self.end);
         }
     }
 }
@@ -201,13 +200,13 @@ impl TcpWriter {
         while !rest.is_empty() {
             let size = poll_fn(|context| {
                 let world = world();
-                world.network.borrow_mut().poll_write(&world, self.end, rest, context)
+                world.network.borrow_mut().poll_write(world, self.end, rest, context)
             })
             .await?;
             rest = &rest[size..];
         }
         let world = world();
-        world.network.borrow_mut().written(&world, self.end, bytes);
+        world.network.borrow_mut().written(world, self.end, bytes);
         Ok(())
     }
 
@@ -217,7 +216,7 @@ impl TcpWriter {
     /// None: a connection that is gone has nothing to end.
     pub async fn shutdown(&mut self) -> io::Result<()> {
         let world = world();
-        world.network.borrow_mut().finish(&world, self.end);
+        world.network.borrow_mut().finish(world, self.end);
         Ok(())
     }
 }
@@ -225,7 +224,7 @@ impl TcpWriter {
 impl Drop for TcpWriter {
     fn drop(&mut self) {
         if let Some(world) = try_world() {
-            world.network.borrow_mut().drop_writer(&world, self.end);
+            world.network.borrow_mut().drop_writer(world, self.end);
         }
     }
 }

@@ -7,14 +7,13 @@ use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use pin_project_lite::pin_project;
 
-use crate::simulated::executor::Signal;
+use crate::simulated::executor::TaskId;
 use crate::simulated::nodes::ProcessFailed;
-use crate::simulated::world::world;
+use crate::simulated::world::{try_world, world};
 
 /// Starts `future` on this node. It runs until it is done, whether or not its `Task` is kept.
 /// A panic in it ends the run.
@@ -25,9 +24,8 @@ pub fn spawn<F: Future + 'static>(future: F) -> Task<F::Output> {
         waiter: RefCell::default(),
     });
     let work = Box::pin(Spawned { future, ending: Ending(Rc::clone(&result)) });
-    let world = world();
-    let signal = world.executor.spawn(&world.executor.current(), work);
-    Task { signal, result }
+    let executor = &world().executor;
+    Task { id: executor.spawn(executor.current(), work), result }
 }
 
 /// Lets other tasks that are ready run. Which of them, and how many, the seed decides.
@@ -46,7 +44,7 @@ pub async fn yield_now() {
 /// A spawned task. Dropping it lets the task run on; awaiting it gives the task's output, or `None`
 /// if it was aborted.
 pub struct Task<T> {
-    signal: Arc<Signal>,
+    id: TaskId,
     result: Rc<Outcome<T>>,
 }
 
@@ -90,7 +88,7 @@ impl<T> Drop for Ending<T> {
 impl<T> Task<T> {
     /// Drops the task's future at its next turn, unless it has finished by then.
     pub fn abort(&self) {
-        self.signal.abort();
+        try_world().inspect(|world| world.executor.abort(self.id));
     }
 
     /// Whether the task's future is gone: it has returned or was dropped after an `abort`.

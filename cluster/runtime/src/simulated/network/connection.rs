@@ -51,6 +51,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// That of this side, then the other.
+    #[inline]
+    pub(super) fn nodes(&self, side: usize) -> [NodeId; 2] {
+        [self.sides[side].node, self.sides[1 - side].node]
+    }
+
     pub(super) fn is_over(&self) -> bool {
         let over = |side: &Side| side.socket != Socket::Open && side.outbound.queue.is_empty();
         self.sides.iter().all(over)

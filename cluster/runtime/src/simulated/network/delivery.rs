@@ -19,7 +19,7 @@ impl Network {
     pub(crate) fn deliver(&mut self, world: &World, end: End) {
         let now_ns = world.now_ns();
         while let Some(connection) = self.connections.get_mut(end.connection) {
-            let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+            let [from, to] = connection.nodes(end.side);
             let is_stranded = connection.stranded;
             let outbound = &mut connection.sides[end.side].outbound;
             outbound.scheduled = false;
@@ -43,7 +43,7 @@ impl Network {
     /// that is silence.
     fn is_unanswerable(&self, end: End) -> bool {
         let Some(connection) = self.connections.get(end.connection) else { return false };
-        let [sender, receiver] = ends(end.side).map(|side| &connection.sides[side]);
+        let [sender, receiver] = [&connection.sides[end.side], &connection.sides[1 - end.side]];
         receiver.socket != Socket::Open
             && sender.socket != Socket::Dead
             && self.routes.is_blocked(receiver.node, sender.node)
@@ -54,7 +54,7 @@ impl Network {
     fn stall(&mut self, world: &World, end: End) {
         let now_ns = world.now_ns();
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
-        let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+        let [from, to] = connection.nodes(end.side);
         let link = self.routes.link(from, to);
         let side = &mut connection.sides[end.side];
         let since_ns = *side.outbound.stalled_since_ns.get_or_insert(now_ns);
@@ -104,7 +104,7 @@ impl Network {
     /// Sends a reset from `end`, behind whatever is still on the way from there.
     pub(super) fn ship_reset(&mut self, world: &World, end: End) {
         let Some(connection) = self.connections.get(end.connection) else { return };
-        let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+        let [from, to] = connection.nodes(end.side);
         let queue = &connection.sides[end.side].outbound.queue;
         if queue.iter().any(|shipment| matches!(shipment.load, Load::Reset)) {
             return;
@@ -116,18 +116,13 @@ impl Network {
     /// Sends what the stream carries from `end`: data or its end.
     pub(super) fn ship_load(&mut self, world: &World, end: End, load: Load) {
         let Some(connection) = self.connections.get(end.connection) else { return };
-        let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+        let [from, to] = connection.nodes(end.side);
         let size = load.size();
         let now_ns = world.now_ns();
         let arrival_ns = now_ns + self.routes.transfer_ns(from, to, size, now_ns);
         world.record_brief("send", from, departure(end, &load, arrival_ns));
         self.ship(world, end, Shipment { arrival_ns, load });
     }
-}
-
-/// This side, then the other.
-pub(super) fn ends(side: usize) -> [usize; 2] {
-    [side, 1 - side]
 }
 
 /// The digest makes the event hash cover every byte sent.

@@ -3,7 +3,6 @@
 use std::io;
 
 use super::connection::{Connection, Load, Socket};
-use super::delivery::ends;
 use super::{End, Network};
 use crate::simulated::NodeId;
 use crate::simulated::nodes::{Kill, Node};
@@ -87,7 +86,7 @@ impl Network {
 
     fn end_died(&mut self, world: &World, node: NodeId, end: End, how: Kill) {
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
-        let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+        let [from, to] = connection.nodes(end.side);
         let side = &mut connection.sides[end.side];
         // What the process had closed before, its host still delivers; if there is a host.
         if from != node || (side.socket != Socket::Open && how == Kill::Process) {
@@ -129,7 +128,7 @@ impl Network {
         let ids: Vec<u64> = self
             .connections
             .all()
-            .filter(|(_, connection)| between([0, 1].map(|side| connection.sides[side].node)))
+            .filter(|(_, connection)| between(connection.nodes(0)))
             .map(|(id, _)| id)
             .collect();
         ids.iter().for_each(|id| self.reset(world, *id));

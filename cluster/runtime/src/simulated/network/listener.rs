@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use super::connection::Load;
@@ -163,7 +162,7 @@ impl Network {
     }
 }
 
-fn destination(world: &World, client: &Node, ip: IpAddr) -> Option<Rc<Node>> {
+fn destination(world: &World, client: &Node, ip: IpAddr) -> Option<&'static Node> {
     if ip.is_loopback() || ip.is_unspecified() {
         return Some(world.node(client.id));
     }

@@ -72,6 +72,8 @@ pub(super) struct Routes {
     loopback: Link,
     /// By both ends: from, then to.
     states: Vec<Vec<Way>>,
+    /// By the node that they lead from, how many are blocked: mostly none, and then nobody looks at them.
+    blocked_counts: Vec<u32>,
     pub(super) tally: Tally,
 }
 
@@ -106,6 +108,18 @@ impl Route {
         0 < self.blocks
     }
 
+    /// See `Routes::latency_ns`; and whether the long tail has struck.
+    fn latency_ns(&mut self, link: &Link) -> (u64, bool) {
+        let random = self.random();
+        let usual_us = link.latency_us + random.below(link.jitter_us + 1);
+        let mut tail_us = 0;
+        if random.chance(link.tail_ppm) {
+            let doublings = random.next_u64().trailing_zeros().min(4);
+            tail_us = random.below(link.tail_us + 1) << doublings;
+        }
+        ((usual_us + tail_us) * 1000 + random.below(1000), 0 < tail_us)
+    }
+
     /// The link's randomness.
     pub(super) fn random(&mut self) -> &mut Stream {
         self.random.at(now_ns())
@@ -120,7 +134,8 @@ impl Route {
 impl Routes {
     pub(super) fn new(seed: u64) -> Routes {
         let (default, tally) = (Link::default(), Tally::default());
-        Routes { seed, default, loopback: Link::loopback(), states: Vec::new(), tally }
+        let (states, blocked_counts) = (Vec::new(), Vec::new());
+        Routes { seed, default, loopback: Link::loopback(), states, blocked_counts, tally }
     }
 
     pub(super) fn set_default(&mut self, link: Link) {
@@ -139,7 +154,9 @@ impl Routes {
     pub(super) fn block(&mut self, from: NodeId, to: NodeId) -> bool {
         let route = self.route(from, to).1;
         route.blocks += 1;
-        route.blocks == 1
+        let is_first = route.blocks == 1;
+        *place(&mut self.blocked_counts, from) += u32::from(is_first);
+        is_first
     }
 
     /// Takes one block away, if there is any; whether it was the last.
@@ -147,12 +164,14 @@ impl Routes {
         let route = self.route(from, to).1;
         let was_last = route.blocks == 1;
         route.blocks = route.blocks.saturating_sub(1);
+        *place(&mut self.blocked_counts, from) -= u32::from(was_last);
         was_last
     }
 
     /// Takes all blocks away; tells from which links.
     pub(super) fn unblock_all(&mut self) -> Vec<(NodeId, NodeId)> {
         let mut blocked = Vec::new();
+        self.blocked_counts.clear();
         for (from, routes) in (0..).zip(&mut self.states) {
             for (to, Way { route, .. }) in (0..).zip(routes) {
                 if let Some(route) = route.as_mut().filter(|route| route.is_blocked()) {
@@ -164,15 +183,19 @@ impl Routes {
         blocked
     }
 
+    #[inline]
     pub(super) fn is_blocked(&self, from: NodeId, to: NodeId) -> bool {
-        self.used(from, to).is_some_and(Route::is_blocked)
+        let may_be = self.blocked_counts.get(from.0 as usize).is_some_and(|count| 0 < *count);
+        may_be && self.used(from, to).is_some_and(Route::is_blocked)
     }
 
     /// Something is sent from `from` to `to`: whether a block holds it up.
     pub(super) fn meets_block(&mut self, from: NodeId, to: NodeId) -> bool {
-        let route = self.route(from, to).1;
-        route.held_up += u64::from(route.is_blocked());
-        route.is_blocked()
+        let is_blocked = self.is_blocked(from, to);
+        if is_blocked {
+            self.route(from, to).1.held_up += 1;
+        }
+        is_blocked
     }
 
     pub(super) fn held_up(&self, from: NodeId, to: NodeId) -> u64 {
@@ -191,22 +214,15 @@ impl Routes {
     /// How long a packet of a few bytes takes, in nanoseconds.
     pub(super) fn latency_ns(&mut self, from: NodeId, to: NodeId) -> u64 {
         let (link, route) = self.route(from, to);
-        let mut latency_us = link.latency_us + route.random().below(link.jitter_us + 1);
-        let mut tail_us = 0;
-        if route.chance(link.tail_ppm) {
-            let doublings = route.random().next_u64().trailing_zeros().min(4);
-            tail_us = route.random().below(link.tail_us + 1) << doublings;
-            latency_us += tail_us;
-        }
-        let latency_ns = latency_us * 1000 + route.random().below(1000);
-        self.tally.tails += u64::from(tail_us > 0);
+        let (latency_ns, has_tail) = route.latency_ns(link);
+        self.tally.tails += u64::from(has_tail);
         latency_ns
     }
 
     /// How long `size` bytes of a stream take, losses and the wait for the wire included.
     pub(super) fn transfer_ns(&mut self, from: NodeId, to: NodeId, size: u64, now_ns: u64) -> u64 {
-        let mut transfer_ns = self.latency_ns(from, to);
         let (link, route) = self.route(from, to);
+        let (mut transfer_ns, has_tail) = route.latency_ns(link);
         let queues = link.bytes_per_second > 0 && now_ns < route.free_at_ns;
         if let Some(wire_ns) = (size * 1_000_000_000).checked_div(link.bytes_per_second) {
             route.free_at_ns = route.free_at_ns.max(now_ns) + wire_ns;
@@ -219,6 +235,7 @@ impl Routes {
             attempt += 1;
         }
         self.tally.sent += u64::from(from != to);
+        self.tally.tails += u64::from(has_tail);
         self.tally.queued += u64::from(queues);
         self.tally.losses += u64::from(attempt > 0);
         transfer_ns

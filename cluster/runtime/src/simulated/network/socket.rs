@@ -10,7 +10,6 @@ use std::task::{Context, Poll};
 use bytes::BytesMut;
 
 use super::connection::{Load, Socket};
-use super::delivery::ends;
 use super::{End, Network, wake};
 use crate::simulated::NodeId;
 use crate::simulated::executor::Wakeup;
@@ -53,7 +52,7 @@ impl Network {
         let Some(connection) = self.connections.get_mut(end.connection) else {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         };
-        let [here, there] = ends(end.side).map(|side| connection.sides[side].node);
+        let [here, there] = connection.nodes(end.side);
         let side = &mut connection.sides[end.side];
         if side.inbox.is_empty() {
             if let Some(kind) = side.error {
@@ -106,7 +105,7 @@ impl Network {
         let Some(connection) = self.connections.get_mut(end.connection) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
-        let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+        let [from, to] = connection.nodes(end.side);
         let (link, route) = self.routes.route(from, to);
         let side = &mut connection.sides[end.side];
         if let Some(kind) = side.error {
@@ -154,7 +153,7 @@ impl Network {
         if !connection.framed || bytes.is_empty() {
             return;
         }
-        let [from, to] = ends(end.side).map(|side| connection.sides[side].node);
+        let [from, to] = connection.nodes(end.side);
         let (link, route) = self.routes.route(from, to);
         let outbound = &mut connection.sides[end.side].outbound;
         let mut again = outbound.held.take();
@@ -177,7 +176,7 @@ impl Network {
     /// `end` has read `size` bytes; the other side may write as many, once it knows.
     fn acknowledge(&mut self, world: &World, end: End, size: usize) {
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
-        let [reader, writer] = ends(end.side).map(|side| connection.sides[side].node);
+        let [reader, writer] = connection.nodes(end.side);
         let sender = &mut connection.sides[1 - end.side];
         if self.routes.is_blocked(reader, writer) {
             sender.outbound.unacknowledged += size;
@@ -195,7 +194,7 @@ impl Network {
     pub(super) fn joined(&mut self, from: NodeId, to: NodeId) {
         for connection in self.connections.all_mut() {
             for writer in [0, 1] {
-                let nodes = ends(1 - writer).map(|side| connection.sides[side].node);
+                let nodes = connection.nodes(1 - writer);
                 let side = &mut connection.sides[writer];
                 if nodes == [from, to] && side.socket == Socket::Open {
                     let known = std::mem::take(&mut side.outbound.unacknowledged);

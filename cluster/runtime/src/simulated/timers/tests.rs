@@ -23,7 +23,6 @@ fn the_queue_does_what_an_ordered_map_does() {
         }
         now_ns += random.below(HORIZON_NS / 2_000);
         while let Some(entry) = model.first_entry().filter(|entry| entry.key().at_ns() <= now_ns) {
-            assert!(timers.may_be_due(now_ns));
             assert_eq!(connection(timers.pop_due(now_ns)), Some(entry.remove()));
         }
         assert!(timers.pop_due(now_ns).is_none());
@@ -32,6 +31,17 @@ fn the_queue_does_what_an_ordered_map_does() {
         assert!(timers.queue.len() <= model.len(), "{}", timers.queue.len());
     }
     assert!(10 * HORIZON_NS < now_ns, "the horizon has moved");
+}
+
+/// Goal: time-outs are not kept in order, whatever was set first. (A world's first timer is its end.)
+#[test]
+fn the_horizon_stays_near() {
+    let mut timers = Timers::default();
+    timers.add(60_000_000_000, Action::Deliver { connection: 0, side: 0 });
+    assert!(timers.pop_due(100).is_none());
+    timers.add(1_000_000_000, Action::Deliver { connection: 1, side: 0 });
+    assert_eq!(timers.next_ns(), Some(1_000_000_000));
+    assert!(timers.queue.is_empty());
 }
 
 fn connection(action: Option<Action>) -> Option<u64> {
