@@ -1,6 +1,7 @@
 //! Impatient clients, and what they enter into the ledger: the same in the simulated world and in the
 //! real one.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -159,7 +160,7 @@ impl Client {
         if self.session.is_some() {
             self.decide(world, Choice::Ask(object, request.clone()));
         }
-        ask(world, self.session.as_mut()?, self.number, object, request.clone()).await
+        ask(world, self.session.as_mut()?, self.number, object, request).await
     }
 }
 
@@ -196,20 +197,18 @@ pub async fn ask(
     session: &mut Session,
     client: u32,
     object: usize,
-    mut request: Request,
+    request: &Request,
 ) -> Option<Outcome> {
+    let mut request = Cow::Borrowed(request);
     if request.shape == Shape::Guarded {
-        match look(world, session, client, object, &request).await? {
-            Ok(expected) => guard(&mut request, expected),
+        // On the heap: it is rare, and would make every request as large.
+        match Box::pin(look(world, session, client, object, &request)).await? {
+            Ok(expected) => guard(request.to_mut(), expected),
             Err(moved) => return Some(moved),
         }
     }
-    let commands = names(world).commands(object, &request);
-    let steps = request.steps.clone();
-    let replies = exchange(world, session, client, object, steps, &commands, |replies| {
-        workload::outcome(&request, replies)
-    });
-    replies.await
+    let count = session.say(|say| names(world).say(object, &request, say));
+    exchange(world, session, client, object, &request, count).await
 }
 
 fn names(world: &impl Surroundings) -> Names {
@@ -230,13 +229,9 @@ async fn look(
     object: usize,
     request: &Request,
 ) -> Option<Result<Option<crate::model::Value>, Outcome>> {
-    let get: Vec<Step> = vec![(request.steps[0].0, Action::Get)];
-    let plain = Request { steps: get.clone(), shape: Shape::Single };
-    let commands = names(world).guard(object, request);
-    let outcome = exchange(world, session, client, object, get, &commands, |replies| {
-        workload::outcome(&plain, replies)
-    });
-    match outcome.await? {
+    let get = Request { steps: vec![(request.steps[0].0, Action::Get)], shape: Shape::Single };
+    let count = session.say(|say| names(world).say_guard(object, request, say));
+    match exchange(world, session, client, object, &get, count).await? {
         Outcome::Answered(answers) => match answers.into_iter().next()? {
             Answer::Holds(value) => Some(Ok(value)),
             _ => None,
@@ -245,27 +240,28 @@ async fn look(
     }
 }
 
-/// One entry of the ledger, from before the first byte to after the last. `None`: the session is over.
+/// One entry of the ledger, from before the first byte of the `count` commands that the session has queued to after
+/// the last of their replies. `None`: the session is over.
 async fn exchange(
     world: &impl Surroundings,
     session: &mut Session,
     client: u32,
     object: usize,
-    steps: Vec<Step>,
-    commands: &[workload::Command],
-    read: impl Fn(&[evenkeel_wire::reply::Reply]) -> Result<Outcome, String>,
+    request: &Request,
+    count: usize,
 ) -> Option<Outcome> {
-    world.asked(object, &steps);
+    let steps = &request.steps;
+    world.asked(object, steps);
     // What is watched, or part of a transaction, is what it is now.
-    let only_reads = commands.len() == 1 && steps.iter().all(|(_, action)| *action == Action::Get);
-    let entry = world.ledger().borrow_mut().invoke(world.now_ns(), client, object, steps);
+    let only_reads = count == 1 && steps.iter().all(|(_, action)| *action == Action::Get);
+    let entry = world.ledger().borrow_mut().invoke(world.now_ns(), client, object, steps.clone());
     world.ledger().borrow_mut().follows(entry, session.last.replace(entry));
     if only_reads && !session.staleness.is_zero() {
         world.ledger().borrow_mut().may_be_old(entry, session.staleness);
     }
-    let replies = session.exchange(commands).await;
+    let replies = session.hear(count).await;
     let (outcome, is_over) = match replies {
-        Ok(replies) => match read(&replies) {
+        Ok(replies) => match workload::outcome(request, &replies) {
             Ok(outcome) => (outcome, false),
             Err(strange) => {
                 world.protest(format!("client {client}: {strange}"));
@@ -330,7 +326,7 @@ impl Visitor {
                 self.session = self.connect(world).await;
             }
             let outcome = match &mut self.session {
-                Some(open) => ask(world, open, self.number, object, request.clone()).await,
+                Some(open) => ask(world, open, self.number, object, request).await,
                 None => None,
             };
             match &outcome {

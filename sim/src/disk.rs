@@ -16,11 +16,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use evenkeel_core::ascending::Ascending;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 use evenkeel_runtime::clock;
 
 use self::platter::{Change, ChangeId, Cut, Platter, Rot, Sheet, Tearing};
-use crate::ascending::Ascending;
 use crate::coverage::Kind;
 use crate::random::{Moments, Random};
 
@@ -106,7 +106,7 @@ struct State {
     times: Moments,
     /// What goes wrong.
     faults: Random,
-    /// As `Counts`; there are a handful.
+    /// As `Counts`; there are a handful. A name that stands twice in the code may be here twice.
     counts: Vec<(&'static str, u64)>,
     felt: BTreeMap<Kind, u64>,
     /// By then all that was to be written so far is written.
@@ -247,7 +247,11 @@ impl Drive {
 
     /// See `Counts`.
     pub fn counts(&self) -> Counts {
-        self.0.borrow().counts.iter().copied().collect()
+        let mut counts = Counts::new();
+        for &(what, count) in &self.0.borrow().counts {
+            *counts.entry(what).or_default() += count;
+        }
+        counts
     }
 
     /// See `Listener`.
@@ -263,7 +267,7 @@ impl Drive {
 
 impl State {
     fn add(&mut self, what: &'static str, more: u64) {
-        match self.counts.iter_mut().find(|(name, _)| *name == what) {
+        match self.counts.iter_mut().find(|(name, _)| std::ptr::eq(*name, what)) {
             Some((_, count)) => *count += more,
             None => self.counts.push((what, more)),
         }

@@ -175,31 +175,45 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
 }
 
 /// One action of the format above.
-pub fn print_step((key, action): &Step) -> String {
+pub fn print_step(step: &Step) -> String {
+    let mut text = String::new();
+    push_step(&mut text, step);
+    text
+}
+
+/// The same, at the end of a text.
+pub(crate) fn push_step(text: &mut String, (key, action): &Step) {
     let key = key_name(*key);
     match action {
-        Action::Get => ["get", key].join(" "),
-        Action::Set(value) => ["set", key, value].join(" "),
-        Action::SetIfAbsent(value) => ["setnx", key, value].join(" "),
+        Action::Get => text.extend(["get ", key]),
+        Action::Set(value) => text.extend(["set ", key, " ", value]),
+        Action::SetIfAbsent(value) => text.extend(["setnx ", key, " ", value]),
         Action::CompareAndSet(expected, value) => {
-            ["cas", key, expected.as_deref().unwrap_or("nil"), value].join(" ")
+            text.extend(["cas ", key, " ", expected.as_deref().unwrap_or("nil"), " ", value]);
         }
-        Action::Delete => ["del", key].join(" "),
-        Action::Increment(by) => format!("incr {key} {by}"),
-        Action::Append(value) => ["append", key, value].join(" "),
+        Action::Delete => text.extend(["del ", key]),
+        Action::Increment(by) => text.extend(["incr ", key, " ", &by.to_string()]),
+        Action::Append(value) => text.extend(["append ", key, " ", value]),
     }
 }
 
 /// One answer of the format above.
 pub fn print_answer(answer: &Answer) -> String {
+    let mut text = String::new();
+    push_answer(&mut text, answer);
+    text
+}
+
+/// The same, at the end of a text.
+pub(crate) fn push_answer(text: &mut String, answer: &Answer) {
     match answer {
-        Answer::Holds(value) => value.as_deref().unwrap_or("nil").to_owned(),
-        Answer::Done => "ok".to_owned(),
-        Answer::Happened(true) => "yes".to_owned(),
-        Answer::Happened(false) => "no".to_owned(),
-        Answer::Number(number) => number.to_string(),
-        Answer::Size(size) => size.to_string(),
-        Answer::NotANumber => "not-a-number".to_owned(),
+        Answer::Holds(value) => text.push_str(value.as_deref().unwrap_or("nil")),
+        Answer::Done => text.push_str("ok"),
+        Answer::Happened(true) => text.push_str("yes"),
+        Answer::Happened(false) => text.push_str("no"),
+        Answer::Number(number) => text.push_str(&number.to_string()),
+        Answer::Size(size) => text.push_str(&size.to_string()),
+        Answer::NotANumber => text.push_str("not-a-number"),
     }
 }
 

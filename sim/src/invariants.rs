@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
 use evenkeel_node::observe::{Fact, Observation};
 
-use crate::ascending::Ascending;
 use crate::fault::{NodeIndex, node_name};
 
 mod shard;
@@ -110,7 +110,6 @@ impl Invariants {
         let shard = self.shards.entry(observation.shard).or_default();
         let replica = observation.replica;
         shard.replicas.entry(replica).or_insert_with(|| Replica::new(node));
-        let was_met = self.met.contains(&replica);
         let result = match &observation.fact {
             Fact::Role { role, ballot } => shard.role(replica, role, *ballot),
             Fact::PromiseDurable(ballot) => shard.promise(replica, *ballot),
@@ -121,7 +120,7 @@ impl Invariants {
             Fact::Applied { slot, state } => shard.apply(replica, *slot, *state),
             Fact::LeaseServed { ballot } => shard.lease(replica, *ballot),
             Fact::Restarted { applied, state, promised } => {
-                if !was_met {
+                if !self.met.contains(&replica) {
                     shard.forget_if_wiped(replica);
                 }
                 shard.restart(replica, *applied, *state, *promised)

@@ -4,7 +4,6 @@
 //! Read `checker` for what "right" means, `disk` for what a power cut may do, and `world` for how it
 //! all comes together. Everything but the world itself is plain code, tested in an ordinary build.
 
-mod ascending;
 pub mod capsule;
 pub mod checker;
 pub mod clients;

@@ -71,7 +71,8 @@ impl Random {
         let tail = if self.chance_ppm(10_000) { 10 } else { 1 };
         // Inverse transform of the exponential distribution, cut off at 16 means.
         let uniform = (self.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
-        least + typical.mul_f64((-(1.0 - uniform).ln()).min(16.0)) * tail
+        let above_ns = typical.as_nanos() as u64 as f64 * (-(1.0 - uniform).ln()).min(16.0);
+        least + Duration::from_nanos((above_ns + 0.5) as u64 * tail)
     }
 }
 

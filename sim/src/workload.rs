@@ -46,19 +46,28 @@ pub struct Request {
 /// A command as it goes over the wire.
 pub type Command = Vec<Vec<u8>>;
 
+/// Takes the words of one command after the other.
+pub type Say<'a> = &'a mut dyn FnMut(&[&[u8]]);
+
+/// A key's name is no longer, but for its padding.
+const NAME_SIZE_USUAL: usize = 16;
+
 /// One client's requests.
 #[derive(Debug)]
 pub struct Workload {
     random: Random,
-    client: u32,
     padding: usize,
     count: u64,
+    /// The last value. It begins with the client's name, of so many bytes.
+    text: String,
+    name_size: usize,
 }
 
 impl Workload {
     /// With a stream of its own; every fourth value gets so many bytes more.
     pub fn new(random: Random, client: u32, padding: usize) -> Workload {
-        Workload { random, client, padding, count: 0 }
+        let text = format!("c{client}n");
+        Workload { random, padding, count: 0, name_size: text.len(), text }
     }
 
     /// A value that nobody else writes.
@@ -69,7 +78,11 @@ impl Workload {
 
     fn padded(&mut self, padding: usize) -> Value {
         self.count += 1;
-        format!("c{}n{}{}.", self.client, self.count, "_".repeat(padding)).into()
+        self.text.truncate(self.name_size);
+        push_decimal(&mut self.text, self.count);
+        self.text.push_str(&"_".repeat(padding));
+        self.text.push('.');
+        self.text.as_str().into()
     }
 
     /// The next request to an object of this kind.
@@ -160,60 +173,73 @@ pub struct Names {
 impl Names {
     /// The name of a key.
     pub fn key(self, object: usize, key: usize) -> String {
-        let (end, padding) = (if key == 0 { "x" } else { "y" }, self.padding);
-        format!("{{object-{object}}}{end}{:_<padding$}", "")
+        let mut name = String::with_capacity(NAME_SIZE_USUAL + self.padding);
+        name.push_str("{object-");
+        push_decimal(&mut name, object as u64);
+        name.push_str(if key == 0 { "}x" } else { "}y" });
+        name.extend(std::iter::repeat_n('_', self.padding));
+        name
     }
 
-    fn words(self, object: usize, (key, action): &Step) -> Command {
-        let key = self.key(object, *key).into_bytes();
-        let word = |word: &str| word.as_bytes().to_vec();
-        match action {
-            Action::Get => vec![word("GET"), key],
-            Action::Set(value) | Action::CompareAndSet(_, value) => {
-                vec![word("SET"), key, word(value)]
-            }
-            Action::SetIfAbsent(value) => vec![word("SET"), key, word(value), word("NX")],
-            Action::Delete => vec![word("DEL"), key],
-            Action::Append(value) => vec![word("APPEND"), key, word(value)],
-            Action::Increment(by) => vec![word("INCRBY"), key, by.to_string().into_bytes()],
-        }
-    }
-
-    /// The commands of a request to an object, to be sent at once. (For `Guarded`: the second half.)
-    pub fn commands(self, object: usize, request: &Request) -> Vec<Command> {
-        let many = |name: &str| {
-            let mut all = command(&[name]);
-            for step in &request.steps {
-                let words = self.words(object, step);
-                all.extend_from_slice(if name == "MGET" { &words[1..2] } else { &words[1..3] });
-            }
-            vec![all]
-        };
+    /// Says the commands of a request to an object, to be sent at once. (For `Guarded`: the second half.)
+    pub fn say(self, object: usize, request: &Request, say: Say<'_>) {
+        let steps = &request.steps;
         match request.shape {
-            Shape::Single => request.steps.iter().map(|step| self.words(object, step)).collect(),
-            Shape::GetMany => many("MGET"),
-            Shape::SetMany => many("MSET"),
+            Shape::Single => steps.iter().for_each(|step| self.say_step(object, step, say)),
+            Shape::GetMany => self.say_many(b"MGET", object, steps, say),
+            Shape::SetMany => self.say_many(b"MSET", object, steps, say),
             Shape::Transaction | Shape::Guarded => {
-                let mut all = vec![command(&["MULTI"])];
-                all.extend(request.steps.iter().map(|step| self.words(object, step)));
-                all.push(command(&["EXEC"]));
-                all
+                say(&[b"MULTI"]);
+                steps.iter().for_each(|step| self.say_step(object, step, say));
+                say(&[b"EXEC"]);
             }
         }
     }
 
     /// WATCH and GET of a guarded request.
-    pub fn guard(self, object: usize, request: &Request) -> Vec<Command> {
+    pub fn say_guard(self, object: usize, request: &Request, say: Say<'_>) {
         let key = self.key(object, request.steps[0].0);
-        vec![command(&["WATCH", &key]), command(&["GET", &key])]
+        say(&[b"WATCH", key.as_bytes()]);
+        say(&[b"GET", key.as_bytes()]);
+    }
+
+    fn say_step(self, object: usize, (key, action): &Step, say: Say<'_>) {
+        let key = self.key(object, *key);
+        let key = key.as_bytes();
+        match action {
+            Action::Get => say(&[b"GET", key]),
+            Action::Set(value) | Action::CompareAndSet(_, value) => {
+                say(&[b"SET", key, value.as_bytes()]);
+            }
+            Action::SetIfAbsent(value) => say(&[b"SET", key, value.as_bytes(), b"NX"]),
+            Action::Delete => say(&[b"DEL", key]),
+            Action::Append(value) => say(&[b"APPEND", key, value.as_bytes()]),
+            Action::Increment(by) => say(&[b"INCRBY", key, by.to_string().as_bytes()]),
+        }
+    }
+
+    fn say_many(self, name: &[u8], object: usize, steps: &[Step], say: Say<'_>) {
+        let keys: Vec<String> = steps.iter().map(|(key, _)| self.key(object, *key)).collect();
+        let mut words = vec![name];
+        for (key, (_, action)) in keys.iter().zip(steps) {
+            words.push(key.as_bytes());
+            if let Action::Set(value) = action {
+                words.push(value.as_bytes());
+            }
+        }
+        say(&words);
     }
 }
 
-fn command(words: &[&str]) -> Command {
-    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+/// `write!` takes ten times as long, and every request has several numbers.
+pub(crate) fn push_decimal(text: &mut String, number: u64) {
+    if 10 <= number {
+        push_decimal(text, number / 10);
+    }
+    text.push(char::from(b'0' + (number % 10) as u8));
 }
 
-/// What the replies to `Names::commands` mean.
+/// What the replies to `Names::say` mean.
 ///
 /// # Errors
 /// No server may answer like this.
@@ -280,7 +306,8 @@ fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
     Some(match (action, reply) {
         (Action::Get, Reply::Null) => Answer::Holds(None),
         (Action::Get, Reply::Bulk(bytes)) => {
-            Answer::Holds(Some(String::from_utf8_lossy(bytes).as_ref().into()))
+            let lossy = |_| String::from_utf8_lossy(bytes).into();
+            Answer::Holds(Some(str::from_utf8(bytes).map_or_else(lossy, Value::from)))
         }
         (Action::Set(_), reply) if *reply == Reply::OK => Answer::Done,
         (Action::SetIfAbsent(_), Reply::Null) => Answer::Happened(false),

@@ -11,5 +11,6 @@ pub mod consensus;
 pub mod paxos;
 pub mod placement;
 
+pub mod ascending;
 pub mod bugs;
 mod scramble;

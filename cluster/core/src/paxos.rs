@@ -134,6 +134,11 @@ impl Paxos {
         self
     }
 
+    /// `Status::promised`, without the cost of the rest.
+    pub fn promised(&self) -> Ballot {
+        self.promised
+    }
+
     /// `Status::configuration`, without a copy of anything.
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()
@@ -250,8 +255,7 @@ impl Paxos {
 
     /// Every voter of every configuration in force, but this replica.
     fn others(&self) -> BTreeSet<ReplicaId> {
-        let voters = self.log.in_force().flat_map(|(_, configuration)| &configuration.voters);
-        voters.copied().filter(|&voter| voter != self.id).collect()
+        self.log.voters().filter(|&voter| voter != self.id).collect()
     }
 
     fn commit_to(&mut self, slot: Slot, effects: &mut Vec<Effect>) -> bool {

@@ -154,7 +154,7 @@ fn payload_to(payload: Payload) -> wire::Payload {
 fn payload_from(payload: wire::Payload) -> Option<Payload> {
     match payload.kind {
         None => Some(Payload::Noop),
-        Some(PayloadKind::Application(bytes)) => match crate::entry::decode(&bytes)? {
+        Some(PayloadKind::Application(bytes)) => match crate::entry::decode(bytes)? {
             Payload::Application(bytes) => Some(Payload::Application(bytes)),
             Payload::Noop | Payload::Configuration(_) => None,
         },

@@ -36,7 +36,8 @@ pub(crate) struct Unflushed {
     since: Micros,
     group: u32,
     token: Token,
-    facts: Vec<Fact>,
+    /// So many of `Node::unflushed_facts` are about it.
+    fact_count: usize,
 }
 
 pub(crate) fn now() -> Micros {
@@ -145,10 +146,7 @@ impl Node {
             tracing::debug!(group = group.number, leads = !led, "leadership changed");
             count(&self.metrics.leader_changes);
         }
-        observe(self.replica, group.number, || Fact::Role {
-            role,
-            ballot: group.core.status().promised,
-        });
+        observe(self.replica, group.number, || Fact::Role { role, ballot: group.core.promised() });
     }
 
     fn persist(
@@ -159,14 +157,15 @@ impl Node {
         entries: &[Entry],
         commit: Slot,
     ) {
-        let mut facts = Vec::new();
+        let mut facts = self.unflushed_facts.borrow_mut();
+        let facts_before = facts.len();
         let mut sequence = None;
         if let Some(hard_state) = hard_state {
             let payload = State::Promised(hard_state.promised).encode();
             let record = state_record(group.number, commit, &payload);
             sequence = Some(self.append(&record).0);
             if observed() {
-                facts.push(Fact::PromiseDurable(hard_state.promised));
+                facts.push_back(Fact::PromiseDurable(hard_state.promised));
             }
         }
         for entry in entries {
@@ -186,11 +185,12 @@ impl Node {
             }
             if observed() {
                 let (slot, ballot) = (entry.slot, entry.ballot);
-                facts.push(Fact::AcceptDurable { slot, ballot, digest: digest(0, &payload) });
+                facts.push_back(Fact::AcceptDurable { slot, ballot, digest: digest(0, &payload) });
             }
         }
         let sequence = sequence.expect("a batch of records is not empty");
-        let unflushed = Unflushed { sequence, since: now(), group: group.number, token, facts };
+        let (group, fact_count) = (group.number, facts.len() - facts_before);
+        let unflushed = Unflushed { sequence, since: now(), group, token, fact_count };
         self.unflushed.borrow_mut().push_back(unflushed);
     }
 
@@ -233,7 +233,7 @@ impl Node {
             observe(self.replica, group.number, || Fact::Voters { slot, voters });
             // Else the disk learns that they are chosen from the next entry, which may be long in coming: after a restart
             // this replica would look for a quorum of those who voted before, and they may be gone for good.
-            let promised = State::Promised(group.core.status().promised).encode();
+            let promised = State::Promised(group.core.promised()).encode();
             self.append(&state_record(group.number, slot, &promised));
         }
         let home = group.unapplied.remove(slot).expect("appended before it was chosen here");
@@ -261,7 +261,7 @@ impl Node {
         payload: &Bytes,
         outcome: Outcome,
     ) {
-        if let Some(waiter) = group.waiting.remove(&slot) {
+        if let Some(waiter) = group.waiting.remove(slot.0) {
             let is_its_own = waiter.payload == *payload;
             if is_its_own && waiter.changes && !matches!(outcome, Outcome::Applied(_)) {
                 group.came_to_nothing();
@@ -284,7 +284,7 @@ impl Node {
         self.disk_reported.set(now);
         while let Some(done) = self.next_flushed(sequence) {
             self.metrics.commit_us.borrow_mut().record(now.since(done.since).0);
-            for fact in done.facts {
+            for fact in self.unflushed_facts.borrow_mut().drain(..done.fact_count) {
                 observe(self.replica, done.group, || fact);
             }
             self.groups[done.group as usize].borrow_mut().persisted = done.token;

@@ -59,8 +59,42 @@ pub(crate) struct WriteContext<'a> {
     pub(crate) session: SessionStamp,
     pub(crate) reply: &'a [u8],
     /// Keys and the versions they must have for the write to take effect; 0 for absent.
-    pub(crate) conditions: Vec<(&'a [u8], u64)>,
+    pub(crate) conditions: Conditions<'a>,
 }
+
+/// Each a key and a version.
+#[derive(Debug, Clone)]
+pub(crate) enum Conditions<'a> {
+    /// As a leader has them.
+    Given(&'a [(Bytes, u64)]),
+    /// So many, as they stand in an entry: all of them are there.
+    Written(u32, Reader<'a>),
+}
+
+impl<'a> Iterator for Conditions<'a> {
+    type Item = (&'a [u8], u64);
+
+    fn next(&mut self) -> Option<(&'a [u8], u64)> {
+        match self {
+            Conditions::Given(all) => {
+                all.split_off_first().map(|(key, version)| (&key[..], *version))
+            }
+            Conditions::Written(count, reader) => {
+                *count = count.checked_sub(1)?;
+                let version = reader.u64()?;
+                Some((reader.sized()?, version))
+            }
+        }
+    }
+}
+
+impl PartialEq for Conditions<'_> {
+    fn eq(&self, other: &Conditions<'_>) -> bool {
+        self.clone().eq(other.clone())
+    }
+}
+
+impl Eq for Conditions<'_> {}
 
 /// One replica's time as leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -83,8 +117,9 @@ pub(crate) struct SessionStamp {
 
 impl WriteContext<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        assert!(self.conditions.len() <= CONDITION_COUNT_MAX, "conditions are bounded");
-        let mut target = Vec::with_capacity(65 + self.reply.len() + self.conditions.len() * 32);
+        let count = self.conditions.clone().count();
+        assert!(count <= CONDITION_COUNT_MAX, "conditions are bounded");
+        let mut target = Vec::with_capacity(65 + self.reply.len() + count * 32);
         target.push(KIND_WRITE_OF_BALLOT);
         put_ballot(&mut target, self.evaluated_in.ballot);
         target.extend_from_slice(&self.evaluated_in.opening.to_le_bytes());
@@ -93,8 +128,8 @@ impl WriteContext<'_> {
         target.extend_from_slice(&self.session.sequence.to_le_bytes());
         target.extend_from_slice(&self.session.acknowledged_below.to_le_bytes());
         put_bytes(&mut target, self.reply);
-        target.extend_from_slice(&(self.conditions.len() as u32).to_le_bytes());
-        for (key, version) in &self.conditions {
+        target.extend_from_slice(&(count as u32).to_le_bytes());
+        for (key, version) in self.conditions.clone() {
             target.extend_from_slice(&version.to_le_bytes());
             put_bytes(&mut target, key);
         }
@@ -131,13 +166,13 @@ pub(crate) fn encode(payload: &Payload) -> Bytes {
 }
 
 /// The payload of the core for what the log stores. `None`: not an entry of ours.
-pub(crate) fn decode(bytes: &Bytes) -> Option<Payload> {
-    let batch = Batch::decode(bytes).ok()?;
+pub(crate) fn decode(bytes: Bytes) -> Option<Payload> {
+    let batch = Batch::decode(&bytes).ok()?;
     Some(match context(batch.context())? {
         Context::Noop => Payload::Noop,
         Context::Voters(configuration) => Payload::Configuration(configuration),
         Context::Write(_) | Context::OpenSession { .. } | Context::Placement(_) => {
-            Payload::Application(bytes.clone())
+            Payload::Application(bytes)
         }
     })
 }
@@ -172,14 +207,10 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
                 acknowledged_below: reader.u64()?,
             };
             let reply = reader.sized()?;
-            let count = reader.u32()? as usize;
-            if CONDITION_COUNT_MAX < count {
+            let count = reader.u32()?;
+            let conditions = Conditions::Written(count, reader);
+            if CONDITION_COUNT_MAX < count as usize || conditions.clone().count() < count as usize {
                 return None;
-            }
-            let mut conditions = Vec::with_capacity(count.min(64));
-            for _ in 0..count {
-                let version = reader.u64()?;
-                conditions.push((reader.sized()?, version));
             }
             let write = WriteContext { evaluated_in, time_ms, session, reply, conditions };
             Some(Context::Write(write))

@@ -1,7 +1,5 @@
 //! What a request comes to on its leader, and how that is written for the log.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
@@ -9,7 +7,7 @@ use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{self, Outcome as Evaluation};
-use crate::entry::{CONDITION_COUNT_MAX, SessionStamp, WriteContext};
+use crate::entry::{CONDITION_COUNT_MAX, Conditions, SessionStamp, WriteContext};
 use crate::group::Group;
 use crate::lead::Proposal;
 use crate::node::Node;
@@ -23,8 +21,8 @@ use crate::views::{Fetched, GroupView, Write};
 pub(crate) struct Evaluated {
     pub(crate) reply: Reply,
     pub(crate) writes: Vec<Write>,
-    /// Keys relied on, with their versions.
-    conditions: BTreeMap<Bytes, u64>,
+    /// Keys relied on, with their versions: in order, each once.
+    conditions: Vec<(Bytes, u64)>,
     pub(crate) speculative: bool,
     /// Some key is over, and no entry has said so yet.
     pub(crate) sees_an_end: bool,
@@ -44,7 +42,7 @@ impl Node {
         let view = GroupView::new(&store, overlay, fetched);
         let view = view.with_ttl_jitter(self.config.default_ttl_jitter_percent);
         let mut view = view.at(now_ms, group.machine.time_ms);
-        let mut conditions = BTreeMap::new();
+        let mut conditions = Vec::new();
         let mut writes = Vec::new();
         let reply = match &request.task {
             Task::Command(owned) => {
@@ -66,7 +64,7 @@ impl Node {
                     view.token(&group.machine.vanished, key, now_ms) != *token
                 };
                 let called_off = watches.iter().any(changed);
-                conditions.extend(watches.iter().cloned());
+                conditions.extend(watches.iter().rev().cloned());
                 if called_off {
                     conditions.clear();
                     Reply::NullArray
@@ -94,6 +92,9 @@ impl Node {
             | Task::BackupEnd { .. }
             | Task::Value { .. } => unreachable!("answered before anything is evaluated"),
         };
+        // Of one key what was relied on first counts, and of its watches the last.
+        conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
+        conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
         let (speculative, sees_an_end) = (view.was_speculative(), view.saw_an_end());
         Ok(Evaluated { reply, writes, conditions, speculative, sees_an_end })
     }
@@ -113,17 +114,16 @@ impl Node {
                 evaluated.conditions.len()
             )));
         }
-        let encoded = Bytes::from(reply::encode(&evaluated.reply));
+        let encoded = reply::encode(&evaluated.reply);
         // No session keeps a longer one, so the log need not have it: who asked is told by this node, or that it is
         // no longer kept.
         let is_short = encoded.len() <= SAVED_REPLY_SIZE_MAX;
-        let conditions = evaluated.conditions.iter();
         let context = WriteContext {
             evaluated_in: group.leading,
             time_ms: now_ms,
             session: stamp,
             reply: if is_short { &encoded } else { &[] },
-            conditions: conditions.map(|(key, version)| (&key[..], *version)).collect(),
+            conditions: Conditions::Given(&evaluated.conditions),
         };
         let context = context.encode();
         let size: usize = evaluated.writes.iter().map(operation_size).sum();
@@ -144,7 +144,7 @@ impl Node {
         Ok(Proposal {
             payload: batch.finish(),
             writes: &evaluated.writes,
-            reply: (!is_short).then_some(encoded),
+            reply: (!is_short).then(|| encoded.into()),
             is_sure: !is_copy, // Its original may have taken effect by then.
         })
     }
@@ -158,7 +158,7 @@ fn run(
     slots: std::ops::Range<u16>,
     store: &evenkeel_engine::store::Store,
     writes: &mut Vec<Write>,
-    conditions: &mut BTreeMap<Bytes, u64>,
+    conditions: &mut Vec<(Bytes, u64)>,
 ) -> Result<Reply, Vec<Bytes>> {
     let arguments = owned.arguments();
     let command = match parse(&arguments) {
@@ -176,9 +176,7 @@ fn run(
             Err(keys.into_iter().map(Bytes::copy_from_slice).collect())
         }
         Evaluation::Done { reply, writes: written, reads } => {
-            for (key, version) in reads {
-                conditions.entry(Bytes::copy_from_slice(key)).or_insert(version);
-            }
+            conditions.extend(reads.into_iter().map(|(key, version)| (owned.share(key), version)));
             writes.extend(written.into_iter().map(|write| Write::keep(write, owned)));
             Ok(reply)
         }

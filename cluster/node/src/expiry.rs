@@ -22,7 +22,7 @@ use evenkeel_engine::store::Due;
 use evenkeel_runtime as runtime;
 
 use crate::clock::Moment;
-use crate::entry::{CONDITION_COUNT_MAX, Leading, SessionStamp, WriteContext};
+use crate::entry::{CONDITION_COUNT_MAX, Conditions, Leading, SessionStamp, WriteContext};
 use crate::group::{Group, group_of};
 use crate::lead::{Attempt, Proposal};
 use crate::node::Node;
@@ -184,7 +184,8 @@ fn is_deleting(group: &Group) -> bool {
 /// absent key has version 0, and so has one that is over. The entry's own time makes them absent, and
 /// the operations then remove what is left of them.
 fn expiry_payload(evaluated_in: Leading, keys: &[Bytes], now_ms: u64) -> Bytes {
-    let conditions = keys.iter().map(|key| (&key[..], 0)).collect();
+    let absent: Vec<_> = keys.iter().map(|key| (key.clone(), 0)).collect();
+    let conditions = Conditions::Given(&absent);
     let session = SessionStamp::default();
     let context =
         WriteContext { evaluated_in, time_ms: now_ms, session, reply: b"+OK\r\n", conditions };

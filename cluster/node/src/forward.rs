@@ -224,7 +224,7 @@ impl Node {
             Attempt::NotHere(not_here) => return self.answer_forward(&asked, Err(not_here)),
             Attempt::Proposed { fate: slot, .. } => {
                 let mut group = self.groups[asked.request.group as usize].borrow_mut();
-                match group.waiting.get_mut(&slot) {
+                match group.waiting.get_mut(slot.0) {
                     Some(waiter) => waiter.asker = Asker::Peer(asked),
                     // Settled within the step: its outcome is in the session table.
                     None => self.answer_forward(&asked, Err(NotHere::Unsure)),
@@ -331,7 +331,7 @@ fn to_wire(id: u64, request: &Request, map_epoch: u64) -> Forward {
     };
     let kept = |command: &OwnedCommand| ForwardedCommand { arguments: command.arguments.clone() };
     match &request.task {
-        Task::Command(command) => forward.commands.push(kept(command)),
+        Task::Command(command) => forward.commands = vec![kept(command)],
         Task::Transaction { commands, watches } => {
             forward.transaction = true;
             forward.commands = commands.iter().map(kept).collect();

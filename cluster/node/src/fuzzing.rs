@@ -19,8 +19,8 @@ pub fn read_all(bytes: &[u8]) {
     if let Some(machine) = Machine::decode(&mut Reader::new(bytes)) {
         assert_eq!(Machine::decode(&mut Reader::new(&machine.encode())), Some(machine));
     }
-    if let Some(payload) = entry::decode(&Bytes::copy_from_slice(bytes)) {
-        assert_eq!(entry::decode(&entry::encode(&payload)), Some(payload));
+    if let Some(payload) = entry::decode(Bytes::copy_from_slice(bytes)) {
+        assert_eq!(entry::decode(entry::encode(&payload)), Some(payload));
     }
     if let Some(Context::Write(write)) = entry::context(bytes) {
         assert_eq!(entry::context(&write.encode()), Some(Context::Write(write)));

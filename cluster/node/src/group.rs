@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{
     Consensus, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Slot, Token,
 };
@@ -56,7 +57,7 @@ pub(crate) struct Group {
     /// Here is the last entry that deletes keys which are over.
     pub(crate) expiring: Slot,
     /// Who waits for which slot to be applied.
-    pub(crate) waiting: BTreeMap<Slot, Waiter>,
+    pub(crate) waiting: Ascending<Waiter>,
     pub(crate) reads: BTreeMap<ReadId, oneshot::Sender<ReadOutcome>>,
     pub(crate) next_id: u64,
     /// Where the log has what was applied last.
@@ -151,7 +152,7 @@ impl Group {
             muddle: Slot(0),
             behind: Vec::new(),
             expiring: Slot(0),
-            waiting: BTreeMap::new(),
+            waiting: Ascending::default(),
             reads: BTreeMap::new(),
             next_id: 0,
             history: History::default(),
@@ -257,7 +258,7 @@ impl Group {
     /// Nobody may wait any longer for what this replica proposed: it leads no more. Those who did must
     /// hear of it.
     #[must_use]
-    pub(crate) fn abandon_waiters(&mut self) -> BTreeMap<Slot, Waiter> {
+    pub(crate) fn abandon_waiters(&mut self) -> Ascending<Waiter> {
         self.overlay.clear();
         self.behind.clear();
         (self.doubt, self.muddle) = (Slot(0), Slot(0));

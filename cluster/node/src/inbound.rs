@@ -1,6 +1,6 @@
 //! What other members say to us: connections they dialled, frames they sent.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -73,9 +73,9 @@ impl Requests {
 pub(crate) struct Door {
     pub(crate) me: Introduction,
     pub(crate) phase: RefCell<Phase>,
-    pub(crate) connections: std::cell::Cell<usize>,
+    pub(crate) connections: Cell<usize>,
     /// Connections accepted so far: numbers them in their order.
-    accepted: std::cell::Cell<u64>,
+    accepted: Cell<u64>,
     /// Members that were told, on the connection of this number, that nobody here has met them. What
     /// an older connection still holds is from a life that is over and was never counted: it must
     /// not be counted now, because the life that follows may use the same identity.
@@ -83,6 +83,8 @@ pub(crate) struct Door {
     /// The newest connection by which each replica speaks. A connection that was given up may still deliver what was
     /// on its way, many seconds later: that somebody should lead, say, to whom it is long since news.
     newest: RefCell<BTreeMap<ReplicaId, u64>>,
+    /// Counts the changes of both: a connection that was found good stays so until the next one.
+    news: Cell<u64>,
 }
 
 impl Door {
@@ -90,10 +92,11 @@ impl Door {
         Door {
             me,
             phase: RefCell::new(Phase::Recovering),
-            connections: std::cell::Cell::default(),
-            accepted: std::cell::Cell::default(),
+            connections: Cell::default(),
+            accepted: Cell::default(),
             unmet: RefCell::default(),
             newest: RefCell::default(),
+            news: Cell::default(),
         }
     }
 
@@ -102,6 +105,13 @@ impl Door {
         let mut newest = self.newest.borrow_mut();
         let known = newest.entry(replica).or_default();
         *known = connection.max(*known);
+        self.news.update(|news| news + 1);
+    }
+
+    /// This member is told by this connection that nobody here has met it.
+    fn disowns(&self, name: String, connection: u64) {
+        self.unmet.borrow_mut().insert(name, connection);
+        self.news.update(|news| news + 1);
     }
 
     fn is_given_up(&self, replica: ReplicaId, connection: u64) -> bool {
@@ -164,10 +174,11 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
         door.hears(from, number);
     }
     let (mut met, mut requests) = (false, Requests::new());
-    let mut link = None;
+    let (mut link, mut known) = (None, None);
     loop {
         let Some(frame) = next_frame(&mut reader, &mut buffer).await? else { return Ok(()) };
-        if door.is_given_up(from, number) {
+        let news = Some(door.news.get());
+        if known != news && door.is_given_up(from, number) {
             return Err("it has dialled anew since".to_string());
         }
         if let Frame::Forward(forward) = &frame
@@ -181,19 +192,20 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
             met = true;
         }
         // Asked after the meeting, which waits for the disk: the answer may have been given meanwhile.
-        if door.is_of_a_past_life(&hello.name, number) {
+        if known != Some(door.news.get()) && door.is_of_a_past_life(&hello.name, number) {
             return Err("it speaks for a life that nobody has met and that is over".to_string());
         }
+        known = news;
         match (frame, phase) {
             (Frame::Join(join), Phase::Running(node)) => {
                 let reply = node.answer_join(&join);
                 if reply.refused != MET {
-                    door.unmet.borrow_mut().insert(join.name, number);
+                    door.disowns(join.name, number);
                 }
                 answer(&mut writer, reply).await?;
             }
             (Frame::Join(join), Phase::Forming(placement)) => {
-                door.unmet.borrow_mut().insert(join.name, number);
+                door.disowns(join.name, number);
                 let reply = JoinReply { id: join.id, placement, ..JoinReply::default() };
                 answer(&mut writer, reply).await?;
             }

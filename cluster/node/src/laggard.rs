@@ -221,7 +221,7 @@ impl Node {
             let reads: Vec<_> = some.iter().map(|place| self.begin_read(*place)).collect();
             for read in reads {
                 let record = read.await.ok().and_then(Result::ok);
-                let Some(payload) = record.and_then(|record| entry::decode(&record)) else {
+                let Some(payload) = record.and_then(entry::decode) else {
                     break 'reading; // It is damaged: what comes behind it is of no use.
                 };
                 bytes += payload_size(&payload);

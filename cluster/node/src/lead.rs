@@ -21,7 +21,7 @@ use crate::cache::use_keys;
 use crate::clock::Moment;
 use crate::command::{self, Access};
 use crate::driver::now;
-use crate::entry::{SessionStamp, WriteContext};
+use crate::entry::{Conditions, SessionStamp, WriteContext};
 use crate::evaluate::Evaluated;
 use crate::group::{Asker, Fate, Group, Proposed, ReadOutcome, Waiter};
 use crate::machine::{ABSENT, Outcome, PendingWrite};
@@ -205,7 +205,7 @@ impl Node {
                 // Without a waiter it was settled within the step: its outcome is in the session table,
                 // and dropping the sender says that this task does not know it.
                 if let Some(waiter) =
-                    self.groups[group as usize].borrow_mut().waiting.get_mut(&slot)
+                    self.groups[group as usize].borrow_mut().waiting.get_mut(slot.0)
                 {
                     waiter.asker = Asker::Task(sender);
                 }
@@ -361,7 +361,7 @@ impl Node {
             session: SessionStamp::default(),
             reply: b"+OK\r\n",
             // It never holds, which is what has the request tried again.
-            conditions: vec![(b"", VERSION_OF_NONE)],
+            conditions: Conditions::Given(&[(Bytes::new(), VERSION_OF_NONE)]),
         };
         let payload = BatchBuilder::new(&context.encode()).finish();
         self.propose_at(group, now_ms, Proposal::of(payload))
@@ -394,9 +394,7 @@ impl Node {
     }
 
     pub(crate) fn observe_lease(&self, group: &Group) {
-        observe(self.replica, group.number, || Fact::LeaseServed {
-            ballot: evenkeel_core::consensus::Consensus::status(&group.core).promised,
-        });
+        observe(self.replica, group.number, || Fact::LeaseServed { ballot: group.core.promised() });
     }
 
     /// The time by which this group judges expiry: never earlier than any entry's.
@@ -483,7 +481,7 @@ impl Node {
                         group.overlay.push(write.key().clone(), pending);
                     }
                     let (changes, asker) = (!writes.is_empty(), Asker::Nobody);
-                    group.waiting.insert(slot, Waiter { payload, reply, changes, asker });
+                    group.waiting.insert(slot.0, Waiter { payload, reply, changes, asker });
                 }
                 Attempt::Proposed { fate: slot, is_sure }
             }

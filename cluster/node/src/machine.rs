@@ -114,11 +114,11 @@ impl Machine {
             Seen::Applied(reply) => return Some(Outcome::Repeated(reply.into())),
             Seen::NoSession => return Some(Outcome::NoSession),
         }
-        let holds = |&(key, wanted): &(&[u8], u64)| match wanted & ABSENT {
+        let holds = |(key, wanted): (&[u8], u64)| match wanted & ABSENT {
             0 => version_of(store, key, self.time_ms) == wanted,
             _ => token_of(store, &self.vanished, key, self.time_ms) == wanted,
         };
-        let is_sound = write.conditions.iter().all(holds) || planted(Bug::ConditionsIgnored);
+        let is_sound = write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
         if !is_sound || self.is_ghost(write.evaluated_in) {
             return Some(Outcome::ConditionFailed);
         }

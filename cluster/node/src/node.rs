@@ -80,6 +80,8 @@ pub struct Node {
     /// Empty between two steps; its memory is used again.
     pub(crate) scratch: Cell<(Vec<Effect>, VecDeque<Input>)>,
     pub(crate) unflushed: RefCell<VecDeque<Unflushed>>,
+    /// What will be so once they are flushed, if anybody observes.
+    pub(crate) unflushed_facts: RefCell<VecDeque<Fact>>,
     /// When the disk last reported that anything is written.
     pub(crate) disk_reported: Cell<Micros>,
     pub(crate) durable_waiters: RefCell<Vec<(Sequence, oneshot::Sender<()>)>>,
@@ -433,6 +435,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         peers,
         scratch: Cell::default(),
         unflushed: RefCell::default(),
+        unflushed_facts: RefCell::default(),
         disk_reported: Cell::default(),
         durable_waiters: RefCell::default(),
         disk_reads: RefCell::default(),

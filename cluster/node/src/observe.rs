@@ -185,7 +185,6 @@ pub(crate) fn digest(state: u64, bytes: &[u8]) -> u64 {
     };
     let (words, rest) = bytes.as_chunks::<8>();
     let state = words.iter().fold(state, |state, word| mix(state, u64::from_le_bytes(*word)));
-    let mut last = [0; 8];
-    last[..rest.len()].copy_from_slice(rest);
-    mix(mix(state, u64::from_le_bytes(last)), bytes.len() as u64)
+    let last = rest.iter().rfold(0, |word, &byte| word << 8 | u64::from(byte));
+    mix(mix(state, last), bytes.len() as u64)
 }

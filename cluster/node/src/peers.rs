@@ -114,6 +114,8 @@ pub(crate) struct Peers {
     pub(crate) map_epoch: Cell<u64>,
     /// The map, encoded: who is dialled gets it first.
     map: RefCell<Bytes>,
+    /// Empty: memory for the next frame of consensus messages, of any link.
+    envelopes: Cell<Vec<Envelope>>,
     started: Cell<bool>,
     /// When the node stops, so do the links.
     stopped: Cell<bool>,
@@ -221,6 +223,7 @@ impl Peers {
             by_replica: RefCell::default(),
             map_epoch: Cell::new(0),
             map: RefCell::default(),
+            envelopes: Cell::default(),
             started: Cell::new(false),
             stopped: Cell::new(false),
         }
@@ -487,7 +490,7 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
         return;
     }
     let messages = outbox.take_messages();
-    let mut batch = Vec::with_capacity(messages.len());
+    let mut batch = peers.envelopes.take();
     let mut batch_bytes = 0;
     for Outgoing { group, to, message, size } in messages {
         if BATCH_BYTES < batch_bytes + size {
@@ -503,6 +506,7 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
         });
     }
     close_batch(peers, link, &mut batch, bytes);
+    peers.envelopes.set(batch);
     if 0 < outbox.answer_bytes() {
         link.room.notify_one();
     }
@@ -514,7 +518,12 @@ fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mu
         let messages = std::mem::take(batch);
         let map_epoch = peers.map_epoch.get();
         let sent_us = link.clock_to_tell();
-        encode(&Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us }), bytes);
+        let frame = Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us });
+        encode(&frame, bytes);
+        if let Frame::Consensus(ConsensusBatch { mut messages, .. }) = frame {
+            messages.clear();
+            *batch = messages;
+        }
     }
 }
 

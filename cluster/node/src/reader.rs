@@ -1,6 +1,7 @@
 //! Takes little-endian fields off the front of bytes that may be anything.
 
 /// What is left to read.
+#[derive(Debug, Clone)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }

@@ -365,12 +365,12 @@ impl RecoveredGroup {
         let configuration = voters.unwrap_or(genesis).clone();
         let mut locations = BTreeMap::new();
         let mut entries = Vec::new();
-        for (slot, (ballot, payload, location)) in self.entries.range(Slot(mark.0 + 1)..) {
-            if applied < *slot || planted(Bug::AppliedHoldsSegments) {
-                locations.insert(*slot, *location); // Of one that is applied, nobody asks where it is.
+        for (slot, (ballot, payload, location)) in self.entries {
+            if applied < slot || planted(Bug::AppliedHoldsSegments) {
+                locations.insert(slot, location); // Of one that is applied, nobody asks where it is.
             }
             let payload = entry::decode(payload).expect("checked when it was replayed");
-            entries.push(Entry { slot: *slot, ballot: *ballot, payload });
+            entries.push(Entry { slot, ballot, payload });
         }
         let snapshot = SnapshotMark { slot: mark, configuration };
         let hard_state = HardState { promised: self.promised };

@@ -2,12 +2,15 @@
 
 use evenkeel_wire::reply::{Limits, Protocol, Reply};
 
+/// Most replies have no more bytes: they need not grow there in steps.
+const SIZE_USUAL: usize = 64;
+
 /// RESP3, but for what would lose its kind.
 pub(crate) fn encode(reply: &Reply) -> Vec<u8> {
     if *reply == Reply::NullArray {
         return b"*-1\r\n".to_vec(); // RESP3 has one null for all, and a client may speak RESP2.
     }
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(SIZE_USUAL);
     reply.encode(Protocol::Resp3, &mut bytes);
     bytes
 }

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::Slot;
 use evenkeel_engine::Location;
 
@@ -16,7 +17,7 @@ pub(crate) type UnappliedBytes = Rc<Cell<u64>>;
 /// See the module's text.
 #[derive(Debug)]
 pub(crate) struct Unapplied {
-    places: BTreeMap<Slot, Location>,
+    places: Ascending<Location>,
     total: UnappliedBytes,
 }
 
@@ -24,33 +25,34 @@ impl Unapplied {
     pub(crate) fn new(places: BTreeMap<Slot, Location>, total: UnappliedBytes) -> Unapplied {
         let bytes: u64 = places.values().map(|place| u64::from(place.size)).sum();
         total.set(total.get() + bytes);
+        let places = places.into_iter().map(|(slot, place)| (slot.0, place)).collect();
         Unapplied { places, total }
     }
 
     /// An entry was appended; one that it replaces is not needed any more.
     pub(crate) fn insert(&mut self, slot: Slot, place: Location) {
-        let old = self.places.insert(slot, place).map_or(0, |old| old.size);
+        let old = self.places.insert(slot.0, place).map_or(0, |old| old.size);
         self.total.set(self.total.get() + u64::from(place.size) - u64::from(old));
     }
 
     /// An entry is being applied. `None`: it was never appended.
     pub(crate) fn remove(&mut self, slot: Slot) -> Option<Location> {
-        let place = self.places.remove(&slot)?;
+        let place = self.places.remove(slot.0)?;
         self.total.set(self.total.get() - u64::from(place.size));
         Some(place)
     }
 
     /// A snapshot has taken the place of the entries up to here.
     pub(crate) fn forget_up_to(&mut self, slot: Slot) {
-        let kept = self.places.split_off(&slot.next());
-        self.total.set(self.total.get() - self.bytes());
-        self.places = kept;
+        let before = self.bytes();
+        self.places.forget_below(slot.next().0);
+        self.total.set(self.total.get() - (before - self.bytes()));
     }
 
     /// This replica has given up all that it had.
     pub(crate) fn forget_all(&mut self) {
         self.total.set(self.total.get() - self.bytes());
-        self.places.clear();
+        self.places = Ascending::default();
     }
 
     /// Bytes of this group's. Cost: a look at each.
@@ -64,7 +66,7 @@ impl Unapplied {
     }
 
     pub(crate) fn has(&self, slot: Slot) -> bool {
-        self.places.contains_key(&slot)
+        self.places.get(slot.0).is_some()
     }
 
     pub(crate) fn touches(&self, segment: u32) -> bool {

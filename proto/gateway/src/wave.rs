@@ -49,6 +49,9 @@ impl Wave {
 
 /// Has the keys of the next commands in `query` fetched, if they are enough to do without a wave.
 pub(crate) fn fetch_ahead<S: Service>(service: &S, keyspace: u8, query: &[u8]) {
+    if query.len() < AHEAD_COUNT_ALONE * b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".len() {
+        return;
+    }
     let mut hints = [Hint::default(); AHEAD_COUNT_MAX];
     let mut count = 0;
     for (place, hint) in hints.iter_mut().zip(ahead(service, keyspace, query)) {

@@ -8,7 +8,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::{Protocol, Reply};
 
 use crate::ledger::{EntryId, Outcome};
-use crate::workload::Command;
+use crate::workload::{Command, Say};
 
 /// A connection, until something goes wrong with it.
 pub struct Session {
@@ -44,9 +44,24 @@ impl Session {
         for command in commands {
             self.client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
+        self.hear(commands.len()).await
+    }
+
+    /// Queues what `speak` says; returns how many commands that were.
+    pub(super) fn say(&mut self, speak: impl FnOnce(Say<'_>)) -> usize {
+        let mut count = 0;
+        speak(&mut |words| {
+            self.client.send(words);
+            count += 1;
+        });
+        count
+    }
+
+    /// Sends what is queued, and waits for so many replies.
+    pub(super) async fn hear(&mut self, count: usize) -> Result<Vec<Reply>, Outcome> {
         let course = async {
             self.client.flush().await?;
-            receive(&mut self.client, commands.len()).await
+            receive(&mut self.client, count).await
         };
         read(runtime::timeout(self.limit, course).await)
     }

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::{io, mem};
 
+use evenkeel_core::ascending::Ascending;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 
 pub use self::sheet::Sheet;
 pub use self::tearing::Tearing;
 use self::tearing::surviving;
-use crate::ascending::Ascending;
 use crate::random::Random;
 
 mod sheet;
@@ -150,7 +150,8 @@ struct Pending {
 #[derive(Debug, Clone, Default)]
 pub struct Platter {
     areas: BTreeMap<Area, Ground>,
-    pending: BTreeMap<ChangeId, Pending>,
+    /// By the numbers of their names.
+    pending: Ascending<Pending>,
     next: u64,
     /// Flushes that made something durable.
     flush_count: u64,
@@ -180,7 +181,7 @@ impl Platter {
         let covers = self.admit(&change)?;
         let id = ChangeId(self.next);
         self.next += 1;
-        self.pending.insert(id, Pending { change, stage: Stage::InFlight, covers });
+        self.pending.insert(id.0, Pending { change, stage: Stage::InFlight, covers });
         Ok(id)
     }
 
@@ -215,8 +216,8 @@ impl Platter {
                     matches!(pending.stage, Stage::Cached(_))
                         && matches!(pending.change, Change::Write { area: other, .. } if other == area)
                 };
-                let covered = self.pending.iter().filter(|(_, pending)| is_covered(pending));
-                Ok(covered.map(|(&id, _)| id).collect())
+                let covered = self.pending.since(0).filter(|(_, pending)| is_covered(pending));
+                Ok(covered.map(|(id, _)| ChangeId(*id)).collect())
             }
         }
     }
@@ -224,7 +225,7 @@ impl Platter {
     /// This flush is a commit's: of writes elsewhere it says nothing.
     pub fn narrow(&mut self, flush: ChangeId, range: &Range<u64>) {
         let mut covers = mem::take(&mut self.begun(flush).covers);
-        covers.retain(|id| match &self.pending[id].change {
+        covers.retain(|id| match &self.pending[id.0].change {
             Change::Write { offset, sheets, .. } => overlaps(*offset, sheets, range),
             _ => unreachable!("a flush covers writes only"),
         });
@@ -232,7 +233,7 @@ impl Platter {
     }
 
     fn begun(&mut self, id: ChangeId) -> &mut Pending {
-        self.pending.get_mut(&id).expect("it was begun, and not ended before")
+        self.pending.get_mut(id.0).expect("it was begun, and not ended before")
     }
 
     fn bounds(&self, area: Area, offset: u64, size: usize) -> io::Result<()> {
@@ -267,7 +268,7 @@ impl Platter {
                 self.settle(covers);
             }
         }
-        self.pending.remove(&id);
+        self.pending.remove(id.0);
     }
 
     /// Writes that no flush has covered go with the area.
@@ -287,13 +288,13 @@ impl Platter {
     fn remove(&mut self, area: Area) {
         self.areas.remove(&area).expect("begin refuses an area that is not there");
         let gone = |change: &Change| matches!(change, Change::Write { area: target, .. } if *target == area);
-        self.pending.retain(|_, pending| !gone(&pending.change));
+        self.pending.retain(|pending| !gone(&pending.change));
     }
 
     /// What a flush covered becomes durable, in the order in which it had completed.
     fn settle(&mut self, mut covers: Vec<ChangeId>) {
         // Another flush may have settled one, or failed on it, in the meantime.
-        let completed = |id: &ChangeId| match self.pending.get(id)?.stage {
+        let completed = |id: &ChangeId| match self.pending.get(id.0)?.stage {
             Stage::Cached(completed) => Some(completed),
             Stage::InFlight | Stage::Doomed(_) | Stage::Failed => None,
         };
@@ -302,7 +303,7 @@ impl Platter {
         self.flush_count += u64::from(!covers.is_empty());
         for id in covers {
             let Pending { change, stage, .. } =
-                self.pending.remove(&id).expect("it was just there");
+                self.pending.remove(id.0).expect("it was just there");
             let (Change::Write { area, offset, sheets }, Stage::Cached(completed)) =
                 (change, stage)
             else {
@@ -328,10 +329,10 @@ impl Platter {
             }
             _ => false,
         };
-        let below = self.pending.iter().filter(|(id, pending)| is_below(id, pending));
-        let below: Vec<ChangeId> = below.map(|(id, _)| *id).collect();
+        let below = self.pending.since(0).filter(|(id, pending)| is_below(&ChangeId(*id), pending));
+        let below: Vec<ChangeId> = below.map(|(id, _)| ChangeId(*id)).collect();
         for id in below {
-            let pending = self.pending.get_mut(&id).expect("it was just there");
+            let pending = self.pending.get_mut(id.0).expect("it was just there");
             let Change::Write { offset, sheets, .. } = &mut pending.change else {
                 unreachable!("only writes are replaced");
             };
@@ -345,7 +346,7 @@ impl Platter {
                 sheets.truncate((range.start - *offset) as usize / BLOCK_SIZE);
             }
             if sheets.is_empty() {
-                self.pending.remove(&id);
+                self.pending.remove(id.0);
             }
         }
     }
@@ -353,22 +354,22 @@ impl Platter {
     /// The change is reported as failed. A write may be there or not; what a flush covered is never
     /// safe again, though reads still show it: Linux marks the pages clean.
     pub fn fail(&mut self, id: ChangeId) {
-        let mut pending = self.pending.remove(&id).expect("it was begun, and not ended before");
+        let mut pending = self.pending.remove(id.0).expect("it was begun, and not ended before");
         for covered in mem::take(&mut pending.covers) {
-            if let Some(covered) = self.pending.get_mut(&covered)
+            if let Some(covered) = self.pending.get_mut(covered.0)
                 && let Stage::Cached(completed) = covered.stage
             {
                 covered.stage = Stage::Doomed(completed);
             }
         }
         if matches!(pending.change, Change::Write { .. }) {
-            self.pending.insert(id, Pending { stage: Stage::Failed, ..pending });
+            self.pending.insert(id.0, Pending { stage: Stage::Failed, ..pending });
         }
     }
 
     /// Whoever asked for this flush is gone: it promises nothing.
     pub fn abandon(&mut self, id: ChangeId) {
-        let pending = self.pending.remove(&id).expect("it was begun, and not ended before");
+        let pending = self.pending.remove(id.0).expect("it was begun, and not ended before");
         assert!(matches!(pending.change, Change::Flush { .. }), "only a flush can be abandoned");
     }
 

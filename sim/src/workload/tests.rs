@@ -2,15 +2,16 @@ use std::collections::BTreeSet;
 
 use evenkeel_wire::reply::Reply;
 
-use super::{Names, Request, Shape, Workload, outcome};
+use super::{Names, Request, Say, Shape, Workload, outcome};
 use crate::ledger::Outcome;
 use crate::model::{Action, Answer};
 use crate::plan::ObjectKind;
 use crate::random::Random;
 
-fn line(command: &[Vec<u8>]) -> String {
-    let words: Vec<_> = command.iter().map(|word| String::from_utf8_lossy(word)).collect();
-    words.join(" ")
+fn lines(speak: impl FnOnce(Say<'_>)) -> Vec<String> {
+    let mut lines = Vec::new();
+    speak(&mut |words| lines.push(String::from_utf8(words.join(&b' ')).unwrap()));
+    lines
 }
 
 fn request(shape: Shape, steps: &[(usize, Action)]) -> Request {
@@ -22,9 +23,7 @@ fn request(shape: Shape, steps: &[(usize, Action)]) -> Request {
 fn requests_become_commands() {
     let set = |key| (key, Action::Set("v.".into()));
     let names = Names::default();
-    let said = |request: &Request| {
-        names.commands(3, request).iter().map(|command| line(command)).collect::<Vec<_>>()
-    };
+    let said = |request: &Request| lines(|say| names.say(3, request, say));
     assert_eq!(said(&request(Shape::Single, &[set(0)])), ["SET {object-3}x v."]);
     let both = [set(0), set(1)];
     assert_eq!(said(&request(Shape::SetMany, &both)), ["MSET {object-3}x v. {object-3}y v."]);
@@ -33,9 +32,9 @@ fn requests_become_commands() {
     let transaction = request(Shape::Transaction, &[(0, Action::Increment(2))]);
     assert_eq!(said(&transaction), ["MULTI", "INCRBY {object-3}x 2", "EXEC"]);
     let guarded = request(Shape::Guarded, &[(1, Action::CompareAndSet(None, "v.".into()))]);
-    assert_eq!(line(&names.guard(3, &guarded)[0]), "WATCH {object-3}y");
+    assert_eq!(lines(|say| names.say_guard(3, &guarded, say))[0], "WATCH {object-3}y");
     assert_eq!(said(&guarded)[1], "SET {object-3}y v.");
-    assert_eq!(Names { padding: 3 }.key(7, 0), "{object-7}x___");
+    assert_eq!(Names { padding: 3 }.key(170, 0), "{object-170}x___");
 }
 
 /// Goal: replies are understood, and doubt is told from refusal and from nonsense. Method: examples.

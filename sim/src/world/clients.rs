@@ -1,21 +1,21 @@
 //! Clients, each on a host of its own, and what of them goes into the record.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use evenkeel_runtime::simulated;
-use evenkeel_runtime::simulated::record::record;
+use evenkeel_runtime::simulated::record::record_text;
 
 use super::{World, script, world};
 use crate::capsule::Asked;
 use crate::clients::{self, Decision, Session, Surroundings, ask};
 use crate::fault::NodeIndex;
-use crate::history::{print_answer, print_step};
+use crate::history::{push_answer, push_step};
 use crate::ledger::{Ledger, Outcome};
 use crate::model::Step;
 use crate::plan::Plan;
+use crate::workload::push_decimal;
 
 /// Makes all clients; they ask until the world says that they shall not.
 pub(super) fn start_all(world: &Rc<World>) {
@@ -38,7 +38,7 @@ async fn recite(number: u32) {
             world.fail("capsule", format!("`{}` is no request", asked.steps), Vec::new());
             return None;
         };
-        let outcome = ask(world, &mut session, number, asked.object, request).await;
+        let outcome = ask(world, &mut session, number, asked.object, &request).await;
         clients::stays(world, outcome.as_ref()).then_some(session)
     };
     script::recite(world, is_own, connect, ask).await;
@@ -78,11 +78,23 @@ impl Surroundings for World {
     }
 
     fn asked(&self, object: usize, steps: &[Step]) {
-        record("ask", simulated::this_node(), || Asking { object, steps });
+        note("ask", object, |text| {
+            for step in steps {
+                begin(text, |text| push_step(text, step));
+            }
+        });
     }
 
     fn answered(&self, object: usize, outcome: &Outcome) {
-        record("answer", simulated::this_node(), || Answering { object, outcome });
+        note("answer", object, |text| match outcome {
+            Outcome::Answered(answers) => {
+                for answer in answers {
+                    begin(text, |text| push_answer(text, answer));
+                }
+            }
+            Outcome::Refused(reason) => text.extend([" refused, ", reason]),
+            Outcome::Unknown(reason) => text.extend([" nobody knows, ", reason]),
+        });
     }
 
     fn protest(&self, claim: String) {
@@ -93,39 +105,24 @@ impl Surroundings for World {
 /// Of a value, so much goes into the record: the rest is padding.
 const VALUE_CHARACTER_COUNT_MAX: usize = 24;
 
-struct Asking<'a> {
-    object: usize,
-    steps: &'a [Step],
+/// Takes down what this client has to do with an object.
+fn note(kind: &'static str, object: usize, write: impl FnOnce(&mut String)) {
+    record_text(kind, simulated::this_node(), |text| {
+        text.push_str("object ");
+        push_decimal(text, object as u64);
+        text.push(':');
+        write(text);
+    });
 }
 
-impl fmt::Display for Asking<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "object {}:", self.object)?;
-        self.steps.iter().try_for_each(|step| begin(&print_step(step), formatter))
+/// Adds how a text begins.
+fn begin(text: &mut String, write: impl FnOnce(&mut String)) {
+    text.push(' ');
+    let end = text.len() + VALUE_CHARACTER_COUNT_MAX;
+    write(text);
+    if end < text.len() {
+        text.truncate(text.floor_char_boundary(end));
+        text.push_str("...");
     }
-}
-
-struct Answering<'a> {
-    object: usize,
-    outcome: &'a Outcome,
-}
-
-impl fmt::Display for Answering<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "object {}:", self.object)?;
-        match self.outcome {
-            Outcome::Answered(answers) => {
-                answers.iter().try_for_each(|answer| begin(&print_answer(answer), formatter))
-            }
-            Outcome::Refused(reason) => write!(formatter, " refused, {reason}"),
-            Outcome::Unknown(reason) => write!(formatter, " nobody knows, {reason}"),
-        }
-    }
-}
-
-/// How a text begins.
-fn begin(text: &str, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let end = text.floor_char_boundary(VALUE_CHARACTER_COUNT_MAX);
-    let parts = [" ", &text[..end], if end < text.len() { "...;" } else { ";" }];
-    parts.into_iter().try_for_each(|part| formatter.write_str(part))
+    text.push(';');
 }

@@ -150,8 +150,9 @@ impl Paxos {
     ///
     /// One that knows as much as this replica may be the last that does: see `take_care`.
     fn is_outvoted(&self, candidate: ReplicaId, commit: Slot) -> bool {
-        let votes = self.log.in_force().any(|(_, configuration)| configuration.contains(candidate));
-        !votes && commit < self.log.commit() && !planted(Bug::OutvotedElected)
+        !self.log.has_voter(candidate)
+            && commit < self.log.commit()
+            && !planted(Bug::OutvotedElected)
     }
 
     /// A replica that promises a ballot starts over in what it knows of its leader's log.
@@ -189,7 +190,7 @@ impl Paxos {
     fn accept(&mut self, ballot: Ballot, after: Slot, payloads: Vec<Payload>) -> Vec<Entry> {
         assert!(after <= self.have, "there would be a hole");
         assert!(self.log.commit() <= self.have, "what is chosen equals any leader's log");
-        let mut written = Vec::new();
+        let mut written = Vec::with_capacity(payloads.len());
         let mut slot = after;
         for payload in payloads {
             slot = slot.next();

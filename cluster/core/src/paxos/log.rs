@@ -7,10 +7,12 @@
 //!
 //! **Invariant.** A slot up to `commit` never changes its payload, and none is missing above `base`.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use super::timing::Limits;
-use crate::consensus::{Configuration, Entry, Payload, Recovered, Slot, SnapshotMark};
+use crate::ascending::Ascending;
+use crate::consensus::{Configuration, Entry, Payload, Recovered, ReplicaId, Slot, SnapshotMark};
 
 /// What an entry weighs beside its payload, about.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -23,9 +25,9 @@ pub(super) struct Log {
     /// From `base` to `commit`, without a hole: written once, read for laggards, forgotten in order.
     chosen: VecDeque<Entry>,
     /// Above `commit`: few, and a disk that lost one leaves a hole.
-    open: BTreeMap<Slot, Entry>,
-    /// Every configuration in `chosen` and `open`: a shortcut.
-    configurations: BTreeMap<Slot, Configuration>,
+    open: Ascending<Entry>,
+    /// Every configuration in `chosen` and `open`, in order: a shortcut. Mostly there is none.
+    configurations: Vec<(Slot, Configuration)>,
     bytes_chosen: u64,
     bytes_open: u64,
 }
@@ -38,8 +40,8 @@ impl Log {
             applied: base.slot,
             base,
             chosen: VecDeque::new(),
-            open: BTreeMap::new(),
-            configurations: BTreeMap::new(),
+            open: Ascending::default(),
+            configurations: Vec::new(),
             bytes_chosen: 0,
             bytes_open: 0,
         };
@@ -49,7 +51,7 @@ impl Log {
             }
         }
         // A disk may have lost an entry that was known chosen; what is not here is not known.
-        while log.commit < recovered.commit && log.open.contains_key(&log.commit.next()) {
+        while log.commit < recovered.commit && log.open.get(log.commit.next().0).is_some() {
             log.commit_to(log.commit.next());
         }
         log
@@ -66,13 +68,13 @@ impl Log {
 
     /// The highest slot accepted.
     pub(super) fn last(&self) -> Slot {
-        self.open.last_key_value().map_or(self.commit, |(&slot, _)| slot)
+        self.open.last().map_or(self.commit, Slot)
     }
 
     pub(super) fn entry(&self, slot: Slot) -> Option<&Entry> {
         match self.place(slot) {
             Some(place) => self.chosen.get(place),
-            None => self.open.get(&slot),
+            None => self.open.get(slot.0),
         }
     }
 
@@ -81,7 +83,7 @@ impl Log {
         let before = slot.previous().0.saturating_sub(self.base.slot.0);
         let before = usize::try_from(before).unwrap_or(usize::MAX).min(self.chosen.len());
         let chosen = self.chosen.range(before..);
-        chosen.chain(self.open.range(slot..).map(|(_, entry)| entry))
+        chosen.chain(self.open.since(slot.0).map(|(_, entry)| entry))
     }
 
     /// What is proposed and not yet chosen: entries, bytes.
@@ -97,19 +99,17 @@ impl Log {
         }
         let slot = entry.slot;
         let bytes = bytes_of(&entry.payload);
-        match &entry.payload {
-            Payload::Configuration(configuration) => {
-                self.configurations.insert(slot, configuration.clone());
-            }
-            Payload::Noop | Payload::Application(_) => {
-                self.configurations.remove(&slot); // An older ballot's change never came to be.
-            }
+        // An older ballot's change never came to be.
+        self.configurations.retain(|(other, _)| *other != slot);
+        if let Payload::Configuration(configuration) = &entry.payload {
+            let at = self.configurations_up_to(slot);
+            self.configurations.insert(at, (slot, configuration.clone()));
         }
         if let Some(place) = self.place(slot) {
             self.chosen[place] = entry; // The same payload in a later ballot.
             return;
         }
-        let replaced = self.open.insert(slot, entry).map_or(0, |old| bytes_of(&old.payload));
+        let replaced = self.open.insert(slot.0, entry).map_or(0, |old| bytes_of(&old.payload));
         assert!(replaced <= self.bytes_open, "bytes were counted twice, or not at all");
         self.bytes_open = self.bytes_open + bytes - replaced;
     }
@@ -121,7 +121,7 @@ impl Log {
         }
         while self.commit < slot {
             self.commit = self.commit.next();
-            let Some(entry) = self.open.remove(&self.commit) else {
+            let Some(entry) = self.open.remove(self.commit.0) else {
                 unreachable!("chosen, but not in the log: slot {}", self.commit.0);
             };
             let bytes = bytes_of(&entry.payload);
@@ -153,8 +153,8 @@ impl Log {
     pub(super) fn install(&mut self, mark: SnapshotMark) {
         assert!(self.commit < mark.slot, "an older snapshot would undo what is applied");
         self.chosen.clear();
-        self.open = self.open.split_off(&mark.slot.next());
-        self.configurations = self.configurations.split_off(&mark.slot.next());
+        self.open.forget_below(mark.slot.next().0);
+        self.configurations.retain(|(slot, _)| mark.slot < *slot);
         self.bytes_chosen = 0;
         self.bytes_open = self.open.values().map(|entry| bytes_of(&entry.payload)).sum();
         self.commit = mark.slot;
@@ -165,7 +165,7 @@ impl Log {
 
     /// The newest configuration in the log, chosen or not.
     pub(super) fn configuration(&self) -> &Configuration {
-        self.configurations.last_key_value().map_or(&self.base.configuration, |(_, last)| last)
+        self.configurations.last().map_or(&self.base.configuration, |(_, last)| last)
     }
 
     /// The configuration as of a slot; `None` if the log no longer reaches back to it.
@@ -173,7 +173,7 @@ impl Log {
         if slot < self.base.slot {
             return None;
         }
-        let at = self.configurations.range(..=slot).next_back();
+        let at = self.configurations[..self.configurations_up_to(slot)].last();
         Some(at.map_or(&self.base.configuration, |(_, configuration)| configuration))
     }
 
@@ -181,15 +181,30 @@ impl Log {
     ///
     /// Whoever needs a quorum needs one in each of these.
     pub(super) fn in_force(&self) -> impl Iterator<Item = (Slot, &Configuration)> {
-        let chosen = self.configuration_at(self.commit).expect("base <= commit");
-        let open = self.configurations.range(self.commit.next()..);
-        let open = open.map(|(&slot, configuration)| (slot, configuration));
+        let (chosen, open) = self.configurations.split_at(self.configurations_up_to(self.commit));
+        let chosen = chosen.last().map_or(&self.base.configuration, |(_, last)| last);
+        let open = open.iter().map(|(slot, configuration)| (*slot, configuration));
         core::iter::once((self.commit, chosen)).chain(open)
+    }
+
+    /// Every voter of every configuration in force; some more than once.
+    pub(super) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
+        self.in_force().flat_map(|(_, configuration)| &configuration.voters).copied()
+    }
+
+    /// Whether this one is among them.
+    pub(super) fn has_voter(&self, replica: ReplicaId) -> bool {
+        self.in_force().any(|(_, configuration)| configuration.contains(replica))
     }
 
     /// Whether no change of voters is under way.
     pub(super) fn is_settled(&self) -> bool {
-        self.in_force().count() == 1
+        self.configurations.last().is_none_or(|(slot, _)| *slot <= self.commit)
+    }
+
+    /// How many of `configurations` are not behind this slot.
+    fn configurations_up_to(&self, slot: Slot) -> usize {
+        self.configurations.iter().take_while(|(other, _)| *other <= slot).count()
     }
 
     /// Where in `chosen` the entry of a slot is.
@@ -207,8 +222,8 @@ impl Log {
         assert!(entry.slot == slot, "slots up to commit have no holes");
         self.bytes_chosen -= bytes_of(&entry.payload);
         self.base.slot = slot;
-        if let Some(configuration) = self.configurations.remove(&slot) {
-            self.base.configuration = configuration;
+        if self.configurations_up_to(slot) != 0 {
+            self.base.configuration = self.configurations.remove(0).1;
         }
     }
 }

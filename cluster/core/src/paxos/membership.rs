@@ -109,13 +109,12 @@ impl Paxos {
     /// After something was chosen: lets go of peers that vote nowhere any more, and of leadership if
     /// this replica itself was voted out.
     pub(super) fn settle_membership(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        let voters = self.others();
         let (ballot, commit) = (self.promised, self.log.commit());
         let is_settled = self.log.is_settled();
         let is_voter = self.is_voter();
         let State::Leader(leadership) = &mut self.state else { return };
         let learner = leadership.learner.as_ref().map(|learner| learner.replica);
-        let stays = |peer: &ReplicaId| voters.contains(peer) || learner == Some(*peer);
+        let stays = |peer: &ReplicaId| self.log.has_voter(*peer) || learner == Some(*peer);
         let peers = leadership.peers.keys().copied();
         let departed: Vec<ReplicaId> = peers.filter(|peer| !stays(peer)).collect();
         for to in departed {
@@ -126,8 +125,8 @@ impl Paxos {
                 leadership.peers.remove(&to);
             }
         }
-        let is_peer = |voter: &ReplicaId| leadership.peers.contains_key(voter);
-        assert!(voters.iter().all(is_peer), "a voter is told nothing");
+        let is_told = |voter: ReplicaId| voter == self.id || leadership.peers.contains_key(&voter);
+        assert!(self.log.voters().all(is_told), "a voter is told nothing");
         let serves = leadership.opening <= commit;
         if is_settled && !is_voter && serves && !planted(Bug::RemovedLeaderServesOn) {
             self.start_round(now, effects); // So that they know what is chosen before they stand.

@@ -17,8 +17,15 @@ pub(super) fn reached<T: Ord + Copy>(
     configuration: &Configuration,
     value: impl Fn(ReplicaId) -> T,
 ) -> T {
-    let values = configuration.voters.iter().map(|&voter| value(voter));
-    reached_by(majority(configuration), values)
+    let (voters, needed) = (&configuration.voters[..], majority(configuration));
+    match *voters {
+        // As most shards have it: each is asked once.
+        [first, second, third] if needed == 2 => {
+            let (first, second) = (value(first), value(second));
+            value(third).clamp(first.min(second), first.max(second))
+        }
+        _ => reached_by(needed, voters.iter().map(|&voter| value(voter))),
+    }
 }
 
 /// The same in every configuration in force.

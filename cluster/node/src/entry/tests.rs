@@ -1,12 +1,15 @@
 use super::*;
 
+static CONDITIONS: [(Bytes, u64); 2] =
+    [(Bytes::from_static(b"key"), 9), (Bytes::from_static(b"other"), 0)];
+
 fn write() -> WriteContext<'static> {
     WriteContext {
         evaluated_in: Leading { ballot: Ballot { round: 3, replica: ReplicaId(8) }, opening: 4 },
         time_ms: 7,
         session: SessionStamp { session: 1, sequence: 2, acknowledged_below: 2 },
         reply: b"+OK\r\n",
-        conditions: vec![(b"key", 9), (b"other", 0)],
+        conditions: Conditions::Given(&CONDITIONS),
     }
 }
 
@@ -41,7 +44,7 @@ fn every_payload_of_the_core_comes_back() {
         Payload::Application(open_session(5, 77)),
         Payload::Application(placement(b"command")),
     ] {
-        assert_eq!(decode(&encode(&payload)), Some(payload));
+        assert_eq!(decode(encode(&payload)), Some(payload));
     }
 }
 

@@ -3,7 +3,7 @@ use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier, Value};
 
 use super::*;
-use crate::entry::{SessionStamp, encode};
+use crate::entry::{Conditions, SessionStamp, encode};
 use evenkeel_core::consensus::Payload;
 
 /// A ballot of the round, led by the replica, opened by the slot.
@@ -22,12 +22,14 @@ fn blind(evaluated_in: Leading, value: &[u8]) -> Bytes {
 }
 
 fn put(evaluated_in: Leading, conditions: Vec<(&[u8], u64)>, value: &[u8]) -> Bytes {
+    let kept = |(key, version)| (Bytes::copy_from_slice(key), version);
+    let conditions: Vec<_> = conditions.into_iter().map(kept).collect();
     let context = WriteContext {
         evaluated_in,
         time_ms: 1,
         session: SessionStamp::default(),
         reply: b"+OK\r\n",
-        conditions,
+        conditions: Conditions::Given(&conditions),
     };
     let mut batch = BatchBuilder::new(&context.encode());
     batch.put(b"x", value, 0);

@@ -7,7 +7,7 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
 
 use super::*;
-use crate::entry::SessionStamp;
+use crate::entry::{Conditions, SessionStamp};
 use crate::state::part_size;
 
 const SHARD_COUNT: u32 = 1;
@@ -172,7 +172,7 @@ fn entries_that_would_take_too_much_memory_are_applied_as_they_come() {
         time_ms: 1,
         session: SessionStamp::default(),
         reply: b"",
-        conditions: Vec::new(),
+        conditions: Conditions::Given(&[]),
     };
     let mut batch = BatchBuilder::new(&context.encode());
     batch.put(b"x", &vec![b'x'; 1 << 20], 0);
