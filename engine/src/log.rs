@@ -40,7 +40,7 @@ use self::segments::Segments;
 use self::space::Leaving;
 pub use self::space::{Mark, Pin};
 use crate::bugs::{Bug, planted};
-use crate::disk::{Area, Completion, Disk, Operation, Ticket};
+use crate::disk::{Area, Buffer, Completion, Disk, Operation, Ticket};
 use crate::error::{EngineError, ReadError};
 use crate::format::superblock::{Reach, Superblock};
 use crate::limits::{
@@ -135,6 +135,8 @@ pub struct Engine {
     scans: Scans,
     /// What is being written to the superblock, and how many copies are left to write.
     errand: Option<(Errand, u8)>,
+    /// The memory of the last copy that was written.
+    super_buffer: Option<Buffer>,
     /// Both copies of the superblock are to be written anew.
     renews_super: bool,
     /// Takes effect when all that it refers to is durable.
@@ -146,12 +148,14 @@ pub struct Engine {
     leaving: Vec<Leaving>,
     pins: BTreeMap<Pin, ()>,
     next_pin: u64,
-    purposes: BTreeMap<Ticket, Purpose>,
+    /// Of the few operations that are under way and are no reads.
+    purposes: Vec<(Ticket, Purpose)>,
     read_ticket: u64,
     /// Not yet handed out.
     events: Vec<Event>,
-    /// Empty between two polls; its memory is used again.
+    /// Empty between two polls; their memory is used again.
     completions: Vec<Completion>,
+    writes: Vec<Operation>,
     /// Of whoever polls, and whether he waits.
     waker: Waker,
     is_awaited: bool,
@@ -209,6 +213,7 @@ impl Engine {
             reads: Reads::default(),
             scans: Scans::default(),
             errand: None,
+            super_buffer: None,
             renews_super: false,
             checkpoint: None,
             replay_weight: 0,
@@ -216,10 +221,11 @@ impl Engine {
             leaving: Vec::new(),
             pins: BTreeMap::new(),
             next_pin: 0,
-            purposes: BTreeMap::new(),
+            purposes: Vec::new(),
             read_ticket: 0,
             events: Vec::new(),
             completions: Vec::new(),
+            writes: Vec::new(),
             waker: Waker::noop().clone(),
             is_awaited: false,
             closing: false,
@@ -426,7 +432,7 @@ impl Engine {
             }
             _ => self.conversation.submit(operation),
         };
-        self.purposes.insert(ticket, purpose);
+        self.purposes.push((ticket, purpose));
     }
 
     /// Foreground reads first, then commits, then what nobody waits for.
@@ -465,7 +471,8 @@ impl Engine {
     }
 
     fn complete(&mut self, mut completion: Completion) -> Result<(), EngineError> {
-        let Some(purpose) = self.purposes.remove(&completion.ticket) else {
+        let Some(at) = self.purposes.iter().position(|(ticket, _)| *ticket == completion.ticket)
+        else {
             if let Some((ticket, piece)) = self.scans.complete(&mut completion) {
                 self.status.scan_bytes += piece.size() as u64;
                 self.events.push(Event::Scanned { ticket, piece });
@@ -474,6 +481,7 @@ impl Engine {
             }
             return Ok(());
         };
+        let (_, purpose) = self.purposes.swap_remove(at);
         let failed = |action, area| move |source| EngineError::disk(action, area, source);
         match purpose {
             Purpose::Write { side, group, segment } => {
@@ -506,6 +514,7 @@ impl Engine {
             }
             Purpose::SuperWrite => {
                 completion.result.map_err(failed("write", Area::Super))?;
+                self.super_buffer = completion.buffer;
                 self.submit(Operation::Flush { area: Area::Super }, Purpose::SuperFlush);
             }
             Purpose::SuperFlush => {

@@ -56,9 +56,10 @@ const CIPHER_OFFSET: usize = START_OFFSET + 16;
 const CIPHER_AES_256_GCM: u8 = 1;
 const WRAP_OFFSET: usize = CIPHER_OFFSET + 8;
 const REACH_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
+const FIELDS_SIZE: usize = REACH_OFFSET + 16;
 
 const _: () = assert!(WRAP_OFFSET == 176 && REACH_OFFSET == 244);
-const _: () = assert!(REACH_OFFSET + 16 <= super::SECTOR_SIZE);
+const _: () = assert!(FIELDS_SIZE <= super::SECTOR_SIZE);
 
 /// See the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,46 +140,53 @@ impl Superblock {
 
     /// One copy.
     pub(crate) fn encode(&self) -> Buffer {
+        self.encode_into(Buffer::zeroed(BLOCK_SIZE))
+    }
+
+    /// The same, in a block with any content.
+    pub(crate) fn encode_into(&self, mut block: Buffer) -> Buffer {
+        assert!(block.len() == BLOCK_SIZE, "a copy is a block");
         let name = self.identity.name.as_bytes();
         assert!(name.len() <= NAME_SIZE_MAX, "an identity is checked when it is made");
         let tail = self.tail.unwrap_or(Tail { segment: 0, offset: 0, number: 0, checksum: 0 });
-        let mut copy = Buffer::zeroed(BLOCK_SIZE);
-        put(&mut copy, 4, &MAGIC);
-        put(&mut copy, 12, &FORMAT.to_le_bytes());
+        let copy = block.front(FIELDS_SIZE);
+        copy.fill(0);
+        put(copy, 4, &MAGIC);
+        put(copy, 12, &FORMAT.to_le_bytes());
         copy[14] = u8::from(self.tail.is_some());
         copy[15] = name.len() as u8;
-        put(&mut copy, 16, &self.generation.to_le_bytes());
-        put(&mut copy, 24, &self.identity.cluster.to_le_bytes());
-        put(&mut copy, 32, &self.identity.node.to_le_bytes());
-        put(&mut copy, 40, &self.incarnation.to_le_bytes());
-        put(&mut copy, 48, &self.incarnation_start.to_le_bytes());
-        put(&mut copy, 56, &self.durable_upto.to_le_bytes());
-        put(&mut copy, 64, &tail.segment.to_le_bytes());
-        put(&mut copy, 68, &tail.offset.to_le_bytes());
-        put(&mut copy, 72, &tail.number.to_le_bytes());
-        put(&mut copy, 80, &tail.checksum.to_le_bytes());
-        put(&mut copy, NAME_OFFSET, name);
+        put(copy, 16, &self.generation.to_le_bytes());
+        put(copy, 24, &self.identity.cluster.to_le_bytes());
+        put(copy, 32, &self.identity.node.to_le_bytes());
+        put(copy, 40, &self.incarnation.to_le_bytes());
+        put(copy, 48, &self.incarnation_start.to_le_bytes());
+        put(copy, 56, &self.durable_upto.to_le_bytes());
+        put(copy, 64, &tail.segment.to_le_bytes());
+        put(copy, 68, &tail.offset.to_le_bytes());
+        put(copy, 72, &tail.number.to_le_bytes());
+        put(copy, 80, &tail.checksum.to_le_bytes());
+        put(copy, NAME_OFFSET, name);
         if let Some(start) = self.start {
             assert!(start.segment != 0, "segments are numbered from 1");
-            put(&mut copy, START_OFFSET, &start.segment.to_le_bytes());
-            put(&mut copy, START_OFFSET + 4, &start.offset.to_le_bytes());
-            put(&mut copy, START_OFFSET + 8, &start.sequence.to_le_bytes());
+            put(copy, START_OFFSET, &start.segment.to_le_bytes());
+            put(copy, START_OFFSET + 4, &start.offset.to_le_bytes());
+            put(copy, START_OFFSET + 8, &start.sequence.to_le_bytes());
         }
         if let Some(wrap) = &self.wrap {
             copy[CIPHER_OFFSET] = CIPHER_AES_256_GCM;
-            put(&mut copy, WRAP_OFFSET, &wrap.root.0);
-            put(&mut copy, WRAP_OFFSET + 8, &wrap.nonce);
-            put(&mut copy, WRAP_OFFSET + 20, &wrap.sealed);
-            put(&mut copy, WRAP_OFFSET + 52, &wrap.tag);
+            put(copy, WRAP_OFFSET, &wrap.root.0);
+            put(copy, WRAP_OFFSET + 8, &wrap.nonce);
+            put(copy, WRAP_OFFSET + 20, &wrap.sealed);
+            put(copy, WRAP_OFFSET + 52, &wrap.tag);
         }
         let reach = self.reach.unwrap_or_default();
-        put(&mut copy, REACH_OFFSET, &reach.frontier.to_le_bytes());
-        put(&mut copy, REACH_OFFSET + 4, &reach.segment.to_le_bytes());
-        put(&mut copy, REACH_OFFSET + 8, &reach.offset.to_le_bytes());
-        put(&mut copy, REACH_OFFSET + 12, &reach.fresh.to_le_bytes());
-        let checksum = crc32fast::hash(&copy[4..]);
-        put(&mut copy, 0, &checksum.to_le_bytes());
-        copy
+        put(copy, REACH_OFFSET, &reach.frontier.to_le_bytes());
+        put(copy, REACH_OFFSET + 4, &reach.segment.to_le_bytes());
+        put(copy, REACH_OFFSET + 8, &reach.offset.to_le_bytes());
+        put(copy, REACH_OFFSET + 12, &reach.fresh.to_le_bytes());
+        let checksum = crc32fast::hash(&block[4..]);
+        put(block.front(FIELDS_SIZE), 0, &checksum.to_le_bytes());
+        block
     }
 
     /// Reads one copy.

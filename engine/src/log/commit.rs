@@ -23,10 +23,11 @@ impl Engine {
         let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(side, segment));
         self.groups += 1;
         let number = self.groups;
+        let mut writes = std::mem::take(&mut self.writes);
         let lane = self.lane(side);
-        let mut writes = Vec::new();
         lane.gather.start_group(durable, recycled, end_max, &mut writes);
         if writes.is_empty() {
+            self.writes = writes;
             return;
         }
         let one_step = writes.len() == 1 && !is_planted_between();
@@ -34,7 +35,7 @@ impl Engine {
         if side == Side::Log {
             self.replay_weight += (writes.len() * BLOCK_SIZE) as u64;
         }
-        for write in writes {
+        for write in writes.drain(..) {
             if let Operation::Write { buffer, .. } = &write {
                 let (chunks, bytes) = match side {
                     Side::Log => (&mut self.status.chunks, &mut self.status.chunk_bytes),
@@ -51,6 +52,7 @@ impl Engine {
                 write => self.submit(write, Purpose::Write { side, group: number, segment }),
             }
         }
+        self.writes = writes;
     }
 
     pub(super) fn on_written(&mut self, side: Side, number: u64, segment: u32) {

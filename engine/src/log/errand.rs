@@ -8,7 +8,7 @@ use super::recovery;
 use super::space::Mark;
 use super::{Engine, Event, Purpose};
 use crate::bugs::{Bug, planted};
-use crate::disk::{Area, Operation};
+use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
 use crate::format::superblock::Start;
 use crate::record::Sequence;
 
@@ -149,7 +149,8 @@ impl Engine {
         self.superblock.durable_upto = self.superblock.durable_upto.max(self.log.durable);
         self.superblock.reach = Some(self.next_reach());
         self.superblock.generation += 1;
-        let (offset, buffer) = (self.superblock.offset(), self.superblock.encode());
+        let memory = self.super_buffer.take().unwrap_or_else(|| Buffer::zeroed(BLOCK_SIZE));
+        let (offset, buffer) = (self.superblock.offset(), self.superblock.encode_into(memory));
         let write = Operation::Write { area: Area::Super, offset, buffer };
         self.submit(write, Purpose::SuperWrite);
     }

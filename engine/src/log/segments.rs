@@ -77,6 +77,9 @@ pub(super) struct Segments {
     awaited: bool,
     /// Calls of `look_again` since then.
     looks: u32,
+    /// There is no `work` while the log is in this segment and has used no more of it. Whatever changes anything else
+    /// forgets that.
+    idle: Option<(u32, u64)>,
 }
 
 /// A segment on its way: made, or out of a free file.
@@ -133,6 +136,7 @@ impl Segments {
             is_crammed: false,
             awaited: false,
             looks: 0,
+            idle: None,
         }
     }
 
@@ -235,6 +239,7 @@ impl Segments {
     /// leaves a segment behind that is hardly used: without a little more than the limit, some of them in a
     /// row would leave nothing to give space back with. `owed` bytes of that are spoken for.
     pub(super) fn exceed_limit(&mut self, owed: u64) {
+        self.idle = None;
         self.owed = owed;
         let least = ROOM_DELETE_SEGMENTS * self.size_new + owed;
         let works = self.works_with_limit();
@@ -263,6 +268,7 @@ impl Segments {
 
     /// What was spoken for has been written.
     pub(super) fn settle(&mut self) {
+        self.idle = None;
         self.owed = 0;
     }
 
@@ -285,6 +291,7 @@ impl Segments {
     /// # Errors
     /// `Full`: there is no room for it.
     pub(super) fn claim(&mut self, incarnation: u64) -> Result<u32, EngineError> {
+        self.idle = None;
         let spare = self.spares().next();
         let segment = match spare {
             Some((segment, _)) => segment,
@@ -309,7 +316,21 @@ impl Segments {
 
     /// What to do next to have segments in time, if anything: make or rename one when it is owed, or
     /// when none is spare and `used` bytes of `current` are more than half of it.
+    ///
+    /// This is asked several times for each commit.
+    #[inline]
     pub(super) fn work(&mut self, current: u32, used: u64) -> Option<(u32, Operation)> {
+        if self.idle.is_some_and(|(segment, used_max)| segment == current && used <= used_max) {
+            debug_assert!(self.find_work(current, used).is_none(), "a change was not noted");
+            return None;
+        }
+        let work = self.find_work(current, used);
+        let half = self.size(current) / 2;
+        self.idle = work.is_none().then_some((current, if used <= half { half } else { u64::MAX }));
+        work
+    }
+
+    fn find_work(&mut self, current: u32, used: u64) -> Option<(u32, Operation)> {
         if self.making.is_none()
             && let Some(making) = self.next_making(current, used)
         {
@@ -349,6 +370,7 @@ impl Segments {
 
     /// What `work` asked for was done, or not. Gives back errors that more room would not cure.
     pub(super) fn done(&mut self, segment: u32, result: io::Result<()>) -> io::Result<()> {
+        self.idle = None;
         if self.removing == Some(segment) {
             self.removing = None;
             result?;
@@ -400,6 +422,7 @@ impl Segments {
 
     /// Nobody needs what is in it any more.
     pub(super) fn release(&mut self, segment: u32) {
+        self.idle = None;
         self.claimed_bytes -= self.claimed_size(segment);
         let size = self.sizes.remove(&segment).expect("a segment is released once");
         self.incarnations.remove(&segment);
@@ -415,6 +438,7 @@ impl Segments {
         let pause = if is_awaited { LOOK_AGAIN_CALLS_AWAITED } else { LOOK_AGAIN_CALLS };
         if self.refused && pause <= self.looks {
             (self.retry, self.awaited, self.looks) = (true, false, 0);
+            self.idle = None;
         }
     }
 
@@ -433,6 +457,7 @@ impl Segments {
 
     /// Numbers up to this one may have been claimed in an earlier life.
     pub(super) fn pass(&mut self, segment: u32) {
+        self.idle = None;
         self.frontier = self.frontier.max(segment);
     }
 
@@ -457,10 +482,12 @@ impl Segments {
 
     /// There was no room when the engine opened: on the disk itself, or by the limit.
     pub(super) fn refuse(&mut self, is_disk_full: bool) {
+        self.idle = None;
         (self.refused, self.is_disk_full) = (true, is_disk_full);
     }
 
     pub(super) fn add(&mut self, segment: u32) {
+        self.idle = None;
         self.has_come(segment, self.size_new);
     }
 

@@ -207,13 +207,15 @@ impl Header {
 /// The key alone: what a lookup compares.
 pub(super) fn key(tier: Tier, item: &[u8]) -> &[u8] {
     let flags = item[1];
-    if tier == Tier::MemoryOnly && flags & KEY_SIZE_FOLLOWS != KEY_SIZE_FOLLOWS {
-        let mut at = 2;
-        let _value_size = read_varint(item, &mut at);
-        let key_at = at + 4 + if flags & VOLATILE == 0 { 0 } else { 8 };
-        return &item[key_at..][..usize::from(flags & KEY_SIZE_FOLLOWS)];
+    if flags & KEY_SIZE_FOLLOWS == KEY_SIZE_FOLLOWS {
+        return Header::read(tier, item).key(item);
     }
-    Header::read(tier, item).key(item)
+    let deadline = if flags & VOLATILE == 0 { 0 } else { 8 };
+    let key_at = match tier {
+        Tier::MemoryOnly => skip_varints(item, 2, 1) + 4 + deadline,
+        Tier::BackedByLog => skip_varints(item, skip_varints(item, 2, 2) + deadline, 4),
+    };
+    &item[key_at..][..usize::from(flags & KEY_SIZE_FOLLOWS)]
 }
 
 /// What the policy remembers.
@@ -293,6 +295,16 @@ fn read_varint(item: &[u8], at: &mut usize) -> u64 {
         }
         shift = shift.wrapping_add(7); // Checked, the loop would be unrolled ten times, and never inlined.
     }
+}
+
+/// Where so many varints end that begin at `at`.
+#[inline]
+fn skip_varints(item: &[u8], mut at: usize, mut count: usize) -> usize {
+    while 0 < count {
+        count -= usize::from(item[at] < 0x80);
+        at += 1;
+    }
+    at
 }
 
 fn take<const SIZE: usize>(item: &[u8], at: &mut usize) -> [u8; SIZE] {
