@@ -203,11 +203,7 @@ impl Node {
     ) -> Option<Reply> {
         let store = &*self.cache.borrow();
         let view = CacheView { store, recalled, ttl_jitter_percent: 0 };
-        refuse_transaction(commands, |key| match view.get(key) {
-            Seen::Absent => 0,
-            Seen::Present { value, .. } => value.len(),
-            Seen::PresentElsewhere { size, .. } => size as usize,
-        })
+        refuse_transaction(commands, |key| view.get(key).size())
     }
 
     /// What `WATCH` remembers of a key: the number of the last write of all, or, of one that is not

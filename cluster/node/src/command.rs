@@ -90,6 +90,17 @@ pub enum Seen<'a> {
     },
 }
 
+impl Seen<'_> {
+    /// Of the value, in bytes; 0 if there is none.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Seen::Absent => 0,
+            Seen::Present { value, .. } => value.len(),
+            Seen::PresentElsewhere { size, .. } => *size as usize,
+        }
+    }
+}
+
 /// What became of a command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome<'a> {
@@ -389,7 +400,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             C::Type { key } => self.type_of(key),
             C::Rename { from, to } => self.rename(from, to),
             C::RenameNx { from, to } => self.rename_nx(from, to),
-            C::Copy { from, to, replace } => self.copy(from, to, replace),
+            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
             C::Object { question, key } => self.object(question, key),
             C::MemoryUsage { key } => self.memory_usage(key),
             _ => Err(refused("ERR this command is not about single keys")),

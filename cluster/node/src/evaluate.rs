@@ -6,12 +6,14 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{self, Outcome as Evaluation};
+use crate::command::{self, Outcome as Evaluation, View};
 use crate::entry::{CONDITION_COUNT_MAX, Conditions, SessionStamp, WriteContext};
+use crate::flush;
 use crate::group::Group;
 use crate::lead::Proposal;
 use crate::node::Node;
 use crate::reply;
+use crate::reply_size::refuse_transaction;
 use crate::request::{Request, Task};
 use crate::sessions::SAVED_REPLY_SIZE_MAX;
 use crate::sweep;
@@ -49,9 +51,11 @@ impl Node {
                 let slots = self.slots_of(group.number);
                 run(owned, &view, now_ms, slots, &store, &mut writes, &mut conditions)?
             }
-            Task::Flush { upto } => {
-                writes = sweep::flush(&store, self.slots_of(group.number), *upto);
-                Reply::Integer(writes.len() as i64)
+            Task::Flush { upto, from } => {
+                let reply;
+                let slots = self.slots_of(group.number);
+                (reply, writes) = flush::step(&store, &group.overlay, slots, *upto, *from);
+                reply
             }
             Task::Versions(keys) => {
                 let version = |key: &Bytes| {
@@ -63,22 +67,24 @@ impl Node {
                 let changed = |(key, token): &(Bytes, u64)| {
                     view.token(&group.machine.vanished, key, now_ms) != *token
                 };
-                let called_off = watches.iter().any(changed);
-                conditions.extend(watches.iter().rev().cloned());
-                if called_off {
-                    conditions.clear();
+                if watches.iter().any(changed) {
                     Reply::NullArray
+                } else if let Some(refusal) =
+                    refuse_transaction(commands, |key| view.get(key).size())
+                {
+                    refusal
                 } else {
-                    let mut replies = Vec::with_capacity(commands.len());
-                    for owned in commands {
-                        let slots = self.slots_of(group.number);
-                        let earlier = writes.len();
-                        let reply =
-                            run(owned, &view, now_ms, slots, &store, &mut writes, &mut conditions)?;
-                        view.write(&writes[earlier..], now_ms);
-                        replies.push(reply);
-                    }
-                    Reply::Array(replies)
+                    conditions.extend(watches.iter().rev().cloned());
+                    let slots = self.slots_of(group.number);
+                    run_all(
+                        commands,
+                        &mut view,
+                        now_ms,
+                        slots,
+                        &store,
+                        &mut writes,
+                        &mut conditions,
+                    )?
                 }
             }
             Task::OpenSession { .. }
@@ -128,11 +134,7 @@ impl Node {
         let context = context.encode();
         let size: usize = evaluated.writes.iter().map(operation_size).sum();
         if RECORD_PAYLOAD_SIZE_MAX < context.len() + size + 16 {
-            return Err(Reply::error(format!(
-                "ERR the request writes {} bytes to one shard at once, at most \
-                 {RECORD_PAYLOAD_SIZE_MAX} are possible: split it",
-                context.len() + size
-            )));
+            return Err(writes_too_much(context.len() + size));
         }
         let mut batch = BatchBuilder::with_capacity(&context, size);
         for write in &evaluated.writes {
@@ -148,6 +150,39 @@ impl Node {
             is_sure: !is_copy, // Its original may have taken effect by then.
         })
     }
+}
+
+/// Evaluates the commands of a transaction, each on top of those before. A few bytes may write a megabyte: so it is
+/// refused as soon as it does not fit an entry.
+fn run_all(
+    commands: &[OwnedCommand],
+    view: &mut GroupView<'_>,
+    now_ms: u64,
+    slots: std::ops::Range<u16>,
+    store: &evenkeel_engine::store::Store,
+    writes: &mut Vec<Write>,
+    conditions: &mut Vec<(Bytes, u64)>,
+) -> Result<Reply, Vec<Bytes>> {
+    let (mut replies, mut size) = (Vec::with_capacity(commands.len()), 0);
+    for owned in commands {
+        let earlier = writes.len();
+        replies.push(run(owned, view, now_ms, slots.clone(), store, writes, conditions)?);
+        size += writes[earlier..].iter().map(operation_size).sum::<usize>();
+        if RECORD_PAYLOAD_SIZE_MAX < size {
+            writes.clear();
+            conditions.clear();
+            return Ok(writes_too_much(size));
+        }
+        view.write(&writes[earlier..], now_ms);
+    }
+    Ok(Reply::Array(replies))
+}
+
+fn writes_too_much(size: usize) -> Reply {
+    Reply::error(format!(
+        "ERR the request writes {size} bytes or more to one shard at once, at most \
+         {RECORD_PAYLOAD_SIZE_MAX} are possible: split it"
+    ))
 }
 
 /// Evaluates one command and notes what it writes and relies on.

@@ -214,11 +214,6 @@ impl Node {
     /// Leads a request of another node, which is told as soon as the fate of what was proposed is known:
     /// only what needs more than one try has a task that waits.
     pub(crate) fn lead_for(self: &Rc<Node>, asked: Asked) {
-        if let Task::Transaction { commands, .. } = &asked.request.task
-            && let Some(refusal) = self.refuse_transaction(commands)
-        {
-            return self.answer_forward(&asked, Ok(refusal));
-        }
         let attempt = match self.first_try(&asked.request) {
             Attempt::Answered(reply) => return self.answer_forward(&asked, Ok(reply)),
             Attempt::NotHere(not_here) => return self.answer_forward(&asked, Err(not_here)),
@@ -339,8 +334,8 @@ fn to_wire(id: u64, request: &Request, map_epoch: u64) -> Forward {
                 |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
             forward.watches = watches.iter().map(watch).collect();
         }
-        Task::Flush { upto } => {
-            forward.flush_upto = Some(upto.0);
+        Task::Flush { upto, from } => {
+            (forward.flush_upto, forward.flush_from) = (Some(upto.0), *from);
             forward
                 .commands
                 .push(ForwardedCommand { arguments: vec![Bytes::from_static(b"FLUSHDB")] });
@@ -398,7 +393,7 @@ fn from_wire(forward: Forward) -> Option<Request> {
     } else if let Some(Watch { key, version }) = forward.value_of {
         Task::Value { key, version }
     } else if let Some(upto) = forward.flush_upto {
-        Task::Flush { upto: Slot(upto) }
+        Task::Flush { upto: Slot(upto), from: forward.flush_from }
     } else if !forward.versions_of.is_empty() {
         Task::Versions(forward.versions_of)
     } else if forward.transaction {

@@ -22,6 +22,7 @@ mod errand;
 pub mod error;
 mod evaluate;
 mod expiry;
+mod flush;
 mod forward;
 #[cfg(fuzzing)]
 pub mod fuzzing;

@@ -265,6 +265,11 @@ impl Overlay {
         self.keys.get(key)
     }
 
+    /// The keys that will have values.
+    pub(crate) fn puts(&self) -> impl Iterator<Item = &[u8]> {
+        self.keys.iter().filter(|(_, write)| write.value.is_some()).map(|(key, _)| &key[..])
+    }
+
     pub(crate) fn push(&mut self, key: Bytes, write: PendingWrite) {
         if write.value.is_none() {
             self.will_vanish(&key, write.slot);

@@ -33,7 +33,8 @@ const _: () = assert!(VALUE_COUNT_SAFE * (VALUE_SIZE_MAX + VALUE_FRAMING_SIZE) <
 
 impl Node {
     /// Bytes that the reply to a command may have, as far as this node can tell: of a value of which it has no
-    /// replica, the most that is possible. Cost: a look at each key of a command that returns values.
+    /// replica, the most that is possible. What has to come back from the cache's SSD counts too, returned or not. Cost:
+    /// a look at each key of a command that returns values.
     pub fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
         if matches!(command, Command::Keys { .. }) {
             return REPLY_SIZE_MAX;
@@ -42,13 +43,20 @@ impl Node {
             return ANSWER_SIZE_MAX;
         }
         if !returns_values(command) {
-            return 0;
+            return if keyspace == KEYSPACE_CACHE { self.recall_size(command) } else { 0 };
         }
         let size = |key| self.value_size(keyspace, key).unwrap_or(VALUE_SIZE_MAX);
         command::keys(command).map(size).sum::<usize>().min(REPLY_SIZE_MAX)
     }
 
-    /// The same of a kept command in `default`.
+    /// Whoever only asks for the size of a value on the SSD gets all of it into memory.
+    fn recall_size(&self, command: &Command<'_>) -> usize {
+        let is_away = |key: &&[u8]| self.value_size(KEYSPACE_CACHE, key).is_none();
+        let keys = command::keys(command).filter(|key| self.overflow.has(key)).filter(is_away);
+        REPLY_SIZE_MAX.min(keys.count() * VALUE_SIZE_MAX)
+    }
+
+    /// `reply_size` of a kept command in `default`.
     pub(crate) fn reply_size_of(&self, owned: &OwnedCommand) -> usize {
         let arguments = owned.arguments();
         parse(&arguments).map_or(0, |command| self.reply_size(KEYSPACE_DEFAULT, &command))
@@ -63,20 +71,6 @@ impl Node {
         }
         let found = self.store.borrow().peek(slot, key).map(|found| found.size as usize);
         found.or_else(|| self.is_voter(self.group_of(slot)).then_some(0))
-    }
-
-    /// The refusal of a transaction in `default` whose reply would be too large. Only its leader can tell, who has
-    /// what is written and not applied yet.
-    pub fn refuse_transaction(&self, commands: &[OwnedCommand]) -> Option<Reply> {
-        refuse_transaction(commands, |key| {
-            let slot = slots::slot(key);
-            let group = self.groups[self.group_of(slot) as usize].borrow();
-            match group.overlay.newest(key) {
-                _ if !group.is_leader() => 0,
-                Some(pending) => pending.value.as_ref().map_or(0, |(value, _)| value.len()),
-                None => self.store.borrow().peek(slot, key).map_or(0, |found| found.size as usize),
-            }
-        })
     }
 
     /// An `MGET` in `default` whose parts together may be too large: they are not all had at once. `None`: it is

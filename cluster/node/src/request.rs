@@ -32,8 +32,9 @@ pub(crate) enum Task {
     Command(OwnedCommand),
     /// All of them or none; the reply is an array, or the null array if a watched key has changed.
     Transaction { commands: Vec<OwnedCommand>, watches: Vec<(Bytes, u64)> },
-    /// Delete keys that were written up to this slot; the reply is how many. Done when that is 0.
-    Flush { upto: Slot },
+    /// Delete keys, first those that were written up to this slot, then all from this cursor on; see `flush`. The reply is
+    /// an array: how many, and the next cursor unless it is done. Without a cursor only the former, and how many.
+    Flush { upto: Slot, from: Option<u64> },
     /// A `KEYRANGE`, in as many of these groups as the leader of the request's leads; see `range`.
     Range { command: OwnedCommand, groups: Vec<u32> },
     /// The versions of these keys; the reply is an array of integers.

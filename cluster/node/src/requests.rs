@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::Slot;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits;
 use evenkeel_runtime as runtime;
@@ -23,7 +22,6 @@ use crate::lead::is_write;
 use crate::node::Node;
 use crate::order::{Caller, Entry, Kind, Parts, Slots, Turn};
 use crate::range::unordered;
-use crate::replica::Told;
 use crate::request::{Request, Task};
 use crate::space::is_refusal;
 use crate::sweep;
@@ -356,26 +354,6 @@ impl Node {
         }
     }
 
-    /// Deletes what a group has now, in as many steps as it takes. What is written meanwhile stays: somebody
-    /// who writes all the time would keep it busy for ever. `is_begun`: some keys are gone.
-    async fn flush(self: &Rc<Node>, group: u32, caller: &Caller, is_begun: &mut bool) -> Reply {
-        let told = self.sweep_once(group, Task::Progress, caller).await;
-        let upto = match (Told::read(&told), told) {
-            (Some(told), _) => told.chosen,
-            (None, Reply::Error(error)) if !error.starts_with("ERR") => {
-                return Reply::Error(error);
-            }
-            (None, _) => Slot(u64::MAX), // An older release does not say.
-        };
-        loop {
-            match self.sweep_once(group, Task::Flush { upto }, caller).await {
-                Reply::Integer(0) => return Reply::OK,
-                error @ Reply::Error(_) => return error,
-                _ => *is_begun = true,
-            }
-        }
-    }
-
     pub(crate) async fn sweep_once(
         self: &Rc<Node>,
         group: u32,
@@ -445,9 +423,9 @@ pub(crate) fn slots_named(command: &Command<'_>) -> BTreeSet<u16> {
     slots.into_inner()
 }
 
-/// An argument larger than any value can be is refused before it costs anything.
+/// An argument larger than any value can be is refused before it costs anything. The parser has seen to keys.
 fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
-    let (max, count) = (limits::VALUE_SIZE_MAX, arguments.count());
+    let max = limits::VALUE_SIZE_MAX;
     for argument in arguments.list(1).iter() {
         if max < argument.len() {
             return Err(Reply::error(format!(
@@ -456,15 +434,7 @@ fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
             )));
         }
     }
-    let key = arguments.get(1).filter(|key| count > 1 && limits::KEY_SIZE_MAX < key.len());
-    match key {
-        Some(key) => Err(Reply::error(format!(
-            "ERR key is {} bytes, at most {} are possible (`key_size_max`)",
-            key.len(),
-            limits::KEY_SIZE_MAX
-        ))),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Names the keyspaces there are.

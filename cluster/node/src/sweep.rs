@@ -17,15 +17,13 @@ use evenkeel_wire::reply::Reply;
 use crate::command::scan::{self, Filter, Place};
 use crate::command::{REPLY_SIZE_MAX, value_size};
 use crate::config::ClusterMode;
+use crate::flush;
+use crate::machine::Overlay;
 use crate::node::Node;
 use crate::order::Caller;
 use crate::request::Task;
 use crate::views::{Write, is_over};
 
-/// How many keys one log entry of a flush deletes at most.
-const FLUSHED_COUNT_MAX: usize = 2048;
-/// And how many bytes their names may have.
-const FLUSHED_BYTES_MAX: usize = 512 * 1024;
 /// The most slots that one call of `SCAN` looks at: an empty keyspace must not take a second.
 const SCANNED_SLOTS_MAX: u16 = 1024;
 /// After so many keys a call of `SCAN` ends, whatever `COUNT` says: others wait until it does.
@@ -122,9 +120,9 @@ pub(crate) fn evaluate(
             let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - over;
             (Reply::Integer(count as i64), Vec::new())
         }
+        // Asked by an older release.
         Command::FlushDb | Command::FlushAll => {
-            let writes = flush(store, slots, Slot(u64::MAX)); // Asked by an older release.
-            (Reply::Integer(writes.len() as i64), writes)
+            flush::step(store, &Overlay::default(), slots, Slot(u64::MAX), None)
         }
         _ => (Reply::error("ERR not a command about all keys"), Vec::new()),
     }
@@ -156,23 +154,6 @@ fn walk(
         };
     }
     scan::reply(place.cursor(), keys)
-}
-
-/// Deletes the keys that were written up to a slot of the log, as many as one entry may.
-pub(crate) fn flush(store: &Store, slots: Range<u16>, upto: Slot) -> Vec<Write> {
-    let mut writes = Vec::new();
-    let mut bytes = 0;
-    for slot in slots {
-        let old = store.keys_in(slot).filter(|(_, found)| found.version <= upto.0);
-        for (key, _) in old {
-            if FLUSHED_COUNT_MAX == writes.len() || FLUSHED_BYTES_MAX < bytes + key.len() {
-                return writes;
-            }
-            bytes += key.len();
-            writes.push(Write::Delete { key: Bytes::copy_from_slice(key) });
-        }
-    }
-    writes
 }
 
 /// So many keys as fit into a reply, or a refusal.

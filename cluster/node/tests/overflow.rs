@@ -333,3 +333,19 @@ fn a_value_that_was_read_before_a_change_does_not_come_back_behind_it() {
         assert_eq!(ask(&node, "GET z").await, Reply::bulk("new"));
     });
 }
+
+/// Goal: the door is told that a command takes memory which brings a value back, also if it returns none: else a
+/// pipeline of a few kilobytes could have a thousand large values read at once.
+#[test]
+fn what_has_to_come_back_counts_whatever_is_returned() {
+    runtime::block_on(async {
+        let node = start(&cluster(1, 1), &MemoryDisk::new(), 1).await;
+        fill(&node).await;
+        let size = |key: &str| {
+            let owned = OwnedCommand::of(&[b"STRLEN", key.as_bytes()]);
+            node.reply_size(KEYSPACE_CACHE, &parse(&owned.arguments()).unwrap())
+        };
+        let newest = format!("k{}", KEY_COUNT - 1);
+        assert_eq!([size("k100"), size(&newest), size("absent")], [1 << 20, 0, 0]);
+    });
+}

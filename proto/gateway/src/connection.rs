@@ -11,7 +11,8 @@
 //! other sees at its next turn without being woken.
 //!
 //! **Invariant.** What a client makes us hold is bounded by `Limits`: the intake stops reading while
-//! too much is pending or unread, and a client that leaves too much unread for too long is cut off.
+//! too much is pending or unread, and a client that leaves too much unread for too long is cut off. Nor does
+//! a pipeline keep the node's thread: after `TURN_US_MAX` all others have their turn before its next command.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -22,14 +23,14 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BytesMut};
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
-use evenkeel_runtime::{clock, timeout};
+use evenkeel_runtime::{clock, timeout, yield_now};
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, Ending};
 use crate::door::Door;
 use crate::limits::{
     AHEAD_COUNT_MAX, BUFFER_SIZE_KEPT, HEAR_OUT_MAX, LARGE_READ_SIZE_MAX, Limits, READ_SIZE_MAX,
-    READ_SIZE_MIN, WRITE_SIZE_MAX,
+    READ_SIZE_MIN, TURN_US_MAX, WRITE_SIZE_MAX,
 };
 use crate::metrics::Counter;
 use crate::replies::Replies;
@@ -49,6 +50,8 @@ struct Connection<S> {
     sending: Cell<usize>,
     /// Somebody moved: the other half may be able to move as well.
     progress: Cell<bool>,
+    /// When it began to start commands in this turn of its task, if it has.
+    busy_since_us: Cell<Option<u64>>,
     /// It ends with an error, and its client may still be sending.
     refused: Cell<bool>,
     /// What the totals know of this connection's buffers.
@@ -77,6 +80,8 @@ enum Stop {
     NeedsRoom,
     /// The next command waits for all earlier ones.
     NeedsQuiet,
+    /// It has had the node's thread for long enough.
+    NeedsRest,
     /// There is no next command: `QUIT`, or bytes that are not RESP.
     Ended,
 }
@@ -90,6 +95,7 @@ pub(crate) async fn serve<S: Service>(door: Rc<Door<S>>, client: Rc<Client>, str
         replies: RefCell::default(),
         sending: Cell::new(0),
         progress: Cell::new(false),
+        busy_since_us: Cell::new(None),
         refused: Cell::new(false),
         counted_output: Share::default(),
         counted_query: Share::default(),
@@ -123,6 +129,7 @@ impl<S: Service> Connection<S> {
         mut outlet: Pin<&mut impl Future<Output = io::Error>>,
     ) -> Poll<bool> {
         self.client.register(context);
+        self.busy_since_us.set(None);
         loop {
             self.progress.set(false);
             match self.client.ending() {
@@ -182,6 +189,12 @@ impl<S: Service> Connection<S> {
                     self.step_aside(|| self.replies.borrow().pending_count() == 0).await;
                     continue;
                 }
+                Stop::NeedsRest => {
+                    yield_now().await;
+                    // The outlet may have moved meanwhile, and that is still the same turn.
+                    self.step_aside(|| self.busy_since_us.get().is_none()).await;
+                    continue;
+                }
                 Stop::NeedsBytes => (),
             }
             if !self.make_room(&mut intake.query, read_size) {
@@ -210,13 +223,22 @@ impl<S: Service> Connection<S> {
         self.client.active_us.set(now_us);
         intake.stopwatch.start(now_us);
         intake.started = 0;
+        let busy_since_us = self.busy_since_us.get().unwrap_or(now_us);
+        self.busy_since_us.set(Some(busy_since_us));
         let mut limits = self.door.limits();
         let mut taken = 0;
         let stop = loop {
             if !self.has_room(&limits) {
                 break Stop::NeedsRoom;
             }
-            if intake.started.is_multiple_of(AHEAD_COUNT_MAX) {
+            let is_due = intake.started.is_multiple_of(AHEAD_COUNT_MAX);
+            // What may take long has wound the stopwatch; of quick ones nobody asks the clock for each.
+            let looks = is_due && 0 < intake.started;
+            let now_us = if looks { clock::monotonic_us() } else { intake.stopwatch.since_us() };
+            if busy_since_us + TURN_US_MAX < now_us {
+                break Stop::NeedsRest;
+            }
+            if is_due {
                 let keyspace = intake.session.keyspace;
                 fetch_ahead(&*self.door.service, keyspace, &intake.query[taken..]);
             }

@@ -25,6 +25,9 @@ pub(crate) const WRITE_SIZE_MAX: usize = 256 * 1024;
 pub(crate) const AHEAD_COUNT_MAX: usize = 32;
 /// A connection with at least so many has enough to overlap, and waits for nobody else's.
 pub(crate) const AHEAD_COUNT_ALONE: usize = 6;
+
+/// A connection starts commands for so long at a time, in microseconds: heartbeats wait for it too.
+pub(crate) const TURN_US_MAX: u64 = 2_000;
 /// Keys of all connections together that are fetched in one wave.
 pub(crate) const WAVE_COUNT_MAX: usize = 128;
 /// How often idle and stalled clients are looked for.

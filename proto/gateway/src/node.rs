@@ -85,11 +85,6 @@ impl Service for Node {
         watches: &[Watched],
         order: &Order,
     ) -> Execution {
-        if keyspace == KEYSPACE_DEFAULT
-            && let Some(refusal) = self.refuse_transaction(&commands)
-        {
-            return Execution::Done(refusal);
-        }
         Node::transaction(self, keyspace, commands, watches, order)
     }
 

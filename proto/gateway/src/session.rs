@@ -44,6 +44,8 @@ pub(crate) struct Watches {
     pub(crate) seen: Rc<RefCell<Vec<Watched>>>,
     /// Keys asked about, answered or not.
     pub(crate) count: usize,
+    /// Of their names, in bytes.
+    pub(crate) size: usize,
     /// Those of which nobody could tell: they are not watched, and nobody waits for them.
     pub(crate) lost: Rc<Cell<usize>>,
 }

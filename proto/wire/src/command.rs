@@ -197,6 +197,8 @@ pub enum Command<'a> {
         to: &'a [u8],
         /// Whether `to` may be there already.
         replace: bool,
+        /// `DB`: the keyspace that it is copied to. Only that of the connection is possible; the door sees to it.
+        keyspace: Option<i64>,
     },
     /// `SCAN`.
     Scan {

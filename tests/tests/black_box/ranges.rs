@@ -109,3 +109,15 @@ fn check_command_line(cluster: &Cluster) {
     let (code, out, err) = scan(&["--from", "a", "--keyspace", "cache"]);
     assert!(code == Some(1) && out.is_empty() && err.contains("keyspaces.cache.ordered"), "{err}");
 }
+
+/// Goal: a walk goes on behind the longest key there can be, though its end of the range has a byte more.
+#[test]
+fn a_range_begins_behind_the_longest_key() {
+    let folder = Folder::new();
+    let cluster =
+        Cluster::start_with(&folder.path, 1, &["--set", "keyspaces.default.ordered=true"]);
+    let (mut talk, longest) = (cluster.connect(1), "a".repeat(4_096));
+    assert_eq!(talk.ask(&format!("MSET {longest} 1 b 2")), Answer::Simple("OK".to_owned()));
+    let behind = talk.ask(&format!("KEYRANGE ({longest} +"));
+    assert_eq!(behind, Answer::Array(vec![Answer::Bulk(b"b".to_vec())]));
+}

@@ -44,7 +44,7 @@ fn fixed(text: &str) -> Option<i128> {
     let mut count = 0;
     for digit in whole.bytes().chain(fraction.bytes()) {
         if kept <= count {
-            sum += i128::from(kept == count && b'5' <= digit);
+            sum = sum.checked_add(i128::from(kept == count && b'5' <= digit))?;
             break;
         }
         sum = sum.checked_mul(10)?.checked_add(i128::from(digit - b'0'))?;

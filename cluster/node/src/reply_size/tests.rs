@@ -91,8 +91,54 @@ fn what_is_put_together_is_bounded_as_a_whole() {
         assert_eq!(common::run(&node, &words).await, reply_too_large());
 
         let looks = transaction(&["GET key-1"; 16]);
-        assert_eq!(node.refuse_transaction(&looks), Some(reply_too_large()));
-        assert_eq!(node.refuse_transaction(&looks[..15]), None);
+        assert_eq!(exec(&node, &looks, &Order::new()).await, reply_too_large());
+        assert!(matches!(exec(&node, &looks[..15], &Order::new()).await, Reply::Array(_)));
+    });
+}
+
+/// Begins a transaction in `default` at once.
+fn exec(
+    node: &Rc<Node>,
+    commands: &[OwnedCommand],
+    order: &Order,
+) -> impl Future<Output = Reply> + use<> {
+    common::reply(node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], order))
+}
+
+async fn roomy_node() -> Rc<Node> {
+    let engine = evenkeel_engine::Options { segment_size: 8 << 20, ..Default::default() };
+    let config = crate::config::NodeConfig { engine, ..common::config(&common::cluster(1, 1), 0) };
+    let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+    common::serving(&[&node]).await;
+    node
+}
+
+/// Goal: a transaction is judged by what there is when its turn has come. Method: what makes its key large waits
+/// before it, for a flush.
+#[test]
+fn a_transaction_is_judged_when_it_is_evaluated() {
+    runtime::block_on(async {
+        let (node, order) = (roomy_node().await, Order::new());
+        let begin = |words| common::begin(&node, KEYSPACE_DEFAULT, words, &order);
+        let (flush, grow) = (begin(&["FLUSHDB"]), begin(&["SETRANGE", "k", "1048575", "x"]));
+        let looks = exec(&node, &transaction(&["GET k"; 16]), &order);
+        assert_eq!((flush.await, grow.await), (Reply::OK, Reply::Integer(1 << 20)));
+        assert!(looks.await == reply_too_large());
+    });
+}
+
+/// Goal: a transaction that writes too much is refused before it has made all of that. Method: 200 MiB; the refusal
+/// says how far it got.
+#[test]
+fn a_transaction_stops_at_what_fits_an_entry() {
+    runtime::block_on(async {
+        let node = roomy_node().await;
+        let commands = transaction(&["SETRANGE k 1048575 x"; 200]);
+        let Reply::Error(text) = exec(&node, &commands, &Order::new()).await else {
+            panic!("it is refused");
+        };
+        assert!(text.starts_with("ERR the request writes 2097"), "{text}");
+        assert_eq!(common::run(&node, &["EXISTS", "k"]).await, Reply::Integer(0));
     });
 }
 

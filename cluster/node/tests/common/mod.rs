@@ -63,11 +63,24 @@ pub(crate) async fn run(node: &Rc<Node>, words: &[&str]) -> Reply {
 }
 
 pub(crate) async fn run_in(node: &Rc<Node>, keyspace: u8, words: &[&str]) -> Reply {
+    begin(node, keyspace, words, &Order::new()).await
+}
+
+/// Begins a command of a connection at once.
+pub(crate) fn begin(
+    node: &Rc<Node>,
+    keyspace: u8,
+    words: &[&str],
+    order: &Order,
+) -> impl Future<Output = Reply> + use<> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let owned = OwnedCommand::of(&words);
     let arguments = owned.arguments();
-    let command = parse(&arguments).unwrap();
-    match node.execute(keyspace, &arguments, &command, &Order::new()) {
+    reply(node.execute(keyspace, &arguments, &parse(&arguments).unwrap(), order))
+}
+
+pub(crate) async fn reply(execution: Execution) -> Reply {
+    match execution {
         Execution::Done(reply) => reply,
         Execution::Pending(reply) => reply.await,
     }

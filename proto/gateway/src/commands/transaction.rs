@@ -53,14 +53,21 @@ pub(super) fn watch<S: Service>(scene: &mut Scene<'_, S>, keys: Vec<Bytes>) -> O
     if session.transaction.is_some() {
         return Outcome::error("ERR WATCH inside MULTI is not allowed");
     }
-    let count_max = scene.door.limits().transaction_count_max;
+    let limits = scene.door.limits();
+    let count_max = limits.transaction_count_max;
     if count_max < session.watches.count + keys.len() {
         return Outcome::error(format!(
             "ERR more than {count_max} keys watched (`transaction_count_max`)"
         ));
     }
-    let count = keys.len();
+    let (count, size) = (keys.len(), keys.iter().map(Bytes::len).sum::<usize>());
+    let total = scene.door.metrics.query_bytes.get() as usize;
+    let own = session.watches.size;
+    if let Err(text) = check_total(own + size, own.max(total) + size, &limits) {
+        return Outcome::error(text);
+    }
     session.watches.count += count;
+    session.watches.size += size;
     let (seen, lost) = (Rc::clone(&session.watches.seen), Rc::clone(&session.watches.lost));
     let looking = scene.door.service.watch(session.keyspace, keys, &session.order);
     Outcome::later(async move {
@@ -96,7 +103,7 @@ pub(crate) fn is_queueing(session: &Session, command: &Command<'_>) -> bool {
 /// keys yet, and must see them as they were before whatever comes next.
 #[inline]
 pub(crate) fn must_wait(session: &Session) -> bool {
-    let Watches { count, seen, lost } = &session.watches;
+    let Watches { count, seen, lost, .. } = &session.watches;
     *count != 0 && seen.borrow().len() + lost.get() < *count
 }
 
@@ -143,7 +150,14 @@ fn check_room(
     } else if limits.transaction_size_max < transaction.size + size {
         let max = limits.transaction_size_max;
         Err(format!("ERR a transaction is larger than {max} bytes (`transaction_size_max`)"))
-    } else if BUFFER_SIZE_KEPT < transaction.size + size && limits.query_size_total_max < all_size {
+    } else {
+        check_total(transaction.size + size, all_size, limits)
+    }
+}
+
+/// Whether a client may hold so many bytes while all do.
+fn check_total(size: usize, all_size: usize, limits: &Limits) -> Result<(), String> {
+    if BUFFER_SIZE_KEPT < size && limits.query_size_total_max < all_size {
         let max = limits.query_size_total_max;
         Err(format!(
             "OOM all clients' transactions and unfinished commands together exceed {max} bytes \

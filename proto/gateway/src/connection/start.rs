@@ -61,6 +61,14 @@ impl<S: Service> Connection<S> {
         }
         let start = Start { number, arguments, size, started_us: stopwatch.since_us(), silent };
         match info.and_then(|info| command::parse_as(info, arguments)) {
+            Ok(Command::Copy { keyspace: Some(other), .. })
+                if other != i64::from(session.keyspace) =>
+            {
+                let refusal = CommandError::Other("ERR COPY to another database is not supported");
+                self.alone(stopwatch, start, |start| {
+                    self.local(session, Err(refusal), start, limits)
+                });
+            }
             Ok(command) if commands::is_data(&command) && session.transaction.is_none() => {
                 session.flushes = matches!(command, Command::FlushAll);
                 // Whoever wants to see all commands wants to see these, too.
@@ -251,7 +259,8 @@ impl<S: Service> Connection<S> {
     /// Lets `CLIENT LIST`, the totals and the service see what the session has become.
     fn publish(&self, session: &Session) {
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
-        self.counted_queued.count(queued_size, &self.door.metrics.query_bytes);
+        self.counted_queued
+            .count(queued_size + session.watches.size, &self.door.metrics.query_bytes);
         self.client.keyspace.set(session.keyspace);
         self.client.watched_count.set(session.watches.count);
         let queued = session.transaction.as_ref().map(|transaction| transaction.commands.len());

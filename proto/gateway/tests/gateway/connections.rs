@@ -65,9 +65,15 @@ fn a_long_pipeline_has_its_keys_fetched_a_stretch_at_a_time() {
     in_house(Limits::default(), async |house| {
         let mut talk = house.visit().await;
         let commands: Vec<u8> = (0..40).flat_map(|_| encode("GET a")).collect();
-        talk.send(&commands).await;
-        talk.hear(&"$-1|".repeat(40)).await;
-        assert_eq!(house.fake.warmed.take(), [32, 8]);
+        // On a busy machine its turn may end between them, and then a stretch begins anew.
+        for _ in 0..10 {
+            talk.send(&commands).await;
+            talk.hear(&"$-1|".repeat(40)).await;
+            if house.fake.warmed.take() == [32, 8] {
+                return;
+            }
+        }
+        panic!("they are never fetched so");
     });
 }
 
@@ -216,5 +222,15 @@ fn who_speaks_http_is_not_obeyed() {
             browser.rest().await;
             house.visit().await.ask("GET page", "$-1|").await;
         }
+    });
+}
+
+#[test]
+fn a_copy_may_name_the_keyspace_that_it_is_in() {
+    in_house(Limits::default(), async |house| {
+        let mut talk = house.visit().await;
+        talk.ask("COPY a b DB 1", "-ERR COPY to another database is not supported|").await;
+        talk.ask("SELECT 1", "+OK|").await;
+        talk.ask("COPY a b DB 1", "-ERR the fake does not know this command|").await;
     });
 }

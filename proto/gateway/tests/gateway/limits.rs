@@ -244,3 +244,42 @@ fn a_reply_that_is_too_large_to_be_sent_is_an_error() {
         talk.ask("PING", "+PONG|").await;
     });
 }
+
+/// Goal: a pipeline does not keep the node's thread, though its replies take no room. Method: a thousand commands that
+/// take long and are not answered, between two writes; somebody else sees one of them without the other.
+#[test]
+fn others_have_their_turn_during_a_pipeline() {
+    in_house(Limits::default(), async |house| {
+        let (mut busy, mut other) = (house.visit().await, house.visit().await);
+        other.ask("SET state before", "+OK|").await;
+        let commands = "COMMAND\n".repeat(1_000);
+        let all = format!("CLIENT REPLY OFF\nSET state during\n{commands}SET state after\n");
+        busy.send(all.as_bytes()).await;
+        let mut state = other.ask_bulk("GET state").await;
+        while state == "before" {
+            state = other.ask_bulk("GET state").await;
+        }
+        assert_eq!(state, "during");
+    });
+}
+
+/// Goal: names that are watched count among what all clients hold, until they are watched no more.
+#[test]
+fn watched_keys_of_all_clients_together_are_bounded() {
+    let limits = Limits { query_size_total_max: 512 * 1024, ..Limits::default() };
+    in_house(limits, async |house| {
+        let (mut first, mut second) = (house.visit().await, house.visit().await);
+        let watch = format!("WATCH {}", "k".repeat(4_096));
+        for _ in 0..100 {
+            first.ask(&watch, "+OK|").await;
+        }
+        for _ in 0..28 {
+            second.ask(&watch, "+OK|").await;
+        }
+        let refusal = "-OOM all clients' transactions and unfinished commands together exceed 524288 \
+                       bytes (`query_size_total_max`), try again later|";
+        second.ask(&watch, refusal).await;
+        first.ask("UNWATCH", "+OK|").await;
+        second.ask(&watch, "+OK|").await;
+    });
+}

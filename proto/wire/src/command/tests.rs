@@ -122,7 +122,9 @@ fn keys_are_read() {
     good("PEXPIREAT k 0 GT", expire(Deadline::AtMs(0), Some(Later)));
     good("EXPIRE k 1 XX GT", expire(Deadline::InMs(1000), Some(Later)));
     good("EXPIRE k 1 LT", expire(Deadline::InMs(1000), Some(Earlier)));
-    good("COPY a b REPLACE", Command::Copy { from: b"a", to: b"b", replace: true });
+    let copy = |replace, keyspace| Command::Copy { from: b"a", to: b"b", replace, keyspace };
+    good("COPY a b REPLACE", copy(true, None));
+    good("COPY a b DB 1", copy(false, Some(1)));
     let scan = Command::Scan { cursor: 0, pattern: None, count: 10, kind: None };
     good("SCAN 0", scan);
     let (cursor, pattern, kind) = (u64::MAX, Some(&b"a*"[..]), Some(&b"string"[..]));
@@ -143,13 +145,15 @@ fn keys_are_read() {
     bad("SCAN x", "ERR invalid cursor");
     let long = "p".repeat(1025);
     let refusal = "ERR a pattern is 1025 bytes, at most 1024 are allowed";
+    bad(&format!("COMMAND LIST FILTERBY PATTERN {}", "x".repeat(1025)), refusal);
+    bad(&format!("CONFIG GET {} {}", "x".repeat(1000), "x".repeat(25)), refusal);
     bad(&format!("SCAN 0 MATCH {long}"), refusal);
     bad(&format!("KEYS {long}"), refusal);
     bad("SCAN -1", "ERR invalid cursor");
     bad("SCAN 0 COUNT 0", "ERR syntax error");
     bad("SCAN 0 COUNT x", "ERR value is not an integer or out of range");
     bad("SCAN 0 COUNT", "ERR syntax error");
-    bad("COPY a b DB 1", "ERR COPY to another database is not supported");
+    bad("COPY a b DB", "ERR syntax error");
     bad("WAIT 1 -1", "ERR timeout is negative");
     let long = "k".repeat(4097);
     let error = "ERR a key is 4097 bytes, at most 4096 are allowed";

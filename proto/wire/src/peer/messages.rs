@@ -123,6 +123,10 @@ pub struct Forward {
     /// written.
     #[prost(bool, tag = "31")]
     pub is_copy: bool,
+    /// Behind the keys of `flush_upto`, all others from this cursor on. The reply is an array then: how many, and the next
+    /// cursor unless that was all. (Older releases leave those, and say how many.)
+    #[prost(uint64, optional, tag = "32")]
+    pub flush_from: Option<u64>,
 }
 
 /// A part of a snapshot for a backup.

@@ -69,3 +69,9 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn what_is_rounded_up_beyond_the_exact_numbers_keeps_its_sign() {
+    let sum = add_float(b"0", b"1701411834604692317316.873037158841057275").unwrap();
+    assert!(sum.starts_with("1701411834604692"), "{sum}");
+}

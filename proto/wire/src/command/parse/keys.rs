@@ -83,17 +83,19 @@ fn expire_condition(words: Words<'_>) -> Result<Option<ExpireCondition>, Command
 }
 
 fn copy<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
-    let mut replace = false;
-    for word in words.list(3) {
+    let (mut replace, mut keyspace) = (false, None);
+    let mut options = words.list(3).iter();
+    while let Some(word) = options.next() {
         match word {
             word if is(word, "replace") => replace = true,
             word if is(word, "db") => {
-                return Err(CommandError::Other("ERR COPY to another database is not supported"));
+                let number = options.next().ok_or(CommandError::Syntax)?;
+                keyspace = Some(parse_integer(number).ok_or(CommandError::NotInteger)?);
             }
             _ => return Err(CommandError::Syntax),
         }
     }
-    Ok(Command::Copy { from: words.key(1)?, to: words.key(2)?, replace })
+    Ok(Command::Copy { from: words.key(1)?, to: words.key(2)?, replace, keyspace })
 }
 
 fn scan<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
@@ -121,11 +123,12 @@ fn scan<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
 }
 
 /// Every byte of every key may be held against all of it.
-fn pattern(pattern: &[u8]) -> Result<&[u8], CommandError> {
-    if PATTERN_SIZE_MAX < pattern.len() {
-        return Err(CommandError::PatternSize { size: pattern.len() });
-    }
-    Ok(pattern)
+pub(super) fn pattern(pattern: &[u8]) -> Result<&[u8], CommandError> {
+    check_pattern_size(pattern.len()).map(|()| pattern)
+}
+
+pub(super) fn check_pattern_size(size: usize) -> Result<(), CommandError> {
+    if PATTERN_SIZE_MAX < size { Err(CommandError::PatternSize { size }) } else { Ok(()) }
 }
 
 fn key_range<'a>(words: Words<'a>) -> Result<KeyRange<'a>, CommandError> {

@@ -1,6 +1,6 @@
 //! `COMMAND`, `CONFIG`, `CLUSTER` and what else is about the server.
 
-use super::{Words, help, is};
+use super::{Words, help, is, keys};
 use crate::command::{
     AclCommand, ClusterCommand, Command, CommandError, CommandQuestion, ConfigCommand,
     EvenkeelCommand, LatencyCommand, ListFilter, SlowLogCommand, SnapshotCommand,
@@ -30,7 +30,11 @@ pub(super) fn parse<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
         Name::ModuleList => Command::ModuleList,
         Name::MemoryUsage => memory_usage(words)?,
         Name::DebugSleep => Command::DebugSleep { ms: sleep_ms(words)? },
-        Name::ConfigGet => Command::Config(ConfigCommand::Get { patterns: words.list(2) }),
+        Name::ConfigGet => {
+            let patterns = words.list(2);
+            keys::check_pattern_size(patterns.iter().map(|pattern| pattern.len().max(1)).sum())?;
+            Command::Config(ConfigCommand::Get { patterns })
+        }
         Name::ConfigSet => Command::Config(ConfigCommand::Set { pairs: words.pairs(2)? }),
         Name::ConfigResetStat => Command::Config(ConfigCommand::ResetStat),
         Name::SlowLogGet => Command::SlowLog(SlowLogCommand::Get { count: slow_count(words)? }),
@@ -161,7 +165,9 @@ fn list_filter<'a>(words: Words<'a>) -> Result<Option<ListFilter<'a>>, CommandEr
     match (words.word(3)?, words.word(4)?) {
         (by, _) if is(by, "module") => Ok(Some(ListFilter::Module)),
         (by, category) if is(by, "aclcat") => Ok(Some(ListFilter::Category(category))),
-        (by, pattern) if is(by, "pattern") => Ok(Some(ListFilter::Pattern(pattern))),
+        (by, pattern) if is(by, "pattern") => {
+            Ok(Some(ListFilter::Pattern(keys::pattern(pattern)?)))
+        }
         _ => Err(CommandError::Syntax),
     }
 }

@@ -127,6 +127,7 @@ fn forward_samples() -> Vec<Message> {
         flush_upto: Some(0),
         range_of: vec![3, 70_000],
         is_copy: true,
+        flush_from: Some(0),
     }))];
     samples.extend(replies);
     samples

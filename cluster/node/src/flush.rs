@@ -1,0 +1,151 @@
+//! `FLUSHDB` in one group of `default`, entry by entry.
+//!
+//! ```text
+//! while they fill an entry   keys that nobody has written since the flush began: found at once, and they get fewer
+//! then, from slot to slot    all that there is, in the order of a scan: whoever writes all the time cannot hold it up
+//! ```
+//!
+//! To be written since is no reason to stay: `INCR`, `APPEND` and `RENAME` give what was there a new version.
+//!
+//! **Invariant.** At some moment of a flush each key is absent. If all of a group's fit one entry, it is the same moment.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::Slot;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::store::Store;
+use evenkeel_wire::reply::Reply;
+
+use crate::command::scan::{self, Place};
+use crate::machine::Overlay;
+use crate::node::Node;
+use crate::order::Caller;
+use crate::replica::Told;
+use crate::request::Task;
+use crate::sweep::invalid_cursor;
+use crate::views::Write;
+
+/// How many keys one entry deletes at most.
+const COUNT_MAX: usize = 2048;
+/// And how many bytes their names may have.
+const BYTES_MAX: usize = 512 * 1024;
+
+impl Node {
+    /// Deletes what a group has, in as many steps as it takes. `is_begun`: some keys are gone.
+    pub(crate) async fn flush(
+        self: &Rc<Node>,
+        group: u32,
+        caller: &Caller,
+        is_begun: &mut bool,
+    ) -> Reply {
+        let told = self.sweep_once(group, Task::Progress, caller).await;
+        let upto = match (Told::read(&told), told) {
+            (Some(told), _) => told.chosen,
+            (None, Reply::Error(error)) if !error.starts_with("ERR") => {
+                return Reply::Error(error);
+            }
+            (None, _) => Slot(u64::MAX), // An older release does not say.
+        };
+        let mut from = Some(0);
+        while from.is_some() {
+            let count;
+            (count, from) = match self.sweep_once(group, Task::Flush { upto, from }, caller).await {
+                error @ Reply::Error(_) => return error,
+                // An older release knows no cursor.
+                Reply::Integer(count) => (count, from.filter(|_| count != 0)),
+                Reply::Array(said) => match said[..] {
+                    [Reply::Integer(count)] => (count, None),
+                    [Reply::Integer(count), Reply::Integer(next)] => (count, Some(next as u64)),
+                    _ => return strange(),
+                },
+                _ => return strange(),
+            };
+            *is_begun |= count != 0;
+        }
+        Reply::OK
+    }
+}
+
+fn strange() -> Reply {
+    Reply::error("ERR another node sent a strange answer to a flush")
+}
+
+/// What `Task::Flush` comes to in a group with these slots.
+pub(crate) fn step(
+    store: &Store,
+    overlay: &Overlay,
+    slots: Range<u16>,
+    upto: Slot,
+    from: Option<u64>,
+) -> (Reply, Vec<Write>) {
+    let mut old = Deletes::default();
+    let is_full = from.is_none_or(|from| from == 0) && !old.take_old(store, slots.clone(), upto);
+    let Some(from) = from else { return (old.count(), old.writes) };
+    let Some(start) = Place::of(from) else { return (invalid_cursor(), Vec::new()) };
+    let (deletes, next) = match is_full {
+        true => (old, Some(from)),
+        false => from_place(store, overlay, start.slot.max(slots.start)..slots.end, start),
+    };
+    let next = next.map(|next| Reply::Integer(next as i64));
+    (Reply::Array([deletes.count()].into_iter().chain(next).collect()), deletes.writes)
+}
+
+/// All keys from a place on, applied or only proposed; and the cursor of the first one that does not fit.
+fn from_place(
+    store: &Store,
+    overlay: &Overlay,
+    slots: Range<u16>,
+    start: Place,
+) -> (Deletes, Option<u64>) {
+    let mut proposed: Vec<(u16, &[u8])> =
+        overlay.puts().map(|key| (slots::slot(key), key)).collect();
+    proposed.sort_unstable();
+    let mut deletes = Deletes::default();
+    for slot in slots {
+        let here = proposed[proposed.partition_point(|(other, _)| *other < slot)..].iter();
+        let here = here.take_while(|(other, _)| *other == slot).map(|(_, key)| *key);
+        let all = store.keys_in(slot).map(|(key, _)| key).chain(here);
+        let placed = all.map(|key| (Place { slot, hash: scan::hash(key) }, key));
+        let mut keys: Vec<(Place, &[u8])> = placed.filter(|(place, _)| start <= *place).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        if let Some((place, _)) = keys.into_iter().find(|(_, key)| !deletes.take(key)) {
+            return (deletes, Some(place.cursor()));
+        }
+    }
+    (deletes, None)
+}
+
+/// What one entry deletes.
+#[derive(Default)]
+struct Deletes {
+    writes: Vec<Write>,
+    bytes: usize,
+}
+
+impl Deletes {
+    /// Whether it fits.
+    fn take(&mut self, key: &[u8]) -> bool {
+        let fits = self.writes.len() < COUNT_MAX && self.bytes + key.len() <= BYTES_MAX;
+        if fits {
+            self.bytes += key.len();
+            self.writes.push(Write::Delete { key: Bytes::copy_from_slice(key) });
+        }
+        fits
+    }
+
+    /// The keys that were written up to a slot of the log; whether all of them fit.
+    fn take_old(&mut self, store: &Store, slots: Range<u16>, upto: Slot) -> bool {
+        let all = slots.flat_map(|slot| store.keys_in(slot));
+        all.filter(|(_, found)| found.version <= upto.0).all(|(key, _)| self.take(key))
+    }
+
+    fn count(&self) -> Reply {
+        Reply::Integer(self.writes.len() as i64)
+    }
+}
+
+#[cfg(test)]
+mod tests;
