@@ -18,7 +18,7 @@ use crate::genesis::MET;
 use crate::group::PLACEMENT_GROUP;
 use crate::node::Node;
 use crate::observe::{Fact, observe};
-use crate::peers::{Introduction, encode};
+use crate::peers::{Introduction, Link, encode};
 use crate::state::State;
 
 /// Who connects must say who they are within this time.
@@ -174,9 +174,12 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
         door.hears(from, number);
     }
     let (mut met, mut requests) = (false, Requests::new());
-    let (mut link, mut known) = (None, None);
+    let (mut link, mut known) = (None::<Rc<Link>>, None);
     loop {
-        let Some(frame) = next_frame(&mut reader, &mut buffer).await? else { return Ok(()) };
+        let heard = || link.iter().for_each(|link| link.heard());
+        let Some(frame) = next_frame_of(&mut reader, &mut buffer, heard).await? else {
+            return Ok(());
+        };
         let news = Some(door.news.get());
         if known != news && door.is_given_up(from, number) {
             return Err("it has dialled anew since".to_string());
@@ -232,9 +235,21 @@ pub(crate) async fn next_frame(
     reader: &mut TcpReader,
     buffer: &mut BytesMut,
 ) -> Result<Option<Frame>, String> {
+    next_frame_of(reader, buffer, || ()).await
+}
+
+/// The same; `goes_on` hears of each piece of one that is not whole yet, which may take seconds.
+async fn next_frame_of(
+    reader: &mut TcpReader,
+    buffer: &mut BytesMut,
+    goes_on: impl Fn(),
+) -> Result<Option<Frame>, String> {
     loop {
         if let Some(frame) = peer::decode(buffer).map_err(|error| error.to_string())? {
             return Ok(Some(frame));
+        }
+        if !buffer.is_empty() {
+            goes_on();
         }
         // What was read keeps its memory until the last frame of it is done with; new memory for each
         // read would be a waste. Its beginning is what the processor has at hand.

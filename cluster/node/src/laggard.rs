@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Consensus, Input, Payload, ReplicaId, Slot};
-use evenkeel_engine::Pin;
+use evenkeel_engine::{Location, Pin};
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
@@ -29,6 +29,8 @@ use crate::outbox::payload_size;
 /// So many states a node sends at a time. Who lost its disk lacks those of all shards: one after the other
 /// each is there soon, and little is written meanwhile.
 pub(crate) const SNAPSHOT_COUNT_MAX: usize = 2;
+/// For so many groups a node reads entries back at a time: who was away lacks those of all shards.
+pub(crate) const RECALL_COUNT_MAX: usize = 4;
 /// What is read back at a time: so many entries, and so many bytes, unless one has more.
 const RECALLED_COUNT_MAX: usize = 1_024;
 const RECALLED_BYTES_MAX: usize = 1024 * 1024;
@@ -211,10 +213,11 @@ impl Node {
 
     /// Entries out of the log, from a slot on. `None`: the first one is not there any more.
     async fn read_entries(&self, number: u32, first: Slot) -> Option<Vec<Payload>> {
-        let places: Vec<_> = {
+        let _turn = self.recall_turns.acquire().await;
+        let places = {
             let (group, engine) = (self.groups[number as usize].borrow(), self.engine.borrow());
             let places = group.history.places_from(first).take(RECALLED_COUNT_MAX);
-            places.take_while(|place| engine.has_segment(place.segment)).collect()
+            to_be_read(places.take_while(|place| engine.has_segment(place.segment)))
         };
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         'reading: for some in places.chunks(READS_AHEAD_MAX) {
@@ -235,6 +238,18 @@ impl Node {
     }
 }
 
+/// As many as one part can hold, by what they take in the log; one at least. What is asked of the disk is read,
+/// wanted or not.
+fn to_be_read(places: impl Iterator<Item = Location>) -> Vec<Location> {
+    let mut bytes = 0;
+    let fits = |place: &Location| {
+        let is_first = bytes == 0;
+        bytes += place.size as usize;
+        is_first || bytes <= RECALLED_BYTES_MAX
+    };
+    places.take_while(fits).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use evenkeel_core::placement::slots;
@@ -243,6 +258,13 @@ mod tests {
 
     use super::*;
     use crate::common;
+
+    #[test]
+    fn no_more_is_read_than_a_part_holds() {
+        let count =
+            |size| to_be_read([Location { segment: 1, offset: 0, size }; 16].into_iter()).len();
+        assert_eq!([100, 300_000, 1 << 20, 2 << 20].map(count), [16, 3, 1, 1]);
+    }
     use crate::config::NodeConfig;
 
     /// Goal: what a node holds for laggards does not grow with the number of its groups, and no more of them pay for that

@@ -40,7 +40,7 @@ use crate::genesis::{Birth, be_born, founding_map};
 use crate::group::{Group, PLACEMENT_GROUP, slots_of};
 use crate::history::History;
 use crate::inbound::{Door, Phase, run_listener};
-use crate::laggard::SNAPSHOT_COUNT_MAX;
+use crate::laggard::{RECALL_COUNT_MAX, SNAPSHOT_COUNT_MAX};
 use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::observe::{Fact, digest, observe};
@@ -57,6 +57,8 @@ use crate::whims::{Whim, whim};
 
 /// How much of its log a group keeps in memory for followers a little behind, in bytes.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
+/// And all shards together, however many there are.
+const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
 
 /// One member of a cluster, running.
 pub struct Node {
@@ -96,6 +98,8 @@ pub struct Node {
     pub(crate) origins: RefCell<Vec<Origin>>,
     pub(crate) outbound: RefCell<BTreeMap<u64, Rc<Outbound>>>,
     pub(crate) snapshot_turns: Semaphore,
+    /// The same for entries that are read back from the log.
+    pub(crate) recall_turns: Semaphore,
     pub(crate) inbound: RefCell<BTreeMap<u32, Inbound>>,
     /// A checkpoint waits for those that arrive: no more may begin.
     pub(crate) awaits_snapshots: Cell<bool>,
@@ -395,6 +399,17 @@ fn cache(config: &NodeConfig) -> Store {
     store
 }
 
+fn peers(config: &NodeConfig, replica: ReplicaId, map: &PlacementMap) -> Rc<Peers> {
+    let member = config.cluster.member(&config.name);
+    let address = member.map_or(config.listen_peer, |own| own.peer_address);
+    let others = config.cluster.members.iter().filter(|member| member.name != config.name);
+    let others = others.map(|member| (member.name.clone(), member.peer_address)).collect();
+    let me = Introduction { cluster: config.cluster.id, replica, name: config.name.clone() };
+    let peers = Rc::new(Peers::new(me, address, others));
+    peers.update(map);
+    peers
+}
+
 fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node> {
     let Foundation { engine, replica, founder, genesis, map, met, recovered, page_segments } =
         foundation;
@@ -412,13 +427,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         };
         groups.push(RefCell::new(group));
     }
-    let member = config.cluster.member(&config.name);
-    let address = member.map_or(config.listen_peer, |own| own.peer_address);
-    let others = config.cluster.members.iter().filter(|member| member.name != config.name);
-    let others = others.map(|member| (member.name.clone(), member.peer_address)).collect();
-    let me = Introduction { cluster: config.cluster.id, replica, name: config.name.clone() };
-    let peers = Rc::new(Peers::new(me, address, others));
-    peers.update(&map);
+    let peers = peers(&config, replica, &map);
     let origins = groups.iter().map(|_| Origin::default()).collect();
     let cache = cache(&config);
     Rc::new(Node {
@@ -447,6 +456,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         origins: RefCell::new(origins),
         outbound: RefCell::default(),
         snapshot_turns: Semaphore::new(SNAPSHOT_COUNT_MAX),
+        recall_turns: Semaphore::new(RECALL_COUNT_MAX),
         inbound: RefCell::default(),
         awaits_snapshots: Cell::new(false),
         backups: RefCell::default(),
@@ -477,7 +487,9 @@ pub(crate) fn core_of(
     seed: u64,
     recovered: Option<Recovered>,
 ) -> Paxos {
-    let mut limits = Limits { retained_bytes_max: RETAINED_BYTES_MAX, ..Limits::default() };
+    let share = RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count);
+    let mut limits =
+        Limits { retained_bytes_max: share.min(RETAINED_BYTES_MAX), ..Limits::default() };
     if whim(Whim::ShortTail) {
         limits.retained_count_max = 64;
     }

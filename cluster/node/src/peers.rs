@@ -41,6 +41,10 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 const DIAL_PATIENCE: Duration = Duration::from_millis(100);
 /// A member that we keep writing to and never hear from: the connection may be half open.
 const SILENCE_US_MAX: u64 = 1_500_000;
+/// So much has to leave within that time: a link of less than 3 Mbit/s is taken for broken.
+const PIECE_BYTES: usize = 512 * 1024;
+/// A connection that has lasted for so long has led to whom we meant: a silent one is given up before.
+const PROVEN_US: u64 = 3 * SILENCE_US_MAX;
 /// A link that has written nothing for so many beats says that it is there; twice as many are `SILENCE_US_MAX`.
 const QUIET_BEATS_MAX: u64 = 3;
 /// Answers that wait for one peer, or are still to come, in bytes; a single one may be larger. More would be late:
@@ -428,8 +432,7 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
             link.connected.set(false);
             link.dialled_us.set(0);
             tracing::debug!(peer = link.name, ?ended, "the connection has ended");
-            // Who hangs up at once may not have been whom we meant.
-            let lasted = since_us + SILENCE_US_MAX < runtime::clock::monotonic_us();
+            let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
             failures = if lasted { 0 } else { failures + 1 };
         }
         if !peers.stopped.get() {
@@ -457,10 +460,7 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
     let since = link.dialled_us.get();
     loop {
         while !bytes.is_empty() {
-            let write = writer.write_all(&bytes);
-            runtime::timeout(Duration::from_micros(SILENCE_US_MAX), write)
-                .await
-                .map_err(|_| std::io::ErrorKind::TimedOut)??;
+            write_while_taken(writer, &bytes).await?;
             bytes.clear();
             link.quiet_beats.set(0);
             link.check()?;
@@ -481,6 +481,16 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
             encode(&peers.hello(&link.name), &mut bytes);
         }
     }
+}
+
+/// Gives up on a connection that takes nothing for a while, and not on one that takes long for all of it.
+async fn write_while_taken(writer: &mut TcpWriter, bytes: &[u8]) -> std::io::Result<()> {
+    for piece in bytes.chunks(PIECE_BYTES) {
+        let written =
+            runtime::timeout(Duration::from_micros(SILENCE_US_MAX), writer.write_all(piece));
+        written.await.map_err(|_| std::io::ErrorKind::TimedOut)??;
+    }
+    Ok(())
 }
 
 /// Encodes what waits in the outbox: all that the cores have to say, and a turn of the rest.

@@ -111,6 +111,8 @@ pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Plan {
         }
     }
     plan.lower_bound = plan.votes_moved + votes.excess();
+    // Who gives never takes, so a shard that two nodes have passed over will not do for them later.
+    let (mut ranks, mut passed) = (BTreeMap::new(), BTreeMap::new());
     while let Some((most, fewest)) = votes.extremes() {
         let voters_of = |shard: u16| {
             let now = &map.shards()[usize::from(shard)].voters;
@@ -118,16 +120,26 @@ pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Plan {
         };
         let movable =
             |shard: &u16| voters_of(*shard).contains(most) && !voters_of(*shard).contains(fewest);
-        let name = &map.node(fewest).expect("it has a count because the map has it").name;
+        let ranked = ranks.entry(fewest).or_insert_with(|| ranked(map, fewest));
+        let at: &mut usize = passed.entry((most, fewest)).or_default();
         // There is one: `most` has more votes than `fewest`, so it has one that the other has not.
-        let shards = (0..map.shards().len() as u16).filter(movable);
-        let Some(shard) = shards.max_by_key(|shard| score(name, *shard)) else { break };
+        let Some(further) = ranked[*at..].iter().position(movable) else { break };
+        *at += further;
+        let shard = ranked[*at];
         let voters = votes.give(&voters_of(shard).clone(), most, fewest);
         changed.insert(shard, voters);
         plan.votes_moved += 1;
     }
     plan.shards = changed.into_iter().collect();
     plan
+}
+
+/// All shards, those first for which this node ranks highest.
+fn ranked(map: &PlacementMap, node: ReplicaId) -> Vec<u16> {
+    let name = &map.node(node).expect("it has a count because the map has it").name;
+    let mut shards: Vec<u16> = (0..map.shards().len() as u16).collect();
+    shards.sort_by_cached_key(|shard| core::cmp::Reverse((score(name, *shard), *shard)));
+    shards
 }
 
 /// How many shards each node votes on.

@@ -71,3 +71,28 @@ fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
     peers.update(&map);
     assert_eq!(said(), "");
 }
+
+/// Goal: a large write is not given up while its peer takes it. Method: twice as much as a peer takes within the
+/// time of silence, and as the kernel holds.
+#[test]
+fn a_slow_peer_is_no_silent_one() {
+    const STEP_BYTES: usize = 1 << 20;
+    const STEP_COUNT: usize = 64;
+    runtime::block_on(async {
+        let listener = runtime::net::TcpListener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut reader, _open) = listener.accept().await.unwrap().0.into_split();
+        let reading = runtime::spawn(async move {
+            let mut bytes = BytesMut::with_capacity(STEP_BYTES);
+            while reader.read(&mut bytes).await.is_ok_and(|size| 0 < size) {
+                if STEP_BYTES <= bytes.len() {
+                    bytes.clear();
+                    runtime::sleep(Duration::from_millis(50)).await;
+                }
+            }
+        });
+        let (_, mut writer) = stream.into_split();
+        write_while_taken(&mut writer, &vec![0; STEP_COUNT * STEP_BYTES]).await.unwrap();
+        reading.abort();
+    });
+}
