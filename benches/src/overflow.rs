@@ -24,7 +24,7 @@ use crate::workload::{Random, Zipf};
 #[derive(Debug, Args)]
 pub struct OverflowArguments {
     /// How many keys there are.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys: u64,
     /// Sizes of values, in bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [100, 300, 1000])]
@@ -35,8 +35,8 @@ pub struct OverflowArguments {
     /// The ring on disk, likewise.
     #[arg(long, default_value_t = 20.0)]
     pub(crate) disk_percent: f64,
-    /// Requests that are counted; as many come before them.
-    #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Requests that are counted; as many come before them. With fewer the ring may never go round.
+    #[arg(long, default_value_t = 40_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) requests: u64,
     /// Of a hundred requests, so many write a key anew, whether it is there or not.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100))]
@@ -58,9 +58,9 @@ struct Cache {
 pub(crate) fn run(arguments: &OverflowArguments) -> Result<(), BenchError> {
     say(
         "| value | hits in memory | on disk | reads a hit | strangers a lookup | written ÷ admitted \
-         | written a request | memory a key |",
+         | written a request | memory a key | segments evicted |",
     );
-    say("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
+    say("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     for &value_size in &arguments.value_sizes {
         let mut cache = Cache::new(arguments, value_size);
         let (mut random, zipf) = (Random::new(1), Zipf::new(arguments.keys));
@@ -89,7 +89,7 @@ fn row(value_size: usize, requests: u64, cache: &Cache, before: Status, after: S
     let notes = BLOCK_SIZE as f64 * since(|status| status.note_writes);
     let written = since(|status| status.written_bytes) + notes;
     format!(
-        "| {value_size} B | {:.2} % | {:.2} % | {:.4} | {:.5} % | {:.3} | {:.1} B | {:.2} B |",
+        "| {value_size} B | {:.2} % | {:.2} % | {:.4} | {:.5} % | {:.3} | {:.1} B | {:.2} B | {} |",
         percent(cache.memory_hits),
         percent(cache.disk_hits),
         reads / hits,
@@ -97,6 +97,7 @@ fn row(value_size: usize, requests: u64, cache: &Cache, before: Status, after: S
         written / since(|status| status.admitted_bytes),
         written / requests as f64,
         after.memory_bytes as f64 / after.keys as f64,
+        after.evicted_segments - before.evicted_segments,
     )
 }
 
@@ -104,7 +105,8 @@ impl Cache {
     fn new(arguments: &OverflowArguments, value_size: usize) -> Cache {
         let total = (arguments.keys * (value_size as u64 + 8)) as f64 / 100.0;
         let size_max = (total * arguments.disk_percent) as u64;
-        let segment_size = (size_max / 64).next_power_of_two().clamp(256 << 10, 64 << 20);
+        // As `evenkeel serve` has them.
+        let segment_size = 1 << (size_max / 64).clamp(4 << 20, 64 << 20).ilog2();
         let options = Options {
             size_max: size_max.max(8 * segment_size),
             segment_size,

@@ -16,7 +16,7 @@ use crate::disk::{Area, BLOCK_SIZE, Buffer, Completion, Operation};
 /// What is read at a time, in pages.
 const PIECE_PAGES: u32 = 64;
 /// Of a segment, between one part in so many and one in so many may go round again: it is written once more.
-const AGAIN_PARTS: (u64, u64) = (96, 24);
+const AGAIN_PARTS: (u64, u64) = (160, 24);
 /// The lower bound is not below so many bytes, unless the upper one is.
 const AGAIN_SIZE_MIN: u64 = 4 * PAYLOAD_SIZE as u64;
 /// Within that, as much as keeps what is written below so many bytes for a thousand that were admitted.

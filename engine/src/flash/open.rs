@@ -110,9 +110,12 @@ impl Taken {
         let (slots, is_regular) = arrange(&mut conversation, &options, &areas).await;
         let mut flash = match found.filter(|_| is_regular) {
             Some((claim, directory)) => {
+                let is_flushed = claim.standing == Standing::Clean;
                 let mut flash =
                     Flash::new(conversation, options, claim, directory.as_ref(), slots.clone());
-                if flash.load(directory.as_ref()).await.is_ok() {
+                if (is_flushed || flash.are_notes_safe().await)
+                    && flash.load(directory.as_ref()).await.is_ok()
+                {
                     flash.status.keys_at_start = flash.known.len() as u64;
                     return flash;
                 }
@@ -252,8 +255,8 @@ impl Flash {
         let segments: Vec<u16> = self.slots.keys().copied().collect();
         for segment in segments {
             for area in [Area::Notes(segment.into()), Area::Segment(segment.into())] {
-                if self.conversation.flush(area).await.is_err() {
-                    return; // It is valid in this boot all the same.
+                if let Err(error) = self.conversation.flush(area).await {
+                    return self.give_up(&error).await;
                 }
             }
         }
@@ -263,6 +266,25 @@ impl Flash {
         if let Err(error) = ended.result {
             tracing::warn!(%error, "what the keyspace `cache` has on disk will not outlive a power cut");
         }
+    }
+
+    /// After a flush has failed the system may show deaths that it will never write, and forget them at any time.
+    async fn give_up(mut self, error: &EngineError) {
+        tracing::warn!(%error, "what the keyspace `cache` has on disk is given up");
+        if let Err(error) = make_void(&mut self.conversation, &self.options).await {
+            tracing::error!(%error, "remove the folder `cache` before the node starts again");
+        }
+    }
+
+    /// Has the notes flushed that a process has left to the system. That may have failed to write some since, and tells
+    /// only whoever asks.
+    async fn are_notes_safe(&mut self) -> bool {
+        for &segment in self.slots.keys() {
+            if self.conversation.flush(Area::Notes(segment.into())).await.is_err() {
+                return false;
+            }
+        }
+        true
     }
 }
 

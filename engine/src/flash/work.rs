@@ -76,7 +76,10 @@ impl Flash {
     fn start_work(&mut self) {
         match self.state {
             State::Off => return,
-            State::Failing => return self.start_void(),
+            State::Failing => {
+                self.start_reads(); // What is there is still true: no change is acknowledged meanwhile.
+                return self.start_void();
+            }
             State::Unclaimed | State::Claimed => (),
         }
         self.start_reads();

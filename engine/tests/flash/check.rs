@@ -226,7 +226,7 @@ pub(crate) fn open(disk: &MemoryDisk, options: Options) -> Flash {
     open_on(Box::new(disk.clone()), options)
 }
 
-fn open_on(disk: Box<dyn Disk>, options: Options) -> Flash {
+pub(crate) fn open_on(disk: Box<dyn Disk>, options: Options) -> Flash {
     let taken = drive(Flash::take(disk, options)).expect("the disk works");
     drive(taken.expect("the disk refuses nothing").load()).expect("the disk works")
 }

@@ -9,8 +9,8 @@ use crate::check::{self, settle};
 /// The least that the product makes.
 const SEGMENT_SIZE: u64 = 4 << 20;
 
-pub(crate) fn open(disk: &MemoryDisk, segment_size: u64) -> Flash {
-    let options = Options {
+pub(crate) fn options(segment_size: u64) -> Options {
+    Options {
         size_max: 8 * segment_size,
         segment_size,
         write_rate_max: 0,
@@ -18,13 +18,16 @@ pub(crate) fn open(disk: &MemoryDisk, segment_size: u64) -> Flash {
         boot: [0; 16],
         encryption: None,
         hash_mask: u64::MAX,
-    };
-    let mut flash = check::open(disk, options);
+    }
+}
+
+pub(crate) fn open(disk: &MemoryDisk, segment_size: u64) -> Flash {
+    let mut flash = check::open(disk, options(segment_size));
     settle(&mut flash);
     flash
 }
 
-fn admit(flash: &mut Flash, key: u64, size: u64) {
+pub(crate) fn admit(flash: &mut Flash, key: u64, size: u64) {
     let (key, value) = (&key.to_le_bytes(), &vec![0; size as usize]);
     flash.admit(&Candidate { key, value, expires_at_ms: 0, was_read: true });
     settle(flash);

@@ -6,6 +6,7 @@ mod model;
 
 mod check;
 mod economy;
+mod refusals;
 
 /// Goal: whatever becomes of the process and the machine, a value that is found is the last one that was
 /// acknowledged. Method: see `check`; a hundred seeds of twelve lives each.
