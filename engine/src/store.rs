@@ -393,7 +393,9 @@ impl Store {
     pub fn item_size_max(key_size: usize, value_size: usize) -> u64 {
         // A word of the index, and a run's room to grow.
         let index = 24;
-        (HEADER_SIZE_MAX + key_size + value_size) as u64 + index + deadlines::ENTRY_BYTES
+        arena::taken_by(HEADER_SIZE_MAX + key_size + value_size) as u64
+            + index
+            + deadlines::ENTRY_BYTES
     }
 
     /// What a key takes in memory, index, order and deadline included, in bytes.

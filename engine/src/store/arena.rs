@@ -72,8 +72,9 @@ pub(super) struct Arena {
 struct Segment {
     items: Vec<u8>,
     queue: Queue,
-    /// Nothing more goes in here; `waste` bytes at the end stay empty.
+    /// Nothing more goes in here.
     is_closed: bool,
+    /// So many bytes at the end stay empty, or are what the allocator has rounded up.
     waste: u32,
     /// How many bytes from the front the policy is done with.
     consumed: u32,
@@ -328,18 +329,27 @@ impl Arena {
         let output = std::mem::replace(&mut self.chains[queue as usize].output, NONE);
         if output != NONE {
             // Often far from full: what is left of it would count as used.
+            // A copy: asked to shrink by less than half, the allocator does nothing.
             let segment = &mut self.segments[output as usize];
-            segment.items.shrink_to_fit();
+            segment.items = segment.items.to_vec();
             segment.is_closed = true;
+            let size = segment.items.len();
+            self.waste(output, rounded(size) - size);
         }
     }
 
     /// What is left in a segment will not be filled.
     fn close(&mut self, number: u32) {
         let segment = &mut self.segments[number as usize];
-        segment.waste = segment.room() as u32;
+        let room = segment.room();
         segment.is_closed = true;
-        self.chains[segment.queue as usize].bytes += u64::from(segment.waste);
+        self.waste(number, room);
+    }
+
+    fn waste(&mut self, number: u32, size: usize) {
+        let segment = &mut self.segments[number as usize];
+        segment.waste += size as u32;
+        self.chains[segment.queue as usize].bytes += size as u64;
     }
 
     /// The newest segment, if it has room, or another one that has.
@@ -384,7 +394,7 @@ impl Arena {
             older: NONE,
             newer: NONE,
         };
-        match self.vacant.pop() {
+        let number = match self.vacant.pop() {
             Some(number) => {
                 self.segments[number as usize] = segment;
                 number
@@ -394,7 +404,9 @@ impl Arena {
                 self.segments.push(segment);
                 self.segments.len() as u32 - 1
             }
-        }
+        };
+        self.waste(number, rounded(size) - size);
+        number
     }
 
     fn link_before(&mut self, number: u32, newer: u32) {
@@ -467,6 +479,17 @@ impl Segment {
     fn room(&self) -> usize {
         if self.is_closed { 0 } else { self.items.capacity() - self.items.len() }
     }
+}
+
+/// What an item of this size takes of a chain, in bytes.
+pub(super) fn taken_by(size: usize) -> usize {
+    if SHARED_ITEM_BYTES_MAX < size { rounded(size) } else { size }
+}
+
+/// What an allocation takes: there are four sizes between two powers of two (mimalloc, as jemalloc). A value of 8 KiB,
+/// with its key, takes ten.
+fn rounded(size: usize) -> usize {
+    size.next_multiple_of(1 << size.max(4).ilog2() >> 2)
 }
 
 fn join(number: u32, offset: usize) -> Place {

@@ -92,3 +92,15 @@ fn a_renewed_item_is_the_youngest_and_keeps_its_bytes() {
     assert_eq!(header.value(arena.item(last)), vec![7; 40_000]);
     assert_eq!(arena.oldest(Queue::Young).map(|place| key(&arena, place)), Some(b"2".to_vec()));
 }
+
+/// Goal: a large item counts with what the allocator adds to it, for as long as it is there.
+#[test]
+fn a_large_item_counts_what_it_is_rounded_up_to() {
+    let mut arena = Arena::new(Tier::MemoryOnly);
+    for (size, taken) in [(8_192, 10_240), (65_536, 81_920), (1_000_000, 1 << 20)] {
+        let place = push(&mut arena, Queue::Main, b"key", size);
+        assert_eq!(arena.bytes(Queue::Main), taken);
+        arena.kill(place);
+        assert_eq!(arena.bytes(Queue::Main), 0);
+    }
+}

@@ -20,6 +20,8 @@ const CANDIDATES: [Rule; 4] =
 const ITEMS_MAX: u64 = 2048;
 /// and all shadows together take at most one part in so many of the budget.
 const BUDGET_PARTS: u64 = 64;
+/// For a while they may be so many times as large.
+const OVERGROWTH: u64 = 4;
 /// A round has so many requests for each item of a shadow, and not fewer than the second.
 const REQUESTS_PER_ITEM: u64 = 4;
 const REQUESTS_MIN: u64 = 500;
@@ -33,6 +35,8 @@ pub(super) struct Auto {
     /// A key is in the sample if its lowest `thinning` bits are zero.
     thinning: u32,
     shadows: Vec<Shadow>,
+    /// With more than so many items in one of them they are given up: items have become much smaller since.
+    len_max: usize,
     /// Per shadow.
     scores: [Score; CANDIDATES.len()],
     /// Whose rule is followed now.
@@ -55,6 +59,7 @@ impl Auto {
         Auto {
             thinning: 0,
             shadows: Vec::new(),
+            len_max: 0,
             scores: Default::default(),
             ruling: 0,
             requests: 0.0,
@@ -74,9 +79,9 @@ impl Auto {
 
     /// A key of the sample was asked for; `size` is what it takes, if it is there.
     pub(super) fn asked(&mut self, hash: u64, size: Option<u32>) {
-        let mut outcomes = [false; CANDIDATES.len()];
+        let (hash, mut outcomes) = (self.in_sample(hash), [false; CANDIDATES.len()]);
         for (shadow, hit) in self.shadows.iter_mut().zip(&mut outcomes) {
-            *hit = shadow.ask(hash >> self.thinning, size);
+            *hit = shadow.ask(hash, size);
         }
         for (score, hit) in self.scores.iter_mut().zip(outcomes) {
             score.hits += f64::from(u8::from(hit));
@@ -84,12 +89,25 @@ impl Auto {
         }
         self.requests += 1.0;
         self.requests_in_round += 1;
+        self.drop_overgrown();
     }
 
     /// A key of the sample was stored.
     pub(super) fn stored(&mut self, hash: u64, size: u32) {
-        for shadow in &mut self.shadows {
-            shadow.store(hash >> self.thinning, size);
+        let hash = self.in_sample(hash);
+        self.shadows.iter_mut().for_each(|shadow| shadow.store(hash, size));
+        self.drop_overgrown();
+    }
+
+    /// The hash of a key of the sample, with none of its bits known: tables and fingerprints use both its ends.
+    fn in_sample(&self, hash: u64) -> u64 {
+        (hash >> self.thinning).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
+
+    /// Only reads come to `decide`, which makes them anew; whoever only writes must not fill the budget with them.
+    fn drop_overgrown(&mut self) {
+        if self.shadows.iter().any(|shadow| self.len_max < shadow.len()) {
+            self.shadows.clear();
         }
     }
 
@@ -110,6 +128,7 @@ impl Auto {
         let thinning = (len / items_max.max(1)).checked_ilog2().map_or(0, |bits| bits + 1);
         if self.shadows.is_empty() || 1 < self.thinning.abs_diff(thinning) {
             self.thinning = thinning;
+            self.len_max = (OVERGROWTH * items_max.max(1)) as usize;
             let shadow = |rule| Shadow::new(rule, budget >> thinning);
             self.shadows = CANDIDATES.map(shadow).into();
             (self.scores, self.requests) = Default::default();

@@ -42,6 +42,11 @@ impl Shadow {
         }
     }
 
+    /// How many items it has.
+    pub(super) fn len(&self) -> usize {
+        self.items.len()
+    }
+
     /// What it takes, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.items.len() as u64 * ITEM_BYTES + self.policy.bytes()

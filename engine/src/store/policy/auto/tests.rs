@@ -33,7 +33,8 @@ fn hits_and_differences_are_counted() {
     let [all, none, large, one] = [b"a", b"b", b"c", b"d"].map(|key| hash(key) << 3);
     auto.stored(all, 10);
     auto.stored(large, BUDGET as u32 / 8 + 1);
-    auto.shadows[1].store(one >> 3, 10);
+    let sampled = auto.in_sample(one);
+    auto.shadows[1].store(sampled, 10);
     assert!(5 * ITEM_BYTES <= auto.bytes());
     [all, none, large, one].into_iter().for_each(|key| auto.asked(key, None));
     let scores = auto.scores.map(|score| (score.hits, score.differences));
@@ -68,4 +69,26 @@ fn who_is_clearly_ahead_takes_over() {
     };
     assert_eq!([round(40.0, 100.0), round(60.0, 400.0)], [(None, 0, 50.0), (None, 0, 200.0)]);
     assert_eq!([round(41.0, 100.0), round(61.0, 400.0)], [(Some(Rule::Lru), 2, 0.0); 2]);
+}
+
+/// Goal: shadows that were made for an empty cache do not grow with all that is written to it. Method: as after a flush:
+/// one read, then writes only.
+#[test]
+fn shadows_keep_to_their_part_though_nobody_reads() {
+    let mut auto = with_shadows(0, BUDGET);
+    for key in 0..20_000_u64 {
+        auto.stored(hash(&key.to_le_bytes()), 20);
+        assert!(auto.bytes() <= (OVERGROWTH + 1) * BUDGET / BUDGET_PARTS, "after {key}");
+    }
+    auto.decide(Some(20_000), BUDGET);
+    assert_eq!((auto.shadows.len(), auto.thinning), (CANDIDATES.len(), 8));
+}
+
+/// Goal: however thin the sample is, its hashes differ where fingerprints are taken of them.
+#[test]
+fn a_thin_sample_has_whole_hashes() {
+    let auto = Auto { thinning: 16, ..Auto::new() };
+    let sampled = (0..100_u64).map(|key| auto.in_sample(hash(&key.to_le_bytes()) << 16));
+    let ends: std::collections::BTreeSet<u64> = sampled.map(|hash| hash >> 44).collect();
+    assert!(95 < ends.len(), "{}", ends.len());
 }
