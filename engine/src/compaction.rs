@@ -206,7 +206,13 @@ fn situation(engine: &Engine, store: &Store, spoiled: &BTreeSet<u32>, owed: u64)
         true => allowance(engine, store, owed, true).room,
         false => return situation, // Nobody has to look through all pages.
     };
-    Situation { stale: store.stale_pages(renewed).gain, ..situation }
+    // Copies of small values take more than the records that have many of them: that must not hide what is dead elsewhere.
+    let excess = |(segment, size)| {
+        store.live().get(&segment).map_or(0, |live| live.bytes.saturating_sub(size))
+    };
+    let unspoiled = engine.segments().filter(|(segment, _)| !spoiled.contains(segment));
+    let live = situation.live - unspoiled.map(excess).sum::<u64>();
+    Situation { live, stale: store.stale_pages(renewed).gain, ..situation }
 }
 
 /// Plans one cycle after the other.

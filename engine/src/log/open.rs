@@ -171,7 +171,7 @@ async fn establish(
         Segments::new(sizes, recovered.incarnations, options.segment_size, options.log_size_max);
     segments.pass(recovered.used);
     segments.reclaim(&recovered.blank);
-    segments.give_up_short();
+    segments.give_up_odd();
     recovered.recycled.iter().for_each(|&segment| segments.mark_recycled(segment));
     // The last one's number may be given out again by this very process: it is as if it were in order.
     let asides = recovered.asides.iter().filter(|segment| **segment != recovered.used);
@@ -180,6 +180,8 @@ async fn establish(
     let mut cursor = recovered.cursor;
     // The last process may have stopped behind a segment that it took for written, and that is spare.
     let has_place = cursor.segment <= recovered.used || cursor.offset == 0;
+    // Writes are refused some segments before the end: one that is larger than those would never be left, nor emptied.
+    let has_place = has_place && segments.size(cursor.segment) <= options.segment_size;
     let goes_on =
         recovered.clean && has_place && (options.encryption.is_none() || recovered.used == 0);
     if !goes_on && !planted(Bug::IncarnationReusedAfterCrash) {

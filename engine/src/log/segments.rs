@@ -447,12 +447,12 @@ impl Segments {
         blank.iter().for_each(|&segment| self.release(segment));
     }
 
-    /// Files that hold nothing yet and are smaller than a segment should be now, because a power cut came
-    /// while they were made or another size was configured: what is appended must fit into any.
-    pub(super) fn give_up_short(&mut self) {
-        let short = self.spares().filter(|(_, size)| *size < self.size_new);
-        let short: Vec<u32> = short.map(|(segment, _)| segment).collect();
-        short.into_iter().for_each(|segment| self.release(segment));
+    /// Files that hold nothing yet and are not as large as a segment should be now, because a power cut came while they
+    /// were made or another size was configured: what is appended must fit into any, and room is counted in segments.
+    pub(super) fn give_up_odd(&mut self) {
+        let odd = self.spares().filter(|(_, size)| *size != self.size_new);
+        let odd: Vec<u32> = odd.map(|(segment, _)| segment).collect();
+        odd.into_iter().for_each(|segment| self.release(segment));
     }
 
     /// Numbers up to this one may have been claimed in an earlier life.
@@ -527,7 +527,7 @@ impl Segments {
         let free = self
             .free
             .iter()
-            .find(|(free, size)| self.size_new <= **size && self.removing != Some(**free));
+            .find(|(free, size)| self.size_new == **size && self.removing != Some(**free));
         if let Some((&free, &size)) = free.filter(|_| !self.is_crammed || self.retry) {
             return Some(Making { segment, size, from: Some(free), step: Step::Named });
         }
@@ -548,7 +548,7 @@ impl Segments {
         is_allowed && self.free.len() < wanted && spares().count() + self.free.len() < wanted
     }
 
-    /// A free file that is of no use: too small, or one too many.
+    /// A free file that is of no use: of another size, or one too many.
     fn surplus(&self) -> Option<u32> {
         if self.free.is_empty() {
             return None;
@@ -561,7 +561,7 @@ impl Segments {
             0 => count_max < self.free.len(),
             max => max < self.bytes() && enough <= self.room_within(self.bytes()),
         };
-        free.find(|(_, size)| too_many || **size < self.size_new).map(|(&free, _)| free)
+        free.find(|(_, size)| too_many || **size != self.size_new).map(|(&free, _)| free)
     }
 }
 

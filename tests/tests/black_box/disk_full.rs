@@ -87,6 +87,26 @@ fn a_full_disk_refuses_writes_reads_on_and_frees_itself() {
     stop(node);
 }
 
+/// Goal: a folder can be given a limit later, though its segments are as large as all of that. Method: a clean stop
+/// without one; then one and a half times the limit is written over a few keys.
+#[test]
+fn a_limit_that_is_set_later_does_not_fill_the_log_for_good() {
+    let folder = Folder::new();
+    let port = free_ports(1);
+    let node = serve(&folder, port, &[]);
+    until_it_serves(port);
+    assert_eq!(set(&mut Resp::connect(port).unwrap(), 50), ok());
+    stop(node);
+    let node = serve(&folder, port, &[SMALL]);
+    until_it_serves(port);
+    let mut resp = Resp::connect(port).unwrap();
+    for number in 0..1_000 {
+        wait_until("a write is taken", || set(&mut resp, number % 50) == ok());
+    }
+    check(&mut resp, 0..=50);
+    stop(node);
+}
+
 /// Goal: a backup that somebody has begun and does not finish keeps nobody from writing. Method: a snapshot
 /// whose first part is asked for again and again, while more is overwritten than the disk may take.
 #[test]

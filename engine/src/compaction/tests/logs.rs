@@ -142,6 +142,14 @@ fn a_log_without_room_to_move_is_granted_enough_for_one_segment() {
     assert_eq!(half_full(5).plan(0), None);
 }
 
+/// Goal: a log without room gives its dead segments back, though what is alive counts for more than all of it: so do
+/// small values in records of many.
+#[test]
+fn what_would_grow_by_being_copied_does_not_hide_what_is_dead() {
+    let log = Log::new(8, 12).needs(1..5, 150_000);
+    assert_eq!(log.plan(0), Some(Plan { victims: vec![5, 6, 7], is_short: true, grant: 0 }));
+}
+
 #[test]
 fn stale_pages_are_granted_room_only_where_there_is_none_for_them() {
     let stale = |count, size| Log::new(count, 12).needs(2..10, 65_000).with_page(size);
@@ -159,8 +167,6 @@ fn room_is_granted_if_less_than_half_of_what_is_stale_can_be_had_without() {
     assert_eq!([34_999, 35_000].map(is_granted), [true, false]);
 }
 
-/// Goal: a checkpoint is due after the same work for a restart, be that many records or large ones, and later with a
-/// large index.
 /// Goal: what waits for a pin is no garbage to be had, and what is spoiled too is left out once.
 #[test]
 fn segments_that_are_leaving_are_not_used() {
@@ -173,6 +179,8 @@ fn segments_that_are_leaving_are_not_used() {
     assert_eq!([NONE, [2, 3].into()].map(used), [4, 3]);
 }
 
+/// Goal: a checkpoint is due after the same work for a restart, be that many records or large ones, and later with a
+/// large index.
 #[test]
 fn a_replay_is_long_above_a_limit() {
     let count_until_long = |Log { mut engine, store }: Log, size| {

@@ -99,7 +99,7 @@ fn room_is_what_is_spare_free_or_allowed_and_not_claimed() {
 fn files_that_are_too_short_or_too_many_are_removed() {
     let mut segments = files(1, 2, 0);
     segments.has_come(3, SIZE - 1);
-    segments.give_up_short();
+    segments.give_up_odd();
     assert_eq!([(); 2].map(|()| segments.claim(8).unwrap()), [2, 4]);
     assert_eq!(rest(&mut segments), "make 4, remove 3, make 5");
     for (claimed, removed) in [(10, "remove 1, remove 2, remove 3"), (55, "remove 1")] {
