@@ -117,7 +117,7 @@ impl Node {
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
                 absent.for_each(|(key, _)| self.overflow.has_changed(key));
                 if let Some(size) = too_large(store, &writes) {
-                    store.reclaim(size as u64);
+                    store.reclaim(taken_by(&writes));
                     if too_large(store, &writes).is_some() {
                         return out_of_memory(store, size);
                     }
@@ -296,19 +296,28 @@ fn changed_by(commands: &[OwnedCommand]) -> BTreeSet<KeyHash> {
 /// The bytes of what would not be kept, if something would not. If nobody has to go for others, there must be
 /// room for all of it.
 fn too_large(store: &Store, writes: &[Write<'_>]) -> Option<usize> {
-    let puts = writes.iter().filter_map(|write| match write {
-        Write::Put { key, value, .. } => Some((key.len(), value.len())),
-        Write::Delete { .. } => None,
-    });
+    let puts = puts(writes);
     if let Some((key_size, value_size)) =
         puts.clone().find(|(key, value)| !store.fits(*key, *value))
     {
         return Some(key_size + value_size);
     }
-    let taken: u64 = puts.clone().map(|(key, value)| Store::item_size_max(key, value)).sum();
     let left = store.memory_bytes_max().saturating_sub(store.bytes_used());
-    let is_kept = store.eviction() != Eviction::None || taken <= left;
+    let is_kept = store.eviction() != Eviction::None || taken_by(writes) <= left;
     (!is_kept).then(|| puts.map(|(key_size, value_size)| key_size + value_size).sum())
+}
+
+/// The most that they take of the budget, in bytes.
+fn taken_by(writes: &[Write<'_>]) -> u64 {
+    puts(writes).map(|(key_size, value_size)| Store::item_size_max(key_size, value_size)).sum()
+}
+
+/// The sizes of each key and its value.
+fn puts(writes: &[Write<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
+    writes.iter().filter_map(|write| match write {
+        Write::Put { key, value, .. } => Some((key.len(), value.len())),
+        Write::Delete { .. } => None,
+    })
 }
 
 fn out_of_memory(store: &Store, size: usize) -> Reply {

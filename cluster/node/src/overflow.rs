@@ -38,7 +38,7 @@ use crate::views::is_over;
 
 mod changed;
 mod recalled;
-mod wish;
+pub(crate) mod wish;
 
 /// What an earlier process has left is sifted in steps of so many parts.
 const SIFTED_PARTS: u16 = 16;

@@ -17,6 +17,7 @@ use crate::command::{self, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, 
 use crate::config::ClusterMode;
 use crate::node::Node;
 use crate::order::{Entry, Kind, Slots};
+use crate::overflow::wish;
 use crate::range::ANSWER_SIZE_MAX;
 
 /// So many values fit into a reply, however large they are.
@@ -43,7 +44,8 @@ impl Node {
             return ANSWER_SIZE_MAX;
         }
         if !returns_values(command) {
-            return if keyspace == KEYSPACE_CACHE { self.recall_size(command) } else { 0 };
+            let recalls = keyspace == KEYSPACE_CACHE && wish::looks(command);
+            return if recalls { self.recall_size(command) } else { 0 };
         }
         let size = |key| self.value_size(keyspace, key).unwrap_or(VALUE_SIZE_MAX);
         command::keys(command).map(size).sum::<usize>().min(REPLY_SIZE_MAX)

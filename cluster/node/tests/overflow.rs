@@ -347,5 +347,7 @@ fn what_has_to_come_back_counts_whatever_is_returned() {
         };
         let newest = format!("k{}", KEY_COUNT - 1);
         assert_eq!([size("k100"), size(&newest), size("absent")], [1 << 20, 0, 0]);
+        let blind = OwnedCommand::of(&[b"SET", b"k100", b"v"]);
+        assert_eq!(node.reply_size(KEYSPACE_CACHE, &parse(&blind.arguments()).unwrap()), 0);
     });
 }

@@ -333,8 +333,6 @@ impl Arena {
             let segment = &mut self.segments[output as usize];
             segment.items = segment.items.to_vec();
             segment.is_closed = true;
-            let size = segment.items.len();
-            self.waste(output, rounded(size) - size);
         }
     }
 

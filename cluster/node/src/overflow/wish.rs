@@ -20,6 +20,11 @@ pub(super) struct Wish {
     pub(super) clears: bool,
 }
 
+/// Whether what a command's keys have on the SSD has to come back for it.
+pub(crate) fn looks(command: &Command<'_>) -> bool {
+    Wish::of(command).looks
+}
+
 impl Wish {
     pub(super) fn of(command: &Command<'_>) -> Wish {
         let is_blind = match command {
