@@ -341,6 +341,13 @@ async fn recover(
     let options = evenkeel_engine::Options { owner, ..config.engine.clone() };
     let opened = Engine::open(disk, options, &mut recovery).await;
     let (engine, opened) = opened.map_err(|error| refused(config, error))?;
+    if let Some(count) = recovery.other_shard_count() {
+        let configured = config.cluster.shard_count;
+        let problem = format!(
+            "the cluster has {count} shards, the configuration says {configured} (`cluster.shards`): the number is fixed"
+        );
+        return Err(NodeError::Config { problem });
+    }
     if let Some(location) = recovery.foreign {
         let (segment, offset) = (location.segment, location.offset);
         return Err(NodeError::Foreign { segment, offset });
@@ -355,29 +362,24 @@ async fn recover(
     let replica = ReplicaId(opened.identity.node);
     let Recovery { groups: recovered, genesis, map, met, page_segments, .. } = recovery;
     // It comes with the first records of every log; without it the node died before it was born.
-    let Some((founder, genesis)) = genesis else {
-        return Err(NodeError::Config {
-            problem: "the data directory (`node.dir`) was abandoned while it was being set up, and nothing is in \
-                      it yet: empty it"
-                .to_string(),
-        });
-    };
+    let (founder, genesis) = genesis.ok_or_else(abandoned)?;
     let map = map.unwrap_or_else(|| genesis.clone());
-    if map.shards().len() != config.cluster.shard_count as usize {
-        return Err(NodeError::Config {
-            problem: format!(
-                "the cluster has {} shards, the configuration says {}: the number is fixed",
-                map.shards().len(),
-                config.cluster.shard_count
-            ),
-        });
-    }
     Ok(Foundation { engine, replica, founder, genesis, map, met, recovered, page_segments })
+}
+
+fn abandoned() -> NodeError {
+    let problem = "the data directory (`node.dir`) was abandoned while it was being set up, and nothing is in it \
+                   yet: empty it";
+    NodeError::Config { problem: problem.to_owned() }
 }
 
 /// Whose folder it is means little without whose it should be.
 fn refused(config: &NodeConfig, error: EngineError) -> NodeError {
-    let EngineError::Strange { found } = error else { return NodeError::Engine(error) };
+    let found = match error {
+        EngineError::Strange { found } => found,
+        EngineError::Empty => return abandoned(),
+        error => return NodeError::Engine(error),
+    };
     let words = |name: &str, cluster: u64| format!("node `{name}` of cluster {cluster}");
     NodeError::Identity {
         found: words(&found.name, found.cluster),

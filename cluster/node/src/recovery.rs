@@ -118,6 +118,12 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// How many shards the log says that there are, if that is not what was configured.
+    pub(crate) fn other_shard_count(&self) -> Option<usize> {
+        let count = self.map.as_ref()?.shards().len();
+        (count != self.shard_count as usize).then_some(count)
+    }
+
     fn entry(&mut self, record: &Record<'_>, location: Location) -> Option<()> {
         if !entry::is_known(record.payload) {
             return None;
@@ -279,6 +285,9 @@ impl Replay for Recovery<'_> {
     }
 
     fn record(&mut self, record: &Record<'_>, location: Location) {
+        if record.stream != PLACEMENT_GROUP && self.other_shard_count().is_some() {
+            return; // Its hash slots are not those that its number would say.
+        }
         let begun = self.groups.get(&record.stream).is_some_and(|group| group.begun);
         if self.from_checkpoint && !begun && record.kind != RecordKind::State {
             return;

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -207,7 +207,9 @@ fn make_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    fs::create_dir_all(path)?;
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    // All keys and values will be in it.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     for above in path.canonicalize()?.ancestors().skip(1) {
         // One that we may not read, or that takes no writes, was not made just now.
         let _old = File::open(above).and_then(|folder| folder.sync_all());

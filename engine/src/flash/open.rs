@@ -34,12 +34,13 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
     options.check()?;
     let mut conversation = Conversation::new(disk);
     let areas = conversation.disk.areas();
-    let areas =
+    let mut areas =
         areas.map_err(|error| EngineError::disk("list the files beside", Area::Super, error))?;
-    let (mut found, mut refused) = (None, None);
+    let (mut found, mut refused, mut is_sealed) = (None, None, false);
     if areas.contains(&(Area::Super, BLOCK_SIZE as u64)) {
         let block = conversation.read(Area::Super, 0, BLOCK_SIZE).await;
         let claim = Claim::decode(&block);
+        is_sealed = claim.as_ref().is_some_and(|claim| claim.wrap.is_some());
         found = claim.filter(|claim| claim.is_valid_in(options.boot)).and_then(|claim| {
             let directory = open_directory(&claim, options.encryption.as_ref())?;
             (claim.segment_size == options.segment_size).then_some((claim, directory))
@@ -50,6 +51,12 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
             remove(&mut conversation, Area::Super).await?; // It was cut short when it was made.
         }
         refused = conversation.create(Area::Super, BLOCK_SIZE as u64).await.err();
+    }
+    if options.encryption.is_some() && !is_sealed {
+        // What was written without a key would lie there to be read, until the ring has gone round.
+        for (area, _) in areas.drain(..).filter(|(area, _)| *area != Area::Super) {
+            remove(&mut conversation, area).await?;
+        }
     }
     Ok(Taken { conversation, options, found, areas, refused })
 }

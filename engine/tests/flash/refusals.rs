@@ -7,6 +7,8 @@ use std::task::{Context, Poll};
 
 use evenkeel_engine::disk::memory::{Kind, MemoryDisk, finish};
 use evenkeel_engine::disk::{Area, Completion, Disk, Operation, Ticket};
+use evenkeel_engine::flash::{Flash, Options};
+use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 
 use crate::check::{open_on, settle};
 use crate::economy::{admit, open, options, read};
@@ -60,6 +62,17 @@ fn reads_go_on_while_the_ring_cannot_be_given_up() {
     settle(&mut flash);
     assert!(!flash.is_noted(note), "the next process would find it");
     assert!(read(&mut flash, 6).is_some());
+}
+
+/// Goal: once there is a key, nothing is left of what was written without one.
+#[test]
+fn what_was_written_without_a_key_does_not_stay() {
+    let mut disk = filled();
+    let root = RootKey::new([7; KEY_SIZE]);
+    let encryption = Some(Encryption { root, seed: Seed::new([8; KEY_SIZE]) });
+    let options = Options { encryption, ..options(SEGMENT_SIZE) };
+    finish(Flash::take(Box::new(disk.clone()), options)).expect("it can be taken");
+    assert!(disk.areas().expect("they are in memory").iter().all(|(area, _)| *area == Area::Super));
 }
 
 struct Remounted {

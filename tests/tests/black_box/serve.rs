@@ -169,3 +169,35 @@ fn a_node_that_may_not_use_io_uring_serves_all_the_same() {
     assert!(log.contains("io_uring cannot be used here"), "{log}");
     assert!(log.contains("set `storage.io` to `auto` or `threads`"), "{log}");
 }
+
+/// Goal: a folder with a checkpoint refuses another number of shards, says so, and is none the worse; and it is its
+/// owner's alone. Method: enough is written for a checkpoint; then fewer shards, more, and as many as it had.
+#[test]
+fn another_number_of_shards_is_refused_in_words() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (folder, port) = (Folder::new(), free_ports(1));
+    let start = |count| serve(&folder, port, &[("EVENKEEL_CLUSTER_SHARDS", count)]);
+    let mut node = start("8");
+    until_it_serves(port);
+    let (mut resp, value) = (Resp::connect(port).unwrap(), vec![b'v'; 1 << 20]);
+    for number in 0..40 {
+        resp.call(&[b"SET", format!("key-{number}").as_bytes(), &value]).unwrap();
+    }
+    wait_until("there is a checkpoint", || match resp.ask("INFO everything") {
+        Answer::Bulk(info) => !String::from_utf8_lossy(&info).contains("checkpoints:0\r"),
+        other => panic!("{other:?}"),
+    });
+    signal(node.id(), "TERM");
+    node.wait().unwrap();
+    for count in ["4", "16"] {
+        assert_eq!(start(count).wait().unwrap().code(), Some(2), "with {count}");
+    }
+    let mut node = start("8");
+    until_it_serves(port);
+    assert_eq!(Resp::connect(port).unwrap().ask("EXISTS key-0 key-39"), Answer::Integer(2));
+    signal(node.id(), "KILL");
+    node.wait().unwrap();
+    let mode = folder.path.join("data").metadata().unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o700);
+}

@@ -141,6 +141,7 @@ impl Report {
         match outcome {
             Outcome::Restored => self.restored += 1,
             Outcome::Kept => self.kept += 1,
+            Outcome::Expired => self.expired += 1,
             Outcome::Refused(reason) => {
                 self.refused += 1;
                 self.first_refusal.get_or_insert(reason);

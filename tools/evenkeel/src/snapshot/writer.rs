@@ -36,6 +36,8 @@ pub(super) enum Outcome {
     Restored,
     /// It was there already.
     Kept,
+    /// Its time was up before it could be sent.
+    Expired,
     /// And why.
     Refused(String),
 }
@@ -151,7 +153,11 @@ impl RestoreClient {
         let mut by_node: BTreeMap<SocketAddr, Vec<Item>> = BTreeMap::new();
         // To set a key that is over would delete what has its name now.
         let now_ms = clock::wall_ms();
-        for item in items.into_iter().filter(|item| !item.is_over(now_ms)) {
+        for item in items {
+            if item.is_over(now_ms) {
+                outcomes.push(Outcome::Expired);
+                continue;
+            }
             let home = self.cluster.nodes()[self.home];
             let address = self.routes.get(&slots::slot(&item.key)).copied().unwrap_or(home);
             by_node.entry(address).or_default().push(item);
