@@ -127,13 +127,13 @@ fn a_transaction_is_judged_when_it_is_evaluated() {
     });
 }
 
-/// Goal: a transaction that writes too much is refused before it has made all of that. Method: 200 MiB; the refusal
-/// says how far it got.
+/// Goal: a transaction that writes too much is refused before it has made all of that. Method: 150 MiB; the refusal
+/// says that it got to two.
 #[test]
 fn a_transaction_stops_at_what_fits_an_entry() {
     runtime::block_on(async {
         let node = roomy_node().await;
-        let commands = transaction(&["SETRANGE k 1048575 x"; 200]);
+        let commands = transaction(&["SETRANGE k 1048575 x"; 150]);
         let Reply::Error(text) = exec(&node, &commands, &Order::new()).await else {
             panic!("it is refused");
         };
