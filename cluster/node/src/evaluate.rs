@@ -1,8 +1,11 @@
 //! What a request comes to on its leader, and how that is written for the log.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
+use evenkeel_engine::store::Store;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
@@ -44,17 +47,14 @@ impl Node {
         let view = GroupView::new(&store, overlay, fetched);
         let view = view.with_ttl_jitter(self.config.default_ttl_jitter_percent);
         let mut view = view.at(now_ms, group.machine.time_ms);
-        let mut conditions = Vec::new();
-        let mut writes = Vec::new();
+        let slots = self.slots_of(group.number);
+        let mut draft = Draft { store: &store, slots, now_ms, writes: vec![], conditions: vec![] };
         let reply = match &request.task {
-            Task::Command(owned) => {
-                let slots = self.slots_of(group.number);
-                run(owned, &view, now_ms, slots, &store, &mut writes, &mut conditions)?
-            }
+            Task::Command(owned) => draft.run(owned, &view)?,
             Task::Flush { upto, from } => {
-                let reply;
-                let slots = self.slots_of(group.number);
-                (reply, writes) = flush::step(&store, &group.overlay, slots, *upto, *from);
+                let slots = draft.slots.clone();
+                let (reply, deletes) = flush::step(&store, &group.overlay, slots, *upto, *from);
+                draft.writes = deletes;
                 reply
             }
             Task::Versions(keys) => {
@@ -74,17 +74,8 @@ impl Node {
                 {
                     refusal
                 } else {
-                    conditions.extend(watches.iter().rev().cloned());
-                    let slots = self.slots_of(group.number);
-                    run_all(
-                        commands,
-                        &mut view,
-                        now_ms,
-                        slots,
-                        &store,
-                        &mut writes,
-                        &mut conditions,
-                    )?
+                    draft.conditions.extend(watches.iter().rev().cloned());
+                    draft.run_all(commands, &mut view)?
                 }
             }
             Task::OpenSession { .. }
@@ -98,6 +89,7 @@ impl Node {
             | Task::BackupEnd { .. }
             | Task::Value { .. } => unreachable!("answered before anything is evaluated"),
         };
+        let Draft { writes, mut conditions, .. } = draft;
         // Of one key what was relied on first counts, and of its watches the last.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
@@ -152,30 +144,64 @@ impl Node {
     }
 }
 
-/// Evaluates the commands of a transaction, each on top of those before. A few bytes may write a megabyte: so it is
-/// refused as soon as it does not fit an entry.
-fn run_all(
-    commands: &[OwnedCommand],
-    view: &mut GroupView<'_>,
+/// What the commands of one request write and rely on, so far.
+struct Draft<'a> {
+    store: &'a Store,
+    /// Those of the group.
+    slots: Range<u16>,
     now_ms: u64,
-    slots: std::ops::Range<u16>,
-    store: &evenkeel_engine::store::Store,
-    writes: &mut Vec<Write>,
-    conditions: &mut Vec<(Bytes, u64)>,
-) -> Result<Reply, Vec<Bytes>> {
-    let (mut replies, mut size) = (Vec::with_capacity(commands.len()), 0);
-    for owned in commands {
-        let earlier = writes.len();
-        replies.push(run(owned, view, now_ms, slots.clone(), store, writes, conditions)?);
-        size += writes[earlier..].iter().map(operation_size).sum::<usize>();
-        if RECORD_PAYLOAD_SIZE_MAX < size {
-            writes.clear();
-            conditions.clear();
-            return Ok(writes_too_much(size));
+    writes: Vec<Write>,
+    conditions: Vec<(Bytes, u64)>,
+}
+
+impl Draft<'_> {
+    /// Evaluates the commands of a transaction, each on top of those before. A few bytes may write a megabyte: so it
+    /// is refused as soon as it does not fit an entry.
+    fn run_all(
+        &mut self,
+        commands: &[OwnedCommand],
+        view: &mut GroupView<'_>,
+    ) -> Result<Reply, Vec<Bytes>> {
+        let (mut replies, mut size) = (Vec::with_capacity(commands.len()), 0);
+        for owned in commands {
+            let earlier = self.writes.len();
+            replies.push(self.run(owned, view)?);
+            size += self.writes[earlier..].iter().map(operation_size).sum::<usize>();
+            if RECORD_PAYLOAD_SIZE_MAX < size {
+                self.writes.clear();
+                self.conditions.clear();
+                return Ok(writes_too_much(size));
+            }
+            view.write(&self.writes[earlier..], self.now_ms);
         }
-        view.write(&writes[earlier..], now_ms);
+        Ok(Reply::Array(replies))
     }
-    Ok(Reply::Array(replies))
+
+    /// Evaluates one command.
+    fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Vec<Bytes>> {
+        let arguments = owned.arguments();
+        let command = match parse(&arguments) {
+            Ok(command) => command,
+            Err(error) => return Ok(Reply::error(error.to_string())),
+        };
+        if sweep::is_sweep(&command) {
+            let time_ms = view.time_for_all(&self.slots);
+            let (reply, swept) = sweep::evaluate(&command, self.store, self.slots.clone(), time_ms);
+            self.writes.extend(swept);
+            return Ok(reply);
+        }
+        match command::evaluate(&command, view, self.now_ms) {
+            Evaluation::NeedValues { keys } => {
+                Err(keys.into_iter().map(Bytes::copy_from_slice).collect())
+            }
+            Evaluation::Done { reply, writes, reads } => {
+                let relied_on = reads.into_iter().map(|(key, version)| (owned.share(key), version));
+                self.conditions.extend(relied_on);
+                self.writes.extend(writes.into_iter().map(|write| Write::keep(write, owned)));
+                Ok(reply)
+            }
+        }
+    }
 }
 
 fn writes_too_much(size: usize) -> Reply {
@@ -183,39 +209,6 @@ fn writes_too_much(size: usize) -> Reply {
         "ERR the request writes {size} bytes or more to one shard at once, at most \
          {RECORD_PAYLOAD_SIZE_MAX} are possible: split it"
     ))
-}
-
-/// Evaluates one command and notes what it writes and relies on.
-fn run(
-    owned: &OwnedCommand,
-    view: &GroupView<'_>,
-    now_ms: u64,
-    slots: std::ops::Range<u16>,
-    store: &evenkeel_engine::store::Store,
-    writes: &mut Vec<Write>,
-    conditions: &mut Vec<(Bytes, u64)>,
-) -> Result<Reply, Vec<Bytes>> {
-    let arguments = owned.arguments();
-    let command = match parse(&arguments) {
-        Ok(command) => command,
-        Err(error) => return Ok(Reply::error(error.to_string())),
-    };
-    if sweep::is_sweep(&command) {
-        let time_ms = view.time_for_all(&slots);
-        let (reply, swept) = sweep::evaluate(&command, store, slots, time_ms);
-        writes.extend(swept);
-        return Ok(reply);
-    }
-    match command::evaluate(&command, view, now_ms) {
-        Evaluation::NeedValues { keys } => {
-            Err(keys.into_iter().map(Bytes::copy_from_slice).collect())
-        }
-        Evaluation::Done { reply, writes: written, reads } => {
-            conditions.extend(reads.into_iter().map(|(key, version)| (owned.share(key), version)));
-            writes.extend(written.into_iter().map(|write| Write::keep(write, owned)));
-            Ok(reply)
-        }
-    }
 }
 
 fn operation_size(write: &Write) -> usize {
