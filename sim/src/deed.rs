@@ -31,6 +31,8 @@ pub enum Role {
     TallyReader,
     /// Sets a key again that has just ended.
     Renewer,
+    /// Appends to keys, reads and lists them, and flushes all.
+    Scribe,
 }
 
 impl Role {
@@ -43,6 +45,7 @@ impl Role {
             Role::Pipeliner => "pipelines",
             Role::Teller | Role::TallyReader => "tallies",
             Role::Renewer => "renewals",
+            Role::Scribe => "flushes",
         }
     }
 }
@@ -74,6 +77,14 @@ pub enum Deed {
     RenewLate { by: Removal, ttl_ms: u64, wait_us: u64 },
     /// A key is taken away, set and read while another is deleted and a transaction called off: each after its wait.
     RenewBeside { by: Removal, waits_us: [u64; 3] },
+    /// `APPEND` of a mark that nobody has used.
+    Mark { key: usize },
+    /// `GET` of a key with marks.
+    ReadMarks { key: usize },
+    /// `SCAN` from one end to the other, with this `COUNT`; without one, `KEYS`.
+    List { count: Option<u64> },
+    /// `FLUSHDB`.
+    Flush,
 }
 
 /// See `Deed::Cache`.
@@ -148,6 +159,9 @@ impl Deed {
             Deed::Count { .. } => Role::Teller,
             Deed::ReadTallies { .. } => Role::TallyReader,
             Deed::RenewLate { .. } | Deed::RenewBeside { .. } => Role::Renewer,
+            Deed::Mark { .. } | Deed::ReadMarks { .. } | Deed::List { .. } | Deed::Flush => {
+                Role::Scribe
+            }
         }
     }
 

@@ -25,6 +25,7 @@ pub mod random;
 pub mod real;
 pub mod shelf;
 pub mod shrink;
+pub mod slates;
 pub mod story;
 #[cfg(madsim)]
 pub mod timeline;

@@ -207,6 +207,8 @@ pub struct Knobs {
     pub tallies: bool,
     /// Each node has a client that renews keys which have just ended.
     pub renewals: bool,
+    /// Some clients list all keys and flush them. The others only read, until that is over.
+    pub flushes: bool,
     /// Nodes send clients to whoever leads, and do not ask there themselves.
     pub redirect: bool,
     /// Memory for values; little of it means reads from the log.
@@ -259,6 +261,7 @@ impl Default for Knobs {
             rewrites: false,
             tallies: false,
             renewals: false,
+            flushes: false,
             redirect: false,
             memory_bytes: 16 << 20,
             client_timeout: Duration::from_secs(2),

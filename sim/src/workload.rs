@@ -292,7 +292,11 @@ const REFUSALS: &[&str] = &["CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN", "
 /// Errors that say that nobody knows.
 const DOUBTS: &[&str] = &["TIMEOUT", "ERR the node is stopping", "ERR the request was applied"];
 
-fn failure(error: &str) -> Result<Outcome, String> {
+/// What an error says of its request.
+///
+/// # Errors
+/// No client expects it.
+pub fn failure(error: &str) -> Result<Outcome, String> {
     if REFUSALS.iter().any(|refusal| error.starts_with(refusal)) {
         Ok(Outcome::Refused(error.to_owned()))
     } else if DOUBTS.iter().any(|doubt| error.starts_with(doubt)) {

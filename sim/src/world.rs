@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{Ballot, Slot};
 use evenkeel_node::node::Node;
-use evenkeel_node::observe::{Fact, Observation, set_observer};
+use evenkeel_node::observe::set_observer;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::record::record;
 use evenkeel_runtime::simulated::{self, NodeId};
@@ -36,6 +36,7 @@ use crate::ledger::{Ledger, OPERATION_COUNT_USUAL};
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::shelf::Shelf;
+use crate::slates::Slates;
 use crate::story::{Failure, Summary};
 
 mod backup;
@@ -47,6 +48,7 @@ mod deadlines;
 mod facts;
 mod felt;
 mod finale;
+mod flushes;
 mod hosts;
 mod injector;
 mod machines;
@@ -151,6 +153,7 @@ pub(crate) struct World {
     /// What is known of keys that end.
     timed: RefCell<Vec<deadlines::Key>>,
     tallies: RefCell<Vec<tallies::Tally>>,
+    slates: RefCell<Slates>,
     /// What clients asked of whom.
     pub(crate) asked: RefCell<Vec<Decision>>,
     /// So many faults last now.
@@ -246,6 +249,7 @@ async fn course(world: &Rc<World>) {
     pipelines::start_all(world);
     tallies::start_all(world);
     renewals::start_all(world);
+    flushes::start_all(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     finale::finish(world).await;
@@ -300,6 +304,7 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
         script: telling.script,
         timed: RefCell::default(),
         tallies: RefCell::default(),
+        slates: RefCell::default(),
         asked: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         lasting: Cell::new(0),
         silence: Cell::new(None),
@@ -309,35 +314,8 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
         story: telling.story,
     });
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
-    set_observer(Some(Box::new(observe)));
+    set_observer(Some(Box::new(facts::observe)));
     world
-}
-
-/// Every fact goes into the record of the run and past the invariants.
-fn observe(observation: Observation) {
-    let world = world();
-    let id = simulated::this_node();
-    let node = world.hosts.iter().position(|host| host.id.get() == Some(&id));
-    let Some(node) = node else { return };
-    facts::note(id, &observation);
-    let host = &world.hosts[node];
-    let is_fair = || !host.drive.was_always_right() && !host.is_scrubbed.get();
-    if observation.fact == Fact::ValueDamaged && !is_fair() {
-        let why = match host.is_scrubbed.get() {
-            true => "it has read all of its disk since that went bad",
-            false => "its disk has never been wrong",
-        };
-        let claim = format!(
-            "{} calls a value of group {} damaged, and {why}",
-            host_name(node),
-            observation.shard
-        );
-        world.fail("damage", claim, Vec::new());
-    }
-    let result = world.invariants.borrow_mut().note(node, &observation);
-    if let Err(broken) = result {
-        world.fail(broken.invariant, broken.claim, Vec::new());
-    }
 }
 
 /// Ends when something has broken, and not before the next millisecond: whoever broke it has said

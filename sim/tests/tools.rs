@@ -57,7 +57,8 @@ fn by_its_decision_log_a_run_is_the_same() {
     let path = scratch("log.json");
     let path = path.to_str().unwrap();
     let plain = [("3", "swarm"), ("1", "redirect"), ("1", "hung-followers")];
-    let company = ["cache-on-disk", "short-lives", "ranges", "late-copies", "tallies", "renewals"];
+    let company =
+        ["cache-on-disk", "short-lives", "ranges", "late-copies", "tallies", "renewals", "flushes"];
     for (seed, scenario) in plain.into_iter().chain(company.map(|scenario| ("1", scenario))) {
         let world = ["run", seed, "--scenario", scenario, "--planted", "canary"];
         let (_, first) = sim(&[&world[..], &["--requests", "--capsule", path]].concat());

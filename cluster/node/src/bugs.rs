@@ -107,6 +107,10 @@ pub enum Bug {
     StateIsNeverEnough,
     /// `lead`: a key whose time is over is served until somebody removes it.
     ExpiredKeyServed,
+    /// `flush`: a key that was written since a flush began stays, with all that it had before.
+    RewrittenKeySpared,
+    /// `sweep`: a scan that has shown a part of a slot goes on with the next slot.
+    RestOfSlotSkipped,
 }
 
 impl Bug {
@@ -161,6 +165,8 @@ impl Bug {
         Bug::OwnTimeUnheard,
         Bug::StateIsNeverEnough,
         Bug::ExpiredKeyServed,
+        Bug::RewrittenKeySpared,
+        Bug::RestOfSlotSkipped,
     ];
 
     /// As people type it.
@@ -215,6 +221,8 @@ impl Bug {
             Bug::OwnTimeUnheard => "own-time-unheard",
             Bug::StateIsNeverEnough => "state-is-never-enough",
             Bug::ExpiredKeyServed => "expired-key-served",
+            Bug::RewrittenKeySpared => "rewritten-key-spared",
+            Bug::RestOfSlotSkipped => "rest-of-slot-skipped",
         }
     }
 }

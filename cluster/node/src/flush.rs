@@ -18,6 +18,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
+use crate::bugs::{Bug, planted};
 use crate::command::scan::{self, Place};
 use crate::machine::Overlay;
 use crate::node::Node;
@@ -26,6 +27,7 @@ use crate::replica::Told;
 use crate::request::Task;
 use crate::sweep::invalid_cursor;
 use crate::views::Write;
+use crate::whims::{Whim, whim};
 
 /// How many keys one entry deletes at most.
 const COUNT_MAX: usize = 2048;
@@ -86,6 +88,7 @@ pub(crate) fn step(
     let Some(start) = Place::of(from) else { return (invalid_cursor(), Vec::new()) };
     let (deletes, next) = match is_full {
         true => (old, Some(from)),
+        false if planted(Bug::RewrittenKeySpared) => (old, None),
         false => from_place(store, overlay, start.slot.max(slots.start)..slots.end, start),
     };
     let next = next.map(|next| Reply::Integer(next as i64));
@@ -128,7 +131,8 @@ struct Deletes {
 impl Deletes {
     /// Whether it fits.
     fn take(&mut self, key: &[u8]) -> bool {
-        let fits = self.writes.len() < COUNT_MAX && self.bytes + key.len() <= BYTES_MAX;
+        let count_max = if whim(Whim::KeyByKey) { 1 } else { COUNT_MAX };
+        let fits = self.writes.len() < count_max && self.bytes + key.len() <= BYTES_MAX;
         if fits {
             self.bytes += key.len();
             self.writes.push(Write::Delete { key: Bytes::copy_from_slice(key) });

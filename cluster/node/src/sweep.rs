@@ -14,6 +14,7 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
+use crate::bugs::{Bug, planted};
 use crate::command::scan::{self, Filter, Place};
 use crate::command::{REPLY_SIZE_MAX, value_size};
 use crate::config::ClusterMode;
@@ -23,6 +24,7 @@ use crate::node::Node;
 use crate::order::Caller;
 use crate::request::Task;
 use crate::views::{Write, is_over};
+use crate::whims::{Whim, whim};
 
 /// The most slots that one call of `SCAN` looks at: an empty keyspace must not take a second.
 const SCANNED_SLOTS_MAX: u16 = 1024;
@@ -142,15 +144,15 @@ fn walk(
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(SCANNED_COUNT_MAX);
     let (mut keys, mut looked_at, mut size) = (Vec::new(), 0, 0);
     while place.slot < end && looked_at < count && size < scan::PART_SIZE_MAX {
-        let room = (count - looked_at).max(SCANNED_TOGETHER);
+        let room = if whim(Whim::KeyByKey) { 1 } else { (count - looked_at).max(SCANNED_TOGETHER) };
         let all = live(store, place.slot, now_ms).inspect(|_| looked_at += 1);
         let shown = all.filter(|key| filter.shows(key));
         let (part, last) = scan::next_part(shown, place.hash, room);
         size += part.iter().map(|key| key.len()).sum::<usize>();
         keys.extend(part.into_iter().map(Bytes::copy_from_slice));
         place = match last {
-            Some(hash) => Place::behind(place.slot, hash),
-            None => Place::start(place.slot + 1),
+            Some(hash) if !planted(Bug::RestOfSlotSkipped) => Place::behind(place.slot, hash),
+            _ => Place::start(place.slot + 1),
         };
     }
     scan::reply(place.cursor(), keys)

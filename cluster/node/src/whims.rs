@@ -27,7 +27,7 @@ pub enum Whim {
     /// `sessions`: whoever was idle for a while is forgotten.
     FewSessions = 1 << 6,
     /// `cut`, `snapshot`: it is taken, and arrives, key by key. `checkpoint`: all pages are written before their group's
-    /// turn, bases key by key.
+    /// turn, bases key by key. `flush`, `sweep`: keys go, and those of one slot are shown, one by one.
     KeyByKey = 1 << 7,
     /// `checkpoint`: it waits for others for a fifth of a second, not for ten. (Not at all would be
     /// against the rules: large snapshots would begin anew for ever.)

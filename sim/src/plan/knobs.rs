@@ -45,6 +45,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         rewrites: false,
         tallies: false,
         renewals: false,
+        flushes: false,
         redirect: false,
         memory_bytes: *random.pick(&[4 << 10, 64 << 10, 16 << 20]),
         client_timeout,

@@ -152,6 +152,23 @@ fn some_clients_renew_keys() {
     }
 }
 
+/// Goal: keys are flushed in some worlds, where nobody else needs his, and in none that is kept. Method: count over 512
+/// seeds, and look at the kept ones.
+#[test]
+fn some_clients_flush() {
+    let flushed: Vec<Plan> = plans(Scenario::Swarm).filter(|plan| plan.knobs.flushes).collect();
+    assert!((12..50).contains(&flushed.len()), "{}", flushed.len());
+    for Plan { knobs, .. } in flushed {
+        assert!(!(knobs.ranges || knobs.pipelines || knobs.tallies || knobs.renewals));
+        assert!(knobs.timed_keys == 0 && !knobs.redirect);
+    }
+    let kept = std::fs::read_to_string("testdata/seeds.txt").unwrap();
+    for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
+        let seed = line.split(' ').next().unwrap().parse().unwrap();
+        assert!(line.contains("flush") || !plan(seed, Scenario::Swarm).knobs.flushes, "{line}");
+    }
+}
+
 /// Goal: clusters of every size are met, and the seeds that are kept have what they had: no trouble of machines, and
 /// no unusual size, but for those that found their bug there. Method: count over 512 seeds, and look at the kept ones.
 #[test]

@@ -18,7 +18,7 @@ use evenkeel_wire::backup;
 use evenkeel_wire::reply::Protocol;
 
 use super::operator::{address, next_number};
-use super::{World, deadlines, pipelines, ranges, renewals, tallies, world};
+use super::{World, deadlines, flushes, pipelines, ranges, renewals, tallies, world};
 use crate::coverage::Kind;
 use crate::fault::NodeIndex;
 use crate::ledger::{EntryId, Moment, Outcome};
@@ -151,7 +151,8 @@ fn note_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
     };
     for entry in entries.iter() {
         let said = entry.key.escape_ascii();
-        let others = [ranges::PREFIX, pipelines::PREFIX, tallies::PREFIX, renewals::PREFIX];
+        let others =
+            [ranges::PREFIX, pipelines::PREFIX, tallies::PREFIX, renewals::PREFIX, flushes::PREFIX];
         let others = others.map(str::as_bytes);
         if others.iter().chain([&deadlines::NAME]).any(|name| entry.key.starts_with(name)) {
             continue; // Of no object: their own clients know more.

@@ -70,7 +70,7 @@ impl Surroundings for World {
     }
 
     fn only_reads(&self) -> bool {
-        0 < self.only_reads.get()
+        0 < self.only_reads.get() || self.plan.knobs.flushes
     }
 
     fn decided(&self, decision: Decision) {

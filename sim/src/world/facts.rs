@@ -4,8 +4,37 @@ use std::fmt;
 
 use evenkeel_core::consensus::{Ballot, ReplicaId, Role};
 use evenkeel_node::observe::{Fact, Observation};
-use evenkeel_runtime::simulated::NodeId;
 use evenkeel_runtime::simulated::record::{Brief, record, record_brief};
+use evenkeel_runtime::simulated::{self, NodeId};
+
+use super::{host_name, world};
+
+/// Every fact goes into the record of the run and past the invariants.
+pub(super) fn observe(observation: Observation) {
+    let world = world();
+    let id = simulated::this_node();
+    let node = world.hosts.iter().position(|host| host.id.get() == Some(&id));
+    let Some(node) = node else { return };
+    note(id, &observation);
+    let host = &world.hosts[node];
+    let is_fair = || !host.drive.was_always_right() && !host.is_scrubbed.get();
+    if observation.fact == Fact::ValueDamaged && !is_fair() {
+        let why = match host.is_scrubbed.get() {
+            true => "it has read all of its disk since that went bad",
+            false => "its disk has never been wrong",
+        };
+        let claim = format!(
+            "{} calls a value of group {} damaged, and {why}",
+            host_name(node),
+            observation.shard
+        );
+        world.fail("damage", claim, Vec::new());
+    }
+    let result = world.invariants.borrow_mut().note(node, &observation);
+    if let Err(broken) = result {
+        world.fail(broken.invariant, broken.claim, Vec::new());
+    }
+}
 
 /// The kind of a fact.
 fn kind(fact: &Fact) -> &'static str {
@@ -25,7 +54,7 @@ fn kind(fact: &Fact) -> &'static str {
 }
 
 /// Takes a fact down. Of those that each operation brings, only the numbers.
-pub(super) fn note(node: NodeId, observation: &Observation) {
+fn note(node: NodeId, observation: &Observation) {
     let Observation { replica, shard, fact } = observation;
     let kind = kind(fact);
     let brief = |word, slot, Ballot { round, replica: whose }: Ballot, digest| {

@@ -10,7 +10,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use super::{
-    Host, World, injector, machines, operator, ranges, readmission, replicas, scrub, world,
+    Host, World, flushes, injector, machines, operator, ranges, readmission, replicas, scrub, world,
 };
 use crate::clients;
 use crate::workload::KEY_COUNT;
@@ -38,6 +38,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         world.fail("service", claim, Vec::new());
         return;
     }
+    flushes::are_over(world).await;
     if !is_done_within(SERVES_WITHIN, serve(world)).await {
         let missing = missing(world);
         let claim =

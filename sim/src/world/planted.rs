@@ -34,6 +34,8 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/repeated-under-new-number", "asked-twice"),
     ("node/repeated-write-applied", "late-copies"),
     ("node/replica-half-installed", "half-a-state"),
+    ("node/rest-of-slot-skipped", "flushes"),
+    ("node/rewritten-key-spared", "flushes"),
     ("node/snapshot-across-checkpoint", "split-snapshot"),
     ("node/state-is-never-enough", "written-meanwhile"),
     ("node/strangers-folder-opened", "swapped-disks"),

@@ -54,6 +54,7 @@ fn keep_company(knobs: &mut Knobs, is_there: impl Fn(Role) -> bool) {
     knobs.pipelines &= is_there(Role::Pipeliner);
     knobs.tallies &= is_there(Role::Teller);
     knobs.renewals &= is_there(Role::Renewer);
+    knobs.flushes &= is_there(Role::Scribe);
 }
 
 /// Every world in which one pipeline has one command less.
