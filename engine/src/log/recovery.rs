@@ -335,7 +335,8 @@ impl<'a> Recovery<'a> {
         }
         match found {
             Extent::Stale => Extent::Blank,
-            Extent::BadBlock { .. } => Extent::BadBlock { torn: true },
+            // A value may look like the header of any format; a newer release says so in the superblock.
+            Extent::BadBlock { .. } | Extent::OtherFormat(_) => Extent::BadBlock { torn: true },
             Extent::BadPayload { header, checksum, .. } => {
                 Extent::BadPayload { header, checksum, torn: true }
             }

@@ -238,7 +238,9 @@ fn examine(scan: &Scan, bytes: Buffer) -> Result<Piece, usize> {
             }
             Extent::More(size) if offset + (at + size) as u64 <= end => break,
             Extent::Blank => BLOCK_SIZE,
-            Extent::Stale | Extent::BadBlock { .. } if recycled => BLOCK_SIZE,
+            Extent::Stale | Extent::BadBlock { .. } | Extent::OtherFormat(_) if recycled => {
+                BLOCK_SIZE
+            }
             Extent::More(_) | Extent::Stale | Extent::BadBlock { .. } | Extent::OtherFormat(_) => {
                 damaged += 1;
                 BLOCK_SIZE

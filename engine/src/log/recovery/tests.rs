@@ -114,6 +114,10 @@ impl Drawing {
             "." => vec![0; BLOCK_SIZE],
             "#" => vec![0x55; BLOCK_SIZE],
             "~" => [vec![0; SECTOR_SIZE], vec![0x55; BLOCK_SIZE - SECTOR_SIZE]].concat(),
+            "%" => {
+                let rest = [&b"EKCH\x09"[..], &[0; 119]].concat();
+                [&crc32fast::hash(&rest).to_le_bytes()[..], &rest, &[0; BLOCK_SIZE - 128]].concat()
+            }
             _ => self.chunk(sequence, |sign| word.contains(sign)),
         }
     }
