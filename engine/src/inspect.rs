@@ -241,7 +241,10 @@ impl Inspection {
                 Extent::Blank => offset = self.skip(offset, false, true),
                 Extent::BadBlock { torn } => offset = self.skip(offset, true, torn),
                 Extent::Stale => {
-                    self.recycled |= offset == 0;
+                    // A file that waits for its next life has lost its first block, and nothing else.
+                    if offset == 0 || matches!(self.quiet, Some((0, _, true))) {
+                        (self.recycled, self.quiet) = (true, Some((0, false, true)));
+                    }
                     offset = self.skip(offset, true, false);
                 }
                 Extent::OtherFormat(_) | Extent::More(_) => offset = self.skip(offset, true, false),

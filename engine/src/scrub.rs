@@ -105,7 +105,8 @@ impl Pass {
             return false; // What a restart needs of it, the index refers to.
         }
         let Some((first, last)) = look.sequences else { return false };
-        let is_gap = self.expected < first;
+        // A checkpoint may have passed those before it meanwhile.
+        let is_gap = self.expected.max(engine.start_sequence()) < first;
         self.expected = self.expected.max(Sequence(last.0 + 1));
         is_gap
     }

@@ -290,6 +290,12 @@ fn inspection_shows_what_is_there_and_what_is_damaged() {
     let damage = Finding::Damage { segment: 1, offset: 4096, size: 4096, torn: false };
     assert!(look().contains(&damage), "{:?}", look());
 
+    // A file that waits for its next life has another number, and its first block is cleared.
+    let mut bytes = fs::read(&path).expect("it is there");
+    bytes[..4096].fill(0);
+    fs::write(folder.0.join("segment-00000009.log"), bytes).expect("it can be written");
+    assert_eq!(look().last(), Some(&Finding::Unused { segment: 9, offset: 0, size: 4_194_304 }));
+
     // A node that runs there gives a segment back, while the superblock is looked at.
     let looked = inspect(&folder.0, &mut |_| drop(fs::remove_file(&path)));
     looked.expect("what is gone is left out");

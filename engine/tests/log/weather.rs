@@ -70,6 +70,8 @@ fn a_sound_log_is_not_suspect() {
         let work = keep::scrub::check_sound(Dress::of(seed), seed);
         let work = work.unwrap_or_else(|error| panic!("{error}"));
         assert!(50 < work.cuts && 3 < work.recycled, "{work:?}");
+        keep::scrub::check_overtaken(Dress::of(seed), seed)
+            .unwrap_or_else(|error| panic!("{error}"));
     }
 }
 

@@ -76,6 +76,24 @@ pub(crate) fn check_sound(dress: Dress, seed: u64) -> Result<Work, String> {
     Ok(work)
 }
 
+/// Goal: what a checkpoint passes in the middle of a pass is not taken for missing. Method: one before the first look.
+pub(crate) fn check_overtaken(dress: Dress, seed: u64) -> Result<(), String> {
+    let mut random = Random::new(seed);
+    let opened = Keeper::open(dress, &MemoryDisk::new(), Journal::default())?;
+    let mut keeper = opened.ok_or("no power")?;
+    keeper.live(&mut random, 60)?;
+    let mut pass = Pass::begin(&keeper.engine, &keeper.store);
+    keeper.checkpoint(Vec::new(), &mut random)?;
+    keeper.settle()?;
+    while let Some(mut look) = pass.next(&keeper.engine, &keeper.store) {
+        keeper.look(&mut look)?;
+        if pass.took(&keeper.engine, &look) {
+            return Err(format!("seed {seed}: something seems to be missing before {look:?}"));
+        }
+    }
+    Ok(())
+}
+
 /// Damages a sector of what is durable, or every header of a segment.
 fn rot(disk: &MemoryDisk, keeper: &Keeper, random: &mut Random) -> Option<String> {
     let segments: Vec<u32> = keeper.engine.segments().map(|(segment, _)| segment).collect();
