@@ -50,6 +50,8 @@ const REPLAY_WEIGHT_MAX: u64 = 32 * 1024 * 1024;
 const CHANGED_COUNT_MAX: usize = 100_000;
 /// A log without a limit is left alone until it has so many segments.
 const SEGMENT_COUNT_IDLE: u64 = 8;
+/// So many cycles that gain nothing are tried where room is not ample and nobody writes: each may be what the next one stands on.
+const FUTILE_COUNT_MAX: u32 = 8;
 /// A segment fuller than this is not worth moving, in percent.
 const VICTIM_LIVE_PERCENT_MAX: u64 = 95;
 
@@ -122,18 +124,21 @@ impl Situation {
         self.used.saturating_sub(self.live)
     }
 
-    /// How much room should be gained by emptying segments, in bytes. So much garbage there was when that was `in_vain`.
-    fn wanted(&self, in_vain: u64) -> u64 {
+    /// How much room should be gained by emptying segments, in bytes, after so many cycles that were `futile`.
+    fn wanted(&self, futile: u32) -> u64 {
         let garbage = self.garbage();
         if self.is_short() && self.segment_size <= garbage {
             // More at once on larger logs, so that there are fewer checkpoints.
             let more = (self.used / self.segment_size / 128).max(1);
             return self.segments(ROOM_LOW_SEGMENTS + more) - self.room;
         }
-        // With little room even a cycle that gains nothing by itself may be what others stand on.
-        let is_roomy = self.used / 4 <= self.room;
-        let has_grown = in_vain == 0 || in_vain + self.segment_size <= garbage || !is_roomy;
-        if self.segments(SEGMENT_COUNT_IDLE) <= self.used && self.used / 4 < garbage && has_grown {
+        let futile_max = match self.used / 4 <= self.room {
+            true => 1,
+            false if self.changed == 0 => FUTILE_COUNT_MAX,
+            false => u32::MAX, // It may gain what clients take.
+        };
+        let may_gain = futile < futile_max;
+        if self.segments(SEGMENT_COUNT_IDLE) <= self.used && self.used / 4 < garbage && may_gain {
             return (garbage - self.used / 5).min(self.segments(ROOM_LOW_SEGMENTS));
         }
         0
@@ -221,10 +226,10 @@ fn situation(engine: &Engine, store: &Store, spoiled: &BTreeSet<u32>, owed: u64)
 /// copies them gains nothing. So a cycle that has gained nothing is not repeated before there is more.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
-    /// The garbage before the last cycle, if there was no hurry.
-    before: Option<u64>,
-    /// The garbage after one that was in vain.
-    in_vain: u64,
+    /// How much garbage there was when it last became less, or much more, in bytes.
+    level: u64,
+    /// Cycles without hurry since then.
+    futile: u32,
 }
 
 impl Planner {
@@ -249,7 +254,7 @@ impl Planner {
             wanted => victims(engine, store, spoiled, owed, wanted + 2 * owed),
         };
         if !victims.is_empty() || situation.wants_checkpoint() {
-            self.before = (!victims.is_empty() && !is_short).then(|| situation.garbage());
+            self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());
             return Some(Plan { victims, is_short, grant: 0 });
         }
         if !may_exceed {
@@ -259,16 +264,14 @@ impl Planner {
         rescue(&candidates(engine, store, spoiled), checkpoint)
     }
 
-    /// How much garbage was in vain, as far as it is still there.
-    fn learn(&mut self, situation: &Situation) -> u64 {
-        let garbage = situation.garbage();
-        if let Some(before) = self.before.take() {
-            // If there is more now, clients have deleted meanwhile, and nothing is known.
-            let is_in_vain = before.abs_diff(garbage) < situation.segment_size / 2;
-            self.in_vain = if is_in_vain { garbage } else { 0 };
+    /// How many cycles have left the garbage as it is. By themselves they make it go up and down by a segment: one is
+    /// begun, another is full.
+    fn learn(&mut self, situation: &Situation) -> u32 {
+        let (garbage, segment) = (situation.garbage(), situation.segment_size);
+        if garbage + segment / 2 <= self.level || self.level + 2 * segment <= garbage {
+            (self.level, self.futile) = (garbage, 0);
         }
-        self.in_vain = self.in_vain.min(garbage);
-        self.in_vain
+        self.futile
     }
 }
 
@@ -308,7 +311,11 @@ pub fn allowance(engine: &Engine, store: &Store, owed: u64, is_short: bool) -> A
     let segment = engine.segment_size();
     let room = Room::of(engine, store, owed).to_move;
     let room = room.saturating_sub(ROOM_DELETE_SEGMENTS * segment);
-    let usual = if is_short { u64::MAX } else { segment / 2 };
+    // As much as deltas take, where there is ample room: else they come faster than bases take their place, and a restart
+    // has to hold ever more of them.
+    let is_ample = store.live_total().index_bytes <= room / 8;
+    let usual = (segment / 2).max(if is_ample { store.change_bytes() } else { 0 });
+    let usual = if is_short { u64::MAX } else { usual };
     Allowance { room: room::fitting_pages(room, segment), usual, is_short }
 }
 

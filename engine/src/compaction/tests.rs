@@ -68,26 +68,22 @@ fn a_log_with_room_and_little_garbage_is_left_alone() {
 /// Goal: a cycle that has gained nothing is not repeated before there is more, unless others stand on it.
 #[test]
 fn what_was_in_vain_is_left_alone() {
-    let wanted = |room, in_vain| situation(100_000, 60_000, room).wanted(in_vain);
-    assert_eq!([wanted(25_000, 0), wanted(25_000, 40_000), wanted(25_000, 39_001)], [5_000, 0, 0]);
-    assert_eq!(wanted(25_000, 39_000), 5_000, "another segment of garbage");
-    assert_eq!(wanted(24_999, 40_000), 5_000, "there is little room");
+    let wanted = |room, futile| situation(100_000, 60_000, room).wanted(futile);
+    assert_eq!([wanted(25_000, 0), wanted(25_000, 1)], [5_000, 0]);
+    assert_eq!([wanted(24_999, 7), wanted(24_999, 8)], [5_000, 0], "there is little room");
+    assert_eq!(Situation { changed: 1, ..situation(100_000, 60_000, 24_999) }.wanted(99), 5_000);
+    assert_eq!(wanted(4_000, 8), 2_000, "room is short");
 }
 
-/// Goal: it is known that a cycle was in vain while what it left is there. Method: what is garbage after it.
+/// Goal: cycles count as futile until there is less garbage, or much more. Method: what is garbage after three.
 #[test]
-fn a_cycle_was_in_vain_if_as_much_is_left() {
-    let after = |before, garbage: u64| {
-        let mut planner = Planner { before, in_vain: 7_000 };
-        planner.learn(&situation(90_000 + garbage, 90_000, u64::MAX))
+fn cycles_were_in_vain_while_as_much_is_left() {
+    let after = |garbage: u64| {
+        let mut planner = Planner { level: 40_000, futile: 3 };
+        (planner.learn(&situation(100_000, 100_000 - garbage, u64::MAX)), planner.level)
     };
-    assert_eq!([after(Some(40_000), 40_499), after(Some(40_000), 39_501)], [40_499, 39_501]);
-    assert_eq!([after(Some(40_000), 40_500), after(Some(40_000), 39_500)], [0, 0]);
-    assert_eq!(
-        [after(None, 9_000), after(None, 6_000)],
-        [7_000, 6_000],
-        "what is gone is forgotten"
-    );
+    assert_eq!([after(39_501), after(41_999)], [(3, 40_000); 2]);
+    assert_eq!([after(39_500), after(42_000)], [(0, 39_500), (0, 42_000)]);
 }
 
 #[test]

@@ -80,6 +80,15 @@ fn a_checkpoint_writes_anew_what_fits_beside_the_room_for_deletes() {
     let Log { engine, store } = Log::new(8, 20);
     let usual = Allowance { room: 4 * SEGMENT, usual: SEGMENT / 2, is_short: false };
     assert_eq!(allowance(&engine, &store, 0, false), usual);
+    let usual = |count_max| {
+        let Log { engine, store } = Log::new(8, count_max).needs(1..2_001, 1);
+        allowance(&engine, &store, 0, false).usual
+    };
+    assert_eq!(
+        [usual(24), usual(60)],
+        [SEGMENT / 2, 2_000 * 32],
+        "what deltas take, if room is ample"
+    );
 }
 
 #[test]
@@ -127,9 +136,9 @@ fn only_a_cycle_with_victims_and_no_hurry_can_have_been_in_vain() {
     let twice = |log: Log| {
         let mut planner = Planner::default();
         let plans = [(); 2].map(|()| planner.plan(&log.engine, &log.store, &NONE, 0).is_some());
-        (plans, planner.in_vain)
+        (plans, planner.futile)
     };
-    assert_eq!(twice(Log::new(10, 40)), ([true, false], 10 * SEGMENT));
+    assert_eq!(twice(Log::new(10, 40)), ([true, false], 1));
     assert_eq!(twice(Log::new(10, 12)), ([true, true], 0), "room is short");
     assert_eq!(twice(Log::new(17, 40).needs(1..18, 63_000)), ([true, true], 0), "replay is long");
 }
