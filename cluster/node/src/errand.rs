@@ -52,6 +52,8 @@ pub(crate) struct Errand {
     tries: u32,
     /// When it was asked last, among the reads of its connection.
     asked: u64,
+    /// It has been asked again before those ahead of it had ended.
+    was_hasty: bool,
     /// Its place among its connection's commands, if it has one of its own.
     pub(crate) turn: Option<Turn>,
     /// Whose it is; nobody's: this node's own.
@@ -84,6 +86,7 @@ impl Errand {
             hint,
             tries: 0,
             asked: 0,
+            was_hasty: false,
             turn: None,
             caller: None,
         }
@@ -142,14 +145,26 @@ impl Errand {
         self.turn.as_ref().is_some_and(Turn::has_reads_before)
     }
 
-    /// Comes when they have ended.
+    /// Comes when they have ended, or one of them is asked again.
     fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
         self.turn.as_ref().and_then(Turn::reads_before)
     }
 
     /// Whether the answer may be told, now that earlier reads have ended: see `Turn::ends_in_order`.
     fn ends_in_order(&self) -> bool {
-        self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(self.asked))
+        let group = self.request.group;
+        self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(group, self.asked))
+    }
+
+    /// Keeps an answer until earlier reads have ended, unless it is known that it will not do then. That only once: else
+    /// each read of a long pipeline might have all behind it asked again.
+    fn keep_answer(&mut self, reply: Reply) {
+        let is_overtaken = |turn: &Turn| turn.is_overtaken(Some(self.request.group), self.asked);
+        if !self.was_hasty && self.turn.as_ref().is_some_and(is_overtaken) {
+            self.was_hasty = true;
+        } else {
+            self.first = Some((Attempt::Answered(reply), Sight::Enough));
+        }
     }
 
     /// Whether a try could overtake an earlier write of the same connection, which is still to be repeated.
@@ -194,7 +209,7 @@ impl Errand {
                     // It says that nothing was done now; what an earlier try did, nobody knows.
                     Answer::Reply(reply) if tried && is_refusal(&reply) => break timed_out(true),
                     Answer::Reply(reply) if self.has_reads_before() => {
-                        self.first = Some((Attempt::Answered(reply), Sight::Enough));
+                        self.keep_answer(reply);
                         continue;
                     }
                     Answer::Reply(reply) if self.ends_in_order() => break reply,

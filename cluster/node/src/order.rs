@@ -11,7 +11,7 @@
 //!
 //! Reads that run side by side are usually answered in their order. Where one has to be asked again, or has many parts,
 //! a later one may have seen an older state: so a read ends after those before it, and is asked again if one of them
-//! was asked later.
+//! that may be about the same shard was asked later. So will those behind it have to be: they do so side by side.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -42,8 +42,8 @@ struct Shared {
     reads: VecDeque<(u64, Option<oneshot::Sender<()>>)>,
     /// Numbers the moments at which reads were asked.
     asked_next: u64,
-    /// The latest moment of a read that has ended.
-    asked_last: u64,
+    /// Of reads that have ended while others ran.
+    asked_last: Moments,
     /// Numbers turns.
     turn_next: u64,
     reads_replicas: bool,
@@ -51,6 +51,29 @@ struct Shared {
     heard_us: u64,
     /// When the time of one of its commands was last up, by the group that it was for.
     gave_up_us: BTreeMap<u32, u64>,
+}
+
+/// The latest moments at which reads were asked.
+#[derive(Debug, Default)]
+struct Moments {
+    by_group: BTreeMap<u32, u64>,
+    /// Of those with many parts, which count for every group.
+    of_all: u64,
+    of_any: u64,
+}
+
+impl Moments {
+    /// Of those that may be about a group; `None`: about any.
+    fn of(&self, group: Option<u32>) -> u64 {
+        let of_one = |group| self.by_group.get(&group).copied().unwrap_or(0).max(self.of_all);
+        group.map_or(self.of_any, of_one)
+    }
+
+    fn note(&mut self, group: Option<u32>, moment: u64) {
+        let last = group.map_or(&mut self.of_all, |group| self.by_group.entry(group).or_default());
+        *last = moment.max(*last);
+        self.of_any = moment.max(self.of_any);
+    }
 }
 
 /// One that stands in the queue.
@@ -170,7 +193,12 @@ impl Order {
     }
 
     /// Takes the next place in the queue, or a turn at once if nobody stands in the way.
-    pub(crate) fn enter(&self, kind: Kind, slots: Slots) -> Entry {
+    pub(crate) fn enter(&self, kind: Kind, mut slots: Slots) -> Entry {
+        if let Slots::Several(all) = &mut slots {
+            // Each is held against all others of its number, and a command may have half a million keys.
+            all.sort_unstable();
+            all.dedup();
+        }
         let mut shared = self.shared.borrow_mut();
         if shared.queue.is_empty() && shared.may_run(kind, &slots) {
             return Entry::Now(shared.begin(kind, slots, &self.shared));
@@ -268,6 +296,9 @@ impl Shared {
         if let Ok(at) = self.reads.binary_search_by_key(&turn, |(turn, _)| *turn) {
             self.reads.remove(at);
         }
+        if self.reads.is_empty() {
+            self.asked_last.by_group.clear(); // Whoever comes now is asked later.
+        }
         if let Some((_, waiting)) = self.reads.front_mut()
             && let Some(waiting) = waiting.take()
         {
@@ -328,7 +359,7 @@ impl Turn {
         self.shared.borrow().reads.front().is_some_and(|(first, _)| *first < self.number)
     }
 
-    /// Comes when earlier reads have ended; `None`: there are none.
+    /// Comes when earlier reads have ended, or one of them is asked again; `None`: there are none.
     pub(crate) fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
         if !self.has_reads_before() {
             return None;
@@ -340,21 +371,37 @@ impl Turn {
         Some(receiver)
     }
 
-    /// This read was asked at that moment, and has its answer; those before it have ended. Whether they were all asked
-    /// earlier: else they may know of something that this one does not, and it has to be asked again.
-    pub(crate) fn ends_in_order(&self, asked: u64) -> bool {
-        self.end_in_order((asked, asked))
+    /// This read of a group was asked at that moment, and has its answer; those before it have ended. Whether they were
+    /// all asked earlier: else they may know of something that this one does not, and it has to be asked again.
+    pub(crate) fn ends_in_order(&self, group: u32, asked: u64) -> bool {
+        if self.end_in_order(Some(group), (asked, asked)) {
+            return true;
+        }
+        let mut shared = self.shared.borrow_mut();
+        let again = shared.ask();
+        shared.asked_last.note(Some(group), again);
+        for waiting in shared.reads.iter_mut().filter_map(|(_, waiting)| waiting.take()) {
+            let _gone = waiting.send(());
+        }
+        false
     }
 
     /// The same for a read of many parts.
     pub(crate) fn parts_end_in_order(&self, parts: &Parts) -> bool {
-        parts.0.get().is_none_or(|asked| self.end_in_order(asked))
+        parts.0.get().is_none_or(|asked| self.end_in_order(None, asked))
     }
 
-    fn end_in_order(&self, (first, last): (u64, u64)) -> bool {
+    /// Whether it is certain already that this read will not end in order.
+    pub(crate) fn is_overtaken(&self, group: Option<u32>, asked: u64) -> bool {
+        asked < self.shared.borrow().asked_last.of(group) && !planted(Bug::ReadUnsaysRead)
+    }
+
+    fn end_in_order(&self, group: Option<u32>, (first, last): (u64, u64)) -> bool {
+        let is_in_order = !self.is_overtaken(group, first);
         let mut shared = self.shared.borrow_mut();
-        let is_in_order = shared.asked_last <= first || planted(Bug::ReadUnsaysRead);
-        shared.asked_last = shared.asked_last.max(last);
+        if 1 < shared.reads.len() {
+            shared.asked_last.note(group, last);
+        }
         is_in_order
     }
 
@@ -378,166 +425,4 @@ impl Drop for Turn {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn now(entry: Entry) -> Turn {
-        match entry {
-            Entry::Now(turn) => turn,
-            Entry::Later(_) => panic!("somebody stands in the way"),
-        }
-    }
-
-    fn later(entry: Entry) -> oneshot::Receiver<Turn> {
-        match entry {
-            Entry::Now(_) => panic!("nobody stands in the way"),
-            Entry::Later(receiver) => receiver,
-        }
-    }
-
-    /// Goal: SET, GET, SET in one pipeline: the GET sees the first write and not the second.
-    #[test]
-    fn kinds_take_turns_in_the_order_they_came() {
-        let order = Order::new();
-        let first = now(order.enter(Kind::Write, Slots::None));
-        let beside = now(order.enter(Kind::Write, Slots::None));
-        let mut read = later(order.enter(Kind::Read, Slots::None));
-        let mut write = later(order.enter(Kind::Write, Slots::None));
-        drop(first);
-        assert!(read.try_recv().is_err());
-        drop(beside);
-        let reading = read.try_recv().expect("all writes before it have ended");
-        assert!(write.try_recv().is_err());
-        drop(reading);
-        drop(write.try_recv().expect("the read before it has ended"));
-        drop(now(order.enter(Kind::Read, Slots::None)));
-    }
-
-    /// Goal: of two reads of one pipeline the later one never tells of an older state. Method: the first is asked again
-    /// after the second has its answer.
-    #[test]
-    fn a_read_ends_after_those_before_it_and_is_asked_again_if_they_were_asked_later() {
-        let order = Order::new();
-        let first = now(order.enter(Kind::Read, Slots::None));
-        let second = now(order.enter(Kind::Read, Slots::None));
-        let (_, of_second) = (first.ask(), second.ask());
-        assert!(first.reads_before().is_none() && !order.is_free());
-        let mut ended = second.reads_before().expect("the first has not ended");
-        let again = first.ask();
-        assert!(first.ends_in_order(again) && ended.try_recv().is_err());
-        drop(first);
-        assert!(ended.try_recv().is_ok() && !second.has_reads_before());
-        assert!(!second.ends_in_order(of_second));
-        assert!(second.ends_in_order(second.ask()));
-        drop(second);
-        let (first, second) =
-            (now(order.enter(Kind::Read, Slots::None)), now(order.enter(Kind::Read, Slots::None)));
-        let (parts, other) = (Rc::new(Parts::default()), Rc::new(Parts::default()));
-        let part_of = |parts: &Rc<Parts>| Caller {
-            parts: Some(Rc::clone(parts)),
-            order: order.clone(),
-            reads_replicas: false,
-            came_us: 0,
-        };
-        part_of(&parts).ask_part();
-        part_of(&other).ask_part();
-        part_of(&parts).ask_part();
-        assert!(first.parts_end_in_order(&parts), "nobody was before it");
-        drop(first);
-        assert!(!second.parts_end_in_order(&other), "it was asked before the other's last part");
-        drop(second);
-        assert!(order.shared.borrow().reads.is_empty() && order.is_free());
-    }
-
-    #[test]
-    fn who_runs_alone_waits_for_all_and_is_waited_for() {
-        let order = Order::new();
-        let first = now(order.enter(Kind::Alone, Slots::None));
-        let mut second = later(order.enter(Kind::Alone, Slots::None));
-        let mut third = later(order.enter(Kind::Alone, Slots::None));
-        assert!(!order.is_free() && !order.reads_may_run());
-        drop(first);
-        let running = second.try_recv().expect("the one before it has ended");
-        assert!(third.try_recv().is_err());
-        drop(running);
-        drop(third.try_recv().expect("the one before it has ended"));
-        assert!(order.is_free());
-    }
-
-    #[test]
-    fn a_command_that_gave_up_does_not_block_those_behind_it() {
-        let order = Order::new();
-        let write = now(order.enter(Kind::Write, Slots::None));
-        drop(later(order.enter(Kind::Read, Slots::None)));
-        let mut last = later(order.enter(Kind::Write, Slots::None));
-        drop(write);
-        assert!(last.try_recv().is_ok());
-    }
-    /// Goal: of writes to one slot the later one waits until the log keeps them in order, and others do not.
-    #[test]
-    fn a_write_waits_for_the_place_of_the_one_before_it() {
-        let order = Order::new();
-        let first = now(order.enter(Kind::Write, Slots::One(7)));
-        let elsewhere = now(order.enter(Kind::Write, Slots::One(8)));
-        assert!(!first.is_behind() && !elsewhere.is_behind());
-        let mut second = later(order.enter(Kind::Write, Slots::One(7)));
-        assert!(second.try_recv().is_err());
-        first.set_place(true);
-        let second = second.try_recv().expect("the first has its place");
-        second.set_place(true);
-        let third = now(order.enter(Kind::Write, Slots::One(7)));
-        third.set_place(true);
-        // The leader is another one: the first to get a new place is the first.
-        first.set_place(false);
-        let mut fourth = later(order.enter(Kind::Write, Slots::One(7)));
-        assert!(second.is_behind() && third.is_behind());
-        drop(first);
-        assert!(!second.is_behind() && third.is_behind());
-        drop(fourth.try_recv().expect("all before it have a place"));
-    }
-
-    #[test]
-    fn a_write_to_several_slots_waits_for_the_end_of_those_before_it() {
-        let order = Order::new();
-        let mut both = Slots::One(9);
-        [9, 3, 9].into_iter().for_each(|slot| both.add(slot));
-        let first = now(order.enter(Kind::Write, Slots::One(3)));
-        first.set_place(true);
-        let mut second = later(order.enter(Kind::Write, both.clone()));
-        let mut third = later(order.enter(Kind::Write, Slots::One(9)));
-        drop(first);
-        let second = second.try_recv().expect("the first has ended");
-        assert!(third.try_recv().is_err());
-        drop(second);
-        drop(third.try_recv().expect("the second has ended"));
-        assert!(order.is_free() && order.shared.borrow().writes.is_empty());
-    }
-
-    /// Goal: a pipeline without a leader takes as long as one command without one.
-    #[test]
-    fn who_waited_while_another_gave_up_has_waited_enough() {
-        let order = Order::new();
-        let begins_us = |came_us, group, now_us| {
-            let caller =
-                Caller { order: order.clone(), reads_replicas: false, came_us, parts: None };
-            caller.begins_us(group, now_us)
-        };
-        assert_eq!(begins_us(5, 1, 900), 900);
-        order.give_up(1, 1_000);
-        assert_eq!(begins_us(5, 1, 1_001), 5);
-        assert_eq!(begins_us(5, 2, 1_001), 1_001, "its leader may be there");
-        assert_eq!(begins_us(1_500, 1, 1_700), 1_700);
-        assert_eq!(begins_us(0, 1, 1_700), 1_700);
-    }
-
-    /// Goal: a client that leaves behind a long pipeline costs no deep recursion.
-    #[test]
-    fn many_that_are_gone_are_passed_over() {
-        let order = Order::new();
-        let first = now(order.enter(Kind::Write, Slots::One(1)));
-        (0..100_000).for_each(|_| drop(later(order.enter(Kind::Write, Slots::One(1)))));
-        let mut last = later(order.enter(Kind::Write, Slots::One(1)));
-        drop(first);
-        assert!(last.try_recv().is_ok());
-    }
-}
+mod tests;

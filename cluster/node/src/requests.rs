@@ -290,7 +290,7 @@ impl Node {
             let parts = Rc::new(Parts::default());
             let caller = Caller { parts: Some(Rc::clone(&parts)), ..caller.clone() };
             let reply = Rc::clone(&self).perform_parts(job, caller).await;
-            if let Some(earlier) = turn.reads_before() {
+            while let Some(earlier) = turn.reads_before() {
                 let _ended = earlier.await;
             }
             let is_in_order = turn.parts_end_in_order(&parts);
