@@ -27,7 +27,7 @@ const HASH_SEED: u64 = 0x6576_656e_6b65_656c;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place(pub(crate) u64);
 
-/// A key's hash, the same in every run.
+/// A key's hash. It must never change, with another version of the library either: cursors of scans are made of it.
 pub(crate) fn hash(key: &[u8]) -> u64 {
     const STATE: FixedState = FixedState::with_seed(HASH_SEED);
     let mut hasher = STATE.build_hasher();
@@ -39,7 +39,7 @@ pub(crate) fn hash(key: &[u8]) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tag(u32);
 
-const TAG_BITS: u32 = 24;
+pub(crate) const TAG_BITS: u32 = 24;
 const PLACE_BITS: u32 = 40;
 const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
 /// Of hashes with these bits only there are two tags.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::Slot;
-use evenkeel_engine::store::{Due, Store};
+use evenkeel_engine::store::{Due, Rank, Store};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::glob;
@@ -30,9 +30,12 @@ use crate::whims::{Whim, whim};
 const SCANNED_SLOTS_MAX: u16 = 1024;
 /// After so many keys a call of `SCAN` ends, whatever `COUNT` says: others wait until it does.
 const SCANNED_COUNT_MAX: usize = 16 * 1024;
-/// So many keys of one slot come together, even if `COUNT` asks for fewer: each part of a slot looks at
-/// all of its keys, and a `{tag}` may gather a million.
+/// So many keys of one slot come together, even if `COUNT` asks for fewer: most cursors are then between two slots.
 const SCANNED_TOGETHER: usize = 4_096;
+/// A call ends when the keys that it shows have so many bytes,
+const SHOWN_BYTES_MAX: usize = 1024 * 1024;
+/// and when its pattern may have taken so many steps: milliseconds.
+const MATCHING_STEPS_MAX: usize = 8 << 20;
 
 impl Node {
     /// The groups that a command about all keys is about: every shard, or, where clients follow the
@@ -139,23 +142,37 @@ fn walk(
     now_ms: u64,
 ) -> Reply {
     let Some(start) = Place::of(cursor) else { return invalid_cursor() };
-    let mut place = start.max(Place::start(slots.start)); // It may have skipped other nodes' shards.
-    let end = slots.end.min(place.slot.saturating_add(SCANNED_SLOTS_MAX));
+    let start = start.max(Place::start(slots.start)); // It may have skipped other nodes' shards.
+    let end = slots.end.min(start.slot.saturating_add(SCANNED_SLOTS_MAX)).max(start.slot);
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(SCANNED_COUNT_MAX);
-    let (mut keys, mut looked_at, mut size) = (Vec::new(), 0, 0);
-    while place.slot < end && looked_at < count && size < scan::PART_SIZE_MAX {
-        let room = if whim(Whim::KeyByKey) { 1 } else { (count - looked_at).max(SCANNED_TOGETHER) };
-        let all = live(store, place.slot, now_ms).inspect(|_| looked_at += 1);
-        let shown = all.filter(|key| filter.shows(key));
-        let (part, last) = scan::next_part(shown, place.hash, room);
-        size += part.iter().map(|key| key.len()).sum::<usize>();
-        keys.extend(part.into_iter().map(Bytes::copy_from_slice));
-        place = match last {
-            Some(hash) if !planted(Bug::RestOfSlotSkipped) => Place::behind(place.slot, hash),
-            _ => Place::start(place.slot + 1),
-        };
+    // An earlier release had another order within a slot: then all of it is shown, some keys twice.
+    let mut first = Rank::from_number(start.hash).unwrap_or_default();
+    let (mut keys, mut looked_at, mut size, mut steps) = (Vec::new(), 0, 0, 0);
+    for slot in start.slot..end {
+        let enough = if whim(Whim::KeyByKey) { 1 } else { count.max(looked_at + SCANNED_TOGETHER) };
+        let mut last = None;
+        for (rank, key, found) in store.keys_from(slot, std::mem::take(&mut first)) {
+            let is_full =
+                enough <= looked_at || SHOWN_BYTES_MAX <= size || MATCHING_STEPS_MAX <= steps;
+            if is_full && last != Some(rank) {
+                let next = Place { slot, hash: rank.number().into() };
+                let skips = last.is_some() && planted(Bug::RestOfSlotSkipped);
+                return scan::reply(
+                    if skips { Place::start(slot + 1) } else { next }.cursor(),
+                    keys,
+                );
+            }
+            (last, looked_at, steps) = (Some(rank), looked_at + 1, steps + filter.cost(key));
+            if !is_over(found.expires_at_ms, now_ms) && filter.shows(key) {
+                size += key.len();
+                keys.push(Bytes::copy_from_slice(key));
+            }
+        }
+        if count <= looked_at {
+            return scan::reply(Place::start(slot + 1).cursor(), keys);
+        }
     }
-    scan::reply(place.cursor(), keys)
+    scan::reply(Place::start(end).cursor(), keys)
 }
 
 /// So many keys as fit into a reply, or a refusal.
@@ -196,3 +213,6 @@ fn live(store: &Store, slot: u16, now_ms: u64) -> impl Iterator<Item = &[u8]> {
     let there = store.keys_in(slot).filter(move |(_, found)| !is_over(found.expires_at_ms, now_ms));
     there.map(|(key, _)| key)
 }
+
+#[cfg(test)]
+mod tests;

@@ -179,3 +179,15 @@ proptest! {
         }
     }
 }
+
+/// Goal: a cursor means the same to every replica and release. Method: keys of each length that is hashed in a way of its
+/// own. If this fails after an update of `foldhash`, stay with the old one.
+#[test]
+fn the_tag_of_a_key_is_for_ever() {
+    let key: Vec<u8> = (0..300_u32).map(|byte| (byte * 7) as u8).collect();
+    let tags = [0, 3, 7, 16, 40, 200, 300].map(|size| Tag::of(hash(&key[..size])).number());
+    assert_eq!(
+        tags,
+        [2_712_666, 3_521_020, 13_390_618, 15_107_178, 3_034_785, 12_125_340, 8_389_017]
+    );
+}

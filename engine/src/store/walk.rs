@@ -12,14 +12,26 @@ use super::{
 };
 use crate::Location;
 use crate::histogram::Histogram;
-use crate::index::{Index, Place, Tag};
+use crate::index::{self, Index, Place, Tag};
 
 /// So many keys go in one step of `clear_some`: some milliseconds.
 const CLEARED_COUNT_MAX: usize = 8_192;
 
-/// Where a key is among those of its hash slot, for as long as its store lives. A few keys may share one.
+/// Where a key is among those of its hash slot: the same in every store, for ever. A few keys may share one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Rank(u32);
+
+impl Rank {
+    /// As a number below 2^24.
+    pub fn number(self) -> u32 {
+        self.0
+    }
+
+    /// `None`: no key has it.
+    pub fn from_number(number: u64) -> Option<Rank> {
+        u32::try_from(number).ok().filter(|number| number >> index::TAG_BITS == 0).map(Rank)
+    }
+}
 
 impl Store {
     /// The keys of a slot, each once; the order depends only on the keys.

@@ -1,6 +1,6 @@
 //! The cursor of `SCAN`, and which keys it shows.
 //!
-//! A scan walks the hash slots in order, and within a slot the keys by a hash of their names. So its
+//! A scan walks the hash slots in order, and within a slot the keys by a hash of their names, as the index has them. So its
 //! cursor is a place that is the same on every replica, for ever: it needs no memory on any node,
 //! survives a change of leader, and a key that stays is shown.
 //!
@@ -9,7 +9,7 @@
 //!      0   │ hash, 39 bits    │ slot       │      0: the start, and the end
 //! ```
 //!
-//! Some clients keep it in a double, which has 53 bits.
+//! Some clients keep it in a double, which has 53 bits. A scan uses the lowest 24 of the 39, a flush has a hash of its own.
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots::SLOT_COUNT;
@@ -23,9 +23,6 @@ const HASH_BITS: u32 = 39;
 const HASH_MAX: u64 = (1 << HASH_BITS) - 1;
 const _: () =
     assert!(SLOT_COUNT.is_power_of_two() && SLOT_BITS + HASH_BITS <= f64::MANTISSA_DIGITS);
-
-/// The keys of a part may have so many bytes together, unless a single one has more.
-pub const PART_SIZE_MAX: usize = 1024 * 1024;
 
 /// Where a scan goes on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,11 +46,6 @@ impl Place {
         Place { slot, hash: 0 }
     }
 
-    /// Behind everything with this hash in a slot.
-    pub fn behind(slot: u16, hash: u64) -> Place {
-        if hash == HASH_MAX { Place::start(slot + 1) } else { Place { slot, hash: hash + 1 } }
-    }
-
     /// What a client gets to come back with; 0 when there is nothing left.
     pub fn cursor(self) -> u64 {
         assert!(self.slot <= SLOT_COUNT && self.hash <= HASH_MAX);
@@ -61,40 +53,9 @@ impl Place {
     }
 }
 
-/// Where in its slot a key is. It must never change: cursors outlive nodes.
+/// Where in its slot a key is for a flush. It must never change: cursors outlive nodes.
 pub fn hash(key: &[u8]) -> u64 {
     digest(0, key) >> (u64::BITS - HASH_BITS)
-}
-
-/// Of the keys of one slot, those from `first` on that come next: about `count` of them, all of one
-/// hash together, and fewer if they are long. And the last hash among them, unless that was all.
-pub fn next_part<'a>(
-    keys: impl Iterator<Item = &'a [u8]>,
-    first: u64,
-    count: usize,
-) -> (Vec<&'a [u8]>, Option<u64>) {
-    assert!(0 < count, "no keys at all are no progress");
-    let hashed = keys.map(|key| (hash(key), key));
-    let mut left: Vec<(u64, &[u8])> = hashed.filter(|(hash, _)| first <= *hash).collect();
-    let mut end = None;
-    if count < left.len() {
-        let (_, &mut (last, _), _) = left.select_nth_unstable_by_key(count - 1, |(hash, _)| *hash);
-        left.retain(|(hash, _)| *hash <= last);
-        end = Some(last);
-    }
-    if PART_SIZE_MAX < left.iter().map(|(_, key)| key.len()).sum() {
-        left.sort_unstable();
-        let mut size = 0;
-        let fits = |(_, key): &&(u64, &[u8])| {
-            size += key.len();
-            size <= PART_SIZE_MAX
-        };
-        let fitting = left.iter().take_while(fits).count().max(1);
-        let last = left[fitting - 1].0;
-        left.retain(|(hash, _)| *hash <= last);
-        end = Some(last);
-    }
-    (left.into_iter().map(|(_, key)| key).collect(), end)
 }
 
 /// What the client gets: the cursor, as text, and the keys.
@@ -127,6 +88,13 @@ impl<'a> Filter<'a> {
     pub fn new(pattern: Option<&'a [u8]>, kind: Option<&[u8]>) -> Filter<'a> {
         let strings = kind.is_none_or(|kind| kind.eq_ignore_ascii_case(b"string"));
         Filter { pattern: pattern.filter(|&pattern| pattern != b"*"), strings }
+    }
+
+    /// The steps that `shows` takes at most.
+    pub fn cost(&self, key: &[u8]) -> usize {
+        // Only what is behind a star is tried again.
+        let tried = |pattern: &[u8]| pattern.iter().skip_while(|byte| **byte != b'*').count();
+        self.pattern.map_or(0, |pattern| pattern.len() + tried(pattern) * key.len())
     }
 
     /// Whether a key is shown.
