@@ -6,6 +6,7 @@
 //! state: every replica evicts the same session at the same slot.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::entry::{SessionStamp, put_bytes};
@@ -14,6 +15,11 @@ use crate::whims::{Whim, whim};
 
 /// The most sessions a group remembers; beyond it the one idle for longest is forgotten.
 pub(crate) const SESSION_COUNT_MAX: usize = 1024;
+/// So many of them keep their replies: more than there are nodes. Every life of a process leaves one behind, with what
+/// it had under way, and every checkpoint writes all of that again.
+const REPLYING_COUNT_MAX: usize = 8;
+/// And no more of them once those that were used later have so many bytes of replies.
+const REPLYING_BYTES_MAX: usize = 128 * 1024;
 /// The most unacknowledged writes remembered of one session.
 pub(crate) const SESSION_WINDOW_MAX: usize = 65_536;
 /// A longer reply is not kept: a repeated request then hears that it was applied, without the reply.
@@ -56,6 +62,15 @@ impl Session {
             self.applied.pop_front();
         }
     }
+
+    /// It is known from now on which writes were applied, and not what they were told.
+    fn forget_replies(&mut self) {
+        while self.applied.front().is_some_and(|(first, _)| *first == self.acknowledged_below) {
+            self.acknowledge(self.acknowledged_below + 1);
+        }
+        self.applied.iter_mut().for_each(|(_, reply)| *reply = Cow::Borrowed(&[]));
+        self.applied.shrink_to_fit();
+    }
 }
 
 /// What the table says of a write.
@@ -78,6 +93,15 @@ impl Sessions {
             self.sessions.remove(&idle);
         }
         self.sessions.insert(slot, Session { used: slot, ..Session::default() });
+        let mut by_use: Vec<&mut Session> = self.sessions.values_mut().collect();
+        by_use.sort_unstable_by_key(|session| Reverse(session.used));
+        let mut bytes = 0;
+        for (place, session) in by_use.into_iter().enumerate() {
+            if REPLYING_COUNT_MAX <= place || REPLYING_BYTES_MAX <= bytes {
+                session.forget_replies();
+            }
+            bytes += session.applied.iter().map(|(_, reply)| reply.len()).sum::<usize>();
+        }
     }
 
     pub(crate) fn look(&self, stamp: SessionStamp) -> Seen {
