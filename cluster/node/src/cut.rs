@@ -43,7 +43,7 @@ const NOTE_OVERHEAD: usize = 160;
 const SLICE_COUNT_MAX: usize = 4_096;
 /// So many slices' worth are looked at for one part, though nothing in them is old enough to be given out.
 const PART_SLICES_MAX: usize = 16;
-/// So many values are read from the log side by side: reads for clients must find the disk free.
+/// So many records are read from the log side by side: reads for clients must find the disk free.
 const READS_AHEAD_MAX: usize = 16;
 
 /// One key, as it was when the cut was taken.
@@ -244,17 +244,20 @@ impl Node {
                 }
             }
         }
-        for some in away.chunks(READS_AHEAD_MAX) {
-            let reads: Vec<_> = some.iter().map(|frozen| self.begin_read(frozen.home.0)).collect();
-            for (frozen, read) in some.iter().zip(reads) {
-                let value = match self.end_read(read, frozen.home.1).await {
-                    Some(value) => Some(value),
-                    None => match self.value_from_others(frozen.wanted()).await {
-                        Asked::Value(value) => Some(value),
-                        Asked::Nobody | Asked::Unsure => None,
-                    },
-                };
-                take(frozen, &value.ok_or_else(|| frozen.key.clone())?);
+        away.sort_unstable_by_key(|frozen| frozen.home);
+        let mut away = away.iter().map(|frozen| (frozen.home, frozen));
+        while away.len() != 0 {
+            for read in self.begin_reads(&mut away, READS_AHEAD_MAX) {
+                for (frozen, value) in read.values().await {
+                    let value = match value {
+                        Some(value) => value,
+                        None => match self.value_from_others(frozen.wanted()).await {
+                            Asked::Value(value) => value,
+                            Asked::Nobody | Asked::Unsure => return Err(frozen.key.clone()),
+                        },
+                    };
+                    take(frozen, &value);
+                }
             }
         }
         Ok(())

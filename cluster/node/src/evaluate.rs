@@ -1,15 +1,17 @@
 //! What a request comes to on its leader, and how that is written for the log.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{self, Outcome as Evaluation, View};
+use crate::command::{self, Outcome as Evaluation, REPLY_SIZE_MAX, View};
 use crate::entry::{CONDITION_COUNT_MAX, Conditions, SessionStamp, WriteContext};
 use crate::flush;
 use crate::group::Group;
@@ -21,6 +23,11 @@ use crate::request::{Request, Task};
 use crate::sessions::SAVED_REPLY_SIZE_MAX;
 use crate::sweep;
 use crate::views::{Fetched, GroupView, Write};
+
+/// The values that one transaction makes on its way, in bytes: everybody waits while it is evaluated.
+const MADE_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
+/// And those that are read from the disk for it: they are held until it is over, whatever the budget is.
+const FETCHED_BYTES_MAX: usize = 2 * REPLY_SIZE_MAX;
 
 /// What a task comes to, before anything is proposed.
 pub(crate) struct Evaluated {
@@ -162,19 +169,42 @@ impl Draft<'_> {
         commands: &[OwnedCommand],
         view: &mut GroupView<'_>,
     ) -> Result<Reply, Vec<Bytes>> {
-        let (mut replies, mut size) = (Vec::with_capacity(commands.len()), 0);
+        let mut replies = Vec::with_capacity(commands.len());
+        let (mut puts, mut missing) = (Puts::default(), BTreeSet::new());
         for owned in commands {
             let earlier = self.writes.len();
-            replies.push(self.run(owned, view)?);
-            size += self.writes[earlier..].iter().map(operation_size).sum::<usize>();
-            if RECORD_PAYLOAD_SIZE_MAX < size {
-                self.writes.clear();
-                self.conditions.clear();
-                return Ok(writes_too_much(size));
+            match self.run(owned, view) {
+                Ok(reply) => replies.push(reply),
+                // Going on finds out what else is missing: all of it is read side by side.
+                Err(keys) => missing.extend(keys),
             }
             view.write(&self.writes[earlier..], self.now_ms);
+            match puts.add(&mut self.writes, earlier) {
+                Ok(()) => (),
+                Err(refusal) if missing.is_empty() => return Ok(self.refuse(refusal)),
+                Err(_) => break, // With the values it may come to something else.
+            }
         }
-        Ok(Reply::Array(replies))
+        if missing.is_empty() {
+            return Ok(Reply::Array(replies));
+        }
+        let size_of = |key: &Bytes| self.store.peek(slots::slot(key), key).map(|found| found.size);
+        let size = view.fetched_bytes()
+            + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();
+        if FETCHED_BYTES_MAX < size {
+            return Ok(self.refuse(Reply::error(format!(
+                "ERR the transaction needs {size} bytes of values that are not in memory, at most \
+                 {FETCHED_BYTES_MAX} are possible: split it"
+            ))));
+        }
+        Err(missing.into_iter().collect())
+    }
+
+    /// Nothing is written, and nothing relied on.
+    fn refuse(&mut self, refusal: Reply) -> Reply {
+        self.writes.clear();
+        self.conditions.clear();
+        refusal
     }
 
     /// Evaluates one command.
@@ -201,6 +231,45 @@ impl Draft<'_> {
                 Ok(reply)
             }
         }
+    }
+}
+
+/// What the writes of a transaction take.
+///
+/// Nobody ever sees a value that a later command of it replaces or deletes: its put stays, since the key has come and
+/// gone, but without the bytes.
+#[derive(Default)]
+struct Puts {
+    /// Where among the writes each key's last one is.
+    last: BTreeMap<Bytes, usize>,
+    /// In an entry, in bytes.
+    size: usize,
+    /// With all that was replaced.
+    made: usize,
+}
+
+impl Puts {
+    /// Counts the writes from `first` on. `Err`: the refusal of so much.
+    fn add(&mut self, writes: &mut [Write], first: usize) -> Result<(), Reply> {
+        for index in first..writes.len() {
+            self.size += operation_size(&writes[index]);
+            self.made += operation_size(&writes[index]);
+            let earlier = self.last.insert(writes[index].key().clone(), index);
+            if let Some(Write::Put { value, .. }) = earlier.map(|earlier| &mut writes[earlier]) {
+                self.size -= std::mem::take(value).len();
+            }
+        }
+        if RECORD_PAYLOAD_SIZE_MAX < self.size {
+            return Err(writes_too_much(self.size));
+        }
+        if MADE_BYTES_MAX < self.made {
+            return Err(Reply::error(format!(
+                "ERR the transaction makes {} bytes of values or more, one out of the other, at most \
+                 {MADE_BYTES_MAX} are possible: split it",
+                self.made
+            )));
+        }
+        Ok(())
     }
 }
 

@@ -64,6 +64,7 @@ mod state;
 mod status;
 mod sweep;
 mod unapplied;
+mod values;
 mod views;
 mod waking;
 mod warm;

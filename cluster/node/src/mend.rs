@@ -28,14 +28,14 @@ use crate::forward::Answer;
 use crate::group::group_of;
 use crate::lead::Attempt;
 use crate::metrics::count;
-use crate::node::{Node, PendingRead};
+use crate::node::Node;
 use crate::observe::{Fact, observe};
 use crate::request::{NotHere, Request, Task};
 use crate::views::Fetched;
 
 /// A replica that has not answered within this is not waited for.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// So many values are read side by side for one request.
+/// So many records are read side by side for one request.
 const FETCHED_COUNT_MAX: usize = 32;
 /// How long is waited for a checkpoint, or for room in the log, before looking again.
 const WAIT: Duration = Duration::from_millis(5);
@@ -64,36 +64,38 @@ impl Node {
     /// Reads the bytes of keys from the log, some of them side by side. Those that are in memory by now are left out.
     pub(crate) async fn fetch(
         self: &Rc<Node>,
-        keys: Vec<Bytes>,
+        mut keys: Vec<Bytes>,
         fetched: &mut Fetched,
     ) -> Result<(), NotHere> {
-        for some in keys.chunks(FETCHED_COUNT_MAX) {
-            let reads: Vec<_> = some.iter().filter_map(|key| self.begin_fetch(key)).collect();
-            for (wanted, read) in reads {
-                let (key, version) = (Bytes::copy_from_slice(&wanted.key), wanted.version);
-                let value = match self.end_read(read, wanted.home.1).await {
-                    Some(value) => value,
-                    // On the heap: it is rare, and every request that waits would be as large.
-                    None => Box::pin(self.fetch_from_others(wanted)).await?,
-                };
-                self.store.borrow_mut().fill(slots::slot(&key), &key, version, &value);
-                fetched.insert(key, (version, value));
+        keys.sort_by_cached_key(|key| self.store.borrow().home(slots::slot(key), key));
+        // Each is looked up when its turn has come: by then its segment may have been emptied.
+        let mut away = keys.iter().filter_map(|key| self.away(key)).map(|lost| (lost.home, lost));
+        loop {
+            let reads = self.begin_reads(&mut away, FETCHED_COUNT_MAX);
+            if reads.is_empty() {
+                return Ok(());
+            }
+            for read in reads {
+                for (wanted, value) in read.values().await {
+                    let (key, version) = (Bytes::copy_from_slice(&wanted.key), wanted.version);
+                    let value = match value {
+                        Some(value) => value,
+                        // On the heap: it is rare, and every request that waits would be as large.
+                        None => Box::pin(self.fetch_from_others(wanted)).await?,
+                    };
+                    self.store.borrow_mut().fill(slots::slot(&key), &key, version, &value);
+                    fetched.insert(key, (version, value));
+                }
             }
         }
-        Ok(())
     }
 
     /// `None`: there is nothing to be read, since it is in memory, or gone.
-    fn begin_fetch(&self, key: &[u8]) -> Option<(Lost, PendingRead)> {
-        let slot = slots::slot(key);
-        let wanted = {
-            let store = self.store.borrow();
-            let found = store.peek(slot, key)?;
-            let Value::Log(location, index) = found.value else { return None };
-            Lost { slot, key: key.into(), version: found.version, home: (location, index) }
-        };
-        let read = self.begin_read(wanted.home.0);
-        Some((wanted, read))
+    fn away(&self, key: &[u8]) -> Option<Lost> {
+        let (slot, store) = (slots::slot(key), self.store.borrow());
+        let found = store.peek(slot, key)?;
+        let Value::Log(location, index) = found.value else { return None };
+        Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
     }
 
     async fn fetch_from_others(self: &Rc<Node>, wanted: Lost) -> Result<Bytes, NotHere> {

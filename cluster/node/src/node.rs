@@ -9,20 +9,16 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel_core::consensus::{
     Configuration, Consensus, Effect, Entry, Input, Micros, Recovered, ReplicaId, Slot,
 };
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_core::placement::{PlacementMap, slots};
-use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::flash::Flash;
 use evenkeel_engine::store::{Store, StoreOptions, Tier};
-use evenkeel_engine::{
-    Engine, EngineError, Identity, Location, Piece, ReadError, ReadTicket, ScanTicket, Sequence,
-};
+use evenkeel_engine::{Engine, EngineError, Identity, Piece, ReadTicket, ScanTicket, Sequence};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
@@ -52,6 +48,7 @@ use crate::scrub::Scrub;
 use crate::snapshot::{Inbound, Outbound};
 use crate::state::{self, State};
 use crate::unapplied::{Unapplied, UnappliedBytes};
+use crate::values::ReadSender;
 use crate::waking::{Sleepers, first_voters};
 use crate::whims::{Whim, whim};
 
@@ -129,10 +126,6 @@ pub struct Node {
     pub(crate) started_us: u64,
     pub(crate) stopping: Cell<bool>,
 }
-
-/// A record on its way from the disk.
-pub(crate) type PendingRead = oneshot::Receiver<Result<Bytes, ReadError>>;
-type ReadSender = oneshot::Sender<Result<Bytes, ReadError>>;
 
 /// What a node has before it runs: an engine, and what the engine remembered.
 struct Foundation {
@@ -263,37 +256,6 @@ impl Node {
         let in_time = runtime::timeout(Duration::from_secs(5), receiver).await.is_ok();
         self.overflow.close().await;
         in_time
-    }
-
-    /// The value at one operation of one record. `None`: its bytes are damaged.
-    pub(crate) async fn read_value(&self, location: Location, index: u32) -> Option<Bytes> {
-        let read = self.begin_read(location);
-        self.end_read(read, index).await
-    }
-
-    /// Asks for the record at a place; `end_read` waits for it.
-    pub(crate) fn begin_read(&self, location: Location) -> PendingRead {
-        let (sender, receiver) = oneshot::channel();
-        let ticket = self.engine.borrow_mut().read(location);
-        self.disk_reads.borrow_mut().insert(ticket, (sender, now()));
-        receiver
-    }
-
-    /// As `read_value`.
-    pub(crate) async fn end_read(&self, read: PendingRead, index: u32) -> Option<Bytes> {
-        let payload = match read.await {
-            Ok(Ok(payload)) => payload,
-            Ok(Err(error)) => {
-                tracing::error!(%error, "a value on disk is damaged");
-                return None;
-            }
-            Err(_) => return None,
-        };
-        let batch = Batch::decode(&payload).ok()?;
-        match batch.operation(index)? {
-            Operation::Put { value, .. } => Some(Bytes::copy_from_slice(value)),
-            Operation::Delete { .. } => None,
-        }
     }
 
     /// The hash slots of a shard's group.

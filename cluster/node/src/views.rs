@@ -126,6 +126,11 @@ impl<'a> GroupView<'a> {
         self.ends.get()
     }
 
+    /// Of the values that were read from the log for it.
+    pub(crate) fn fetched_bytes(&self) -> usize {
+        self.fetched.values().map(|(_, value)| value.len()).sum()
+    }
+
     pub(crate) fn was_speculative(&self) -> bool {
         self.speculative.get()
     }

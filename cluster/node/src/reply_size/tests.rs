@@ -133,12 +133,14 @@ fn a_transaction_is_judged_when_it_is_evaluated() {
 fn a_transaction_stops_at_what_fits_an_entry() {
     runtime::block_on(async {
         let node = roomy_node().await;
-        let commands = transaction(&["SETRANGE k 1048575 x"; 150]);
+        let lines: Vec<String> =
+            (0..150).map(|key| format!("SETRANGE {{k}}{key} 1048575 x")).collect();
+        let commands = transaction(&lines.iter().map(String::as_str).collect::<Vec<_>>());
         let Reply::Error(text) = exec(&node, &commands, &Order::new()).await else {
             panic!("it is refused");
         };
         assert!(text.starts_with("ERR the request writes 2097"), "{text}");
-        assert_eq!(common::run(&node, &["EXISTS", "k"]).await, Reply::Integer(0));
+        assert_eq!(common::run(&node, &["EXISTS", "{k}0"]).await, Reply::Integer(0));
     });
 }
 

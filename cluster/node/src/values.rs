@@ -1,0 +1,86 @@
+//! Values out of this node's log.
+//!
+//! A record is read and checked as a whole, and that of an `MSET` has thousands of values: who wants several of them reads
+//! it once.
+
+use bytes::Bytes;
+use evenkeel_engine::batch::{Batch, Operation};
+use evenkeel_engine::{Location, ReadError};
+use tokio::sync::oneshot;
+
+use crate::driver::now;
+use crate::node::Node;
+
+/// A record on its way from the disk.
+pub(crate) type PendingRead = oneshot::Receiver<Result<Bytes, ReadError>>;
+pub(crate) type ReadSender = oneshot::Sender<Result<Bytes, ReadError>>;
+
+/// The same, and who wants which of its operations.
+pub(crate) struct SharedRead<T> {
+    location: Location,
+    read: PendingRead,
+    wanted: Vec<(u32, T)>,
+}
+
+impl Node {
+    /// The value at one operation of one record. `None`: its bytes are damaged.
+    pub(crate) async fn read_value(&self, location: Location, index: u32) -> Option<Bytes> {
+        let payload = payload(self.begin_read(location)).await?;
+        value(&Batch::decode(&payload).ok()?.operation(index)?)
+    }
+
+    /// Asks for the record at a place.
+    pub(crate) fn begin_read(&self, location: Location) -> PendingRead {
+        let (sender, receiver) = oneshot::channel();
+        let ticket = self.engine.borrow_mut().read(location);
+        self.disk_reads.borrow_mut().insert(ticket, (sender, now()));
+        receiver
+    }
+
+    /// Asks for the next so many records of `homes`, which had best be in order. None: there are no more.
+    pub(crate) fn begin_reads<T>(
+        &self,
+        homes: &mut impl Iterator<Item = ((Location, u32), T)>,
+        count: usize,
+    ) -> Vec<SharedRead<T>> {
+        let mut reads: Vec<SharedRead<T>> = Vec::new();
+        while reads.len() < count
+            && let Some(((location, index), whose)) = homes.next()
+        {
+            match reads.last_mut().filter(|last| last.location == location) {
+                Some(last) => last.wanted.push((index, whose)),
+                None => {
+                    let (read, wanted) = (self.begin_read(location), vec![(index, whose)]);
+                    reads.push(SharedRead { location, read, wanted });
+                }
+            }
+        }
+        reads
+    }
+}
+
+impl<T> SharedRead<T> {
+    /// Everybody's value. `None`: its bytes are damaged.
+    pub(crate) async fn values(self) -> Vec<(T, Option<Bytes>)> {
+        let payload = payload(self.read).await;
+        let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
+        let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
+        let of = |(index, whose)| (whose, operations.get(index as usize).and_then(value));
+        self.wanted.into_iter().map(of).collect()
+    }
+}
+
+async fn payload(read: PendingRead) -> Option<Bytes> {
+    read.await.ok()?.inspect_err(|error| tracing::error!(%error, "a value on disk is damaged")).ok()
+}
+
+/// A copy: it must not keep all of its record in memory.
+fn value(operation: &Operation<'_>) -> Option<Bytes> {
+    match operation {
+        Operation::Put { value, .. } => Some(Bytes::copy_from_slice(value)),
+        Operation::Delete { .. } => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;
