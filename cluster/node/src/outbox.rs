@@ -23,6 +23,9 @@ use crate::whims::{Whim, now_and_then, whim};
 
 /// The most bytes of consensus messages kept for a peer that does not take them, and of frames that are no answers.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Consensus messages of up to so many bytes have an eighth more: entries for laggards must not push out the heartbeats
+/// and vouches of all groups.
+const SMALL_BYTES_MAX: usize = 256;
 /// A turn is closed when its frames hold this much: consensus messages do not wait for more.
 const TURN_BYTES: usize = 256 * 1024;
 /// A buffer for frames that grew larger is given back.
@@ -67,7 +70,9 @@ struct Turn {
 impl Outbox {
     pub(crate) fn consensus(&mut self, group: u32, to: ReplicaId, message: Message) {
         let size = message_size(&message);
-        if OUTBOX_BYTES_MAX < self.message_bytes + size || now_and_then(Whim::OutboxFull) {
+        let reserve = if size <= SMALL_BYTES_MAX { OUTBOX_BYTES_MAX / 8 } else { 0 };
+        if OUTBOX_BYTES_MAX + reserve < self.message_bytes + size || now_and_then(Whim::OutboxFull)
+        {
             self.dropped += 1;
             return;
         }
@@ -256,6 +261,24 @@ mod tests {
         assert_eq!(messages, [accept(0, 1), heartbeat, accept(1, 1), accept(2, 1)]);
         outbox.consensus(1, to, accept(1, 1)); // What was taken is gone.
         assert_eq!(outbox.take_messages().len(), 1);
+    }
+
+    /// Goal: entries for laggards cannot push out heartbeats, and those have a bound too.
+    #[test]
+    fn small_messages_have_room_of_their_own() {
+        let (mut outbox, to) = (Outbox::default(), ReplicaId(2));
+        let ballot = Ballot { round: 1, replica: ReplicaId(1) };
+        let mut count_taken = |message: Message| {
+            let dropped = outbox.dropped;
+            let mut is_taken = |_: &u32| {
+                outbox.consensus(1, to, message.clone());
+                outbox.dropped == dropped
+            };
+            (0..1_000_000).take_while(&mut is_taken).count()
+        };
+        assert!(1_000 < count_taken(accept(0, 20)));
+        let heartbeats = count_taken(Message::Heartbeat { ballot, commit: Slot(0), round: 1 });
+        assert!((2 * 4_096..1_000_000).contains(&heartbeats), "{heartbeats}");
     }
 
     fn large_frame() -> Frame {
