@@ -111,6 +111,10 @@ pub enum Bug {
     RewrittenKeySpared,
     /// `sweep`: a scan that has shown a part of a slot goes on with the next slot.
     RestOfSlotSkipped,
+    /// `snapshot`: its last record is appended a moment after its end has come, behind items of the next one.
+    ArrivalsInterleave,
+    /// `crowding`: snapshots that were given up for want of room begin again as they did before.
+    ArrivalsCrowd,
 }
 
 impl Bug {
@@ -167,6 +171,8 @@ impl Bug {
         Bug::ExpiredKeyServed,
         Bug::RewrittenKeySpared,
         Bug::RestOfSlotSkipped,
+        Bug::ArrivalsInterleave,
+        Bug::ArrivalsCrowd,
     ];
 
     /// As people type it.
@@ -223,6 +229,8 @@ impl Bug {
             Bug::ExpiredKeyServed => "expired-key-served",
             Bug::RewrittenKeySpared => "rewritten-key-spared",
             Bug::RestOfSlotSkipped => "rest-of-slot-skipped",
+            Bug::ArrivalsInterleave => "arrivals-interleave",
+            Bug::ArrivalsCrowd => "arrivals-crowd",
         }
     }
 }

@@ -6,6 +6,7 @@
 //! What is large of it is written before that turn, which then says only what has changed since: everybody
 //! waits while it lasts, and a shard may have millions of keys.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Consensus, ReplicaId};
@@ -47,7 +48,7 @@ impl Node {
         self.checkpointing.set(false);
     }
 
-    async fn checkpoint_from_here(&self, plan: Plan) {
+    async fn checkpoint_from_here(self: &Rc<Node>, plan: Plan) {
         self.grant(&plan); // Others may have given it back while this waited.
         let Plan { mut victims, is_short, .. } = plan;
         let mut start = self.engine.borrow_mut().mark();
@@ -82,7 +83,10 @@ impl Node {
             // superfluous meanwhile.
             let is_named =
                 |victim| self.holds_live_bytes(victim) && !planted(Bug::VictimNotAskedAgain);
-            victims.retain(|victim| !self.has_pages_in(number, *victim) && !is_named(*victim));
+            if !victims.is_empty() {
+                let with_pages = self.page_segments(number);
+                victims.retain(|victim| !with_pages.contains(victim) && !is_named(*victim));
+            }
             runtime::yield_now().await;
             if self.stopping.get() {
                 return;
@@ -90,7 +94,9 @@ impl Node {
         }
         // What was applied, or installed, before its group's turn may lie in a victim; what was not applied
         // then has been written again, and lies elsewhere.
-        victims.retain(|victim| !self.is_needed(*victim) || planted(Bug::VictimNotAskedAgain));
+        let open = self.open_segments();
+        let is_needed = |victim: &u32| self.holds_live_bytes(*victim) || open.contains(victim);
+        victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotAskedAgain));
         let aside_upto = self.engine.borrow().aside_appended();
         let checkpoint = Checkpoint { start, upto, aside_upto, victims };
         self.engine.borrow_mut().commit_checkpoint(checkpoint);
@@ -109,7 +115,8 @@ impl Node {
             let may_go_on = are_arriving && !is_hasty && !self.is_low_on_room();
             let is_patient = waits < waits_max || may_go_on;
             // Nothing is accepted any more then, so nothing would be applied either.
-            let may_wait = is_patient && !self.is_out_of_room();
+            // Nor while the snapshot that it needs waits for the room that this makes.
+            let may_wait = is_patient && !self.is_out_of_room() && !self.crowding.is_making_way();
             if self.is_quiet() || !may_wait || self.stopping.get() {
                 break;
             }
@@ -129,22 +136,25 @@ impl Node {
         self.unapplied_bytes.get() <= self.engine.borrow().segment_size() / 4
     }
 
-    /// Whether the index or an entry that is not applied yet refers to something in a segment.
-    fn is_needed(&self, segment: u32) -> bool {
-        self.holds_live_bytes(segment)
-            || self.groups.iter().any(|group| group.borrow().unapplied.touches(segment))
+    /// Those with entries that are not applied yet.
+    fn open_segments(&self) -> BTreeSet<u32> {
+        let mut segments = BTreeSet::new();
+        self.groups.iter().for_each(|group| segments.extend(group.borrow().unapplied.segments()));
+        segments
     }
 
-    fn has_pages_in(&self, number: u32, segment: u32) -> bool {
-        number != PLACEMENT_GROUP
-            && self.store.borrow().has_pages_in(&self.slots_of(number), segment)
+    fn page_segments(&self, number: u32) -> BTreeSet<u32> {
+        let slots = if number == PLACEMENT_GROUP { 0..0 } else { self.slots_of(number) };
+        self.store.borrow().page_segments(&slots).collect()
     }
 
     /// What a restart must know of a group, as of now. `None`: later.
-    fn checkpoint_group(&self, number: u32) -> Option<Sequence> {
+    fn checkpoint_group(self: &Rc<Node>, number: u32) -> Option<Sequence> {
         let mut group = self.groups[number as usize].borrow_mut();
         // What is arriving has its items before the group's new beginning.
-        self.inbound.borrow_mut().remove(&number);
+        if let Some(inbound) = self.inbound.borrow_mut().remove(&number) {
+            self.note_crowded_out(&inbound);
+        }
         group.checkpoints += 1;
         let mut pages = Vec::new();
         if number != PLACEMENT_GROUP {
@@ -170,6 +180,7 @@ impl Node {
         let part_size = state::part_size(self.engine.borrow().segment_size());
         let parts: Vec<&[u8]> = bytes.chunks(part_size).collect();
         let sizes = parts.iter().map(|part| (part.len() + 2 * RECORD_OVERHEAD_MAX) as u32);
+        self.grant_room_for_turn(sizes.clone().map(u64::from).sum(), group.unapplied.bytes());
         if self.engine.borrow().device_lacks_room_for(sizes.chain(group.unapplied.sizes())) {
             return None; // The pages may have taken the last segment.
         }

@@ -38,6 +38,8 @@ const RECALLED_BYTES_MAX: usize = 1024 * 1024;
 const READS_AHEAD_MAX: usize = 16;
 /// Who has lacked nothing for so long has caught up, or has gone.
 const IDLE_MAX: Duration = Duration::from_secs(1);
+/// Who has not said yet that it has what it was sent is waited for so long: the core asks for nothing more until then.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often it is looked whether the log can afford to hold back what is lacking.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The longest of the pauses for who does not take what it lacks, each twice as long as the one before.
@@ -73,9 +75,10 @@ impl Laggard {
     }
 
     /// What it lacks next. `None`: nothing for a while, or nobody can afford to wait for it.
-    async fn next(&self, node: &Node) -> Option<Slot> {
+    async fn next(&self, node: &Node, is_behind: impl Fn() -> bool) -> Option<Slot> {
         let mut idle = Duration::ZERO;
-        while self.first.get().is_none() && idle < IDLE_MAX && !node.is_starved() {
+        let is_patient = |idle| idle < IDLE_MAX || idle < SILENCE_MAX && is_behind();
+        while self.first.get().is_none() && is_patient(idle) && !node.is_starved() {
             let news = runtime::timeout(PAUSE, self.news.notified()).await;
             idle += if news.is_ok() { Duration::ZERO } else { PAUSE };
         }
@@ -137,8 +140,8 @@ impl Node {
         // Where it began to ask, and where it will go on if all that was read arrives.
         let (mut start, mut end) = (None, None);
         let mut pause = Duration::ZERO;
-        while let Some(first) = laggard.next(&self).await {
-            let needed = first.min(self.vouched(number, to).next());
+        while let Some(first) = laggard.next(&self, || self.awaits(number, to, end)).await {
+            let needed = first.min(self.vouched(number, to).unwrap_or_default().next());
             laggard.held.set(Some(needed));
             hold.move_to(needed);
             if end != Some(first) {
@@ -187,11 +190,18 @@ impl Node {
         }
     }
 
-    /// Up to where a peer's disk has all entries of a group that this node leads.
-    fn vouched(&self, number: u32, peer: ReplicaId) -> Slot {
+    /// Whether a peer has yet to vouch for entries that it was sent, up to before `end`, and it costs little to wait.
+    fn awaits(&self, number: u32, peer: ReplicaId, end: Option<Slot>) -> bool {
+        let is_behind =
+            end.is_some_and(|end| self.vouched(number, peer).is_some_and(|has| has.next() < end));
+        is_behind && self.peers.is_heard(peer) && !self.is_held_up()
+    }
+
+    /// Up to where a peer's disk has all entries of a group that this node leads. `None`: it leads nobody of that name.
+    fn vouched(&self, number: u32, peer: ReplicaId) -> Option<Slot> {
         let progress = self.groups[number as usize].borrow().core.status().progress;
         let vouched = progress.into_iter().find(|(replica, _)| *replica == peer);
-        vouched.map_or(Slot(0), |(_, vouched)| vouched)
+        vouched.map(|(_, vouched)| vouched)
     }
 
     /// If the histories of all groups with laggards have more than so many places, the longest is given up: without its

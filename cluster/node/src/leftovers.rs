@@ -3,7 +3,8 @@
 //! A replica that has no vote any more would keep its keys, and the room for whose sake its shard was moved.
 //! Once those who vote now have everything, it begins again with nothing, as on an empty disk, but for its
 //! promise, and for how far the others were by then. Its own log need not know that it was voted out: it may have
-//! been away, or full, and nobody tells it any more.
+//! been away, or full, and nobody tells it any more. A replica that has no room for a shard's new state beside its old
+//! one does the same (`crowding`).
 //!
 //! **Invariant.** What this replica had accepted may have been counted on. Until it has all of that again, it
 //! stands for no election, and answers only candidates that can do without it.
@@ -47,6 +48,8 @@ impl Node {
             for number in all {
                 if node.has_moved_away(number)
                     && let Some(chosen) = node.complete_elsewhere(number).await
+                    // Much may have happened since its leader was asked.
+                    && node.has_moved_away(number)
                 {
                     node.give_up(number, chosen).await;
                 }
@@ -56,22 +59,24 @@ impl Node {
         }));
     }
 
-    /// `chosen`: others have everything up to there, and it was chosen by then that this replica has no vote.
-    async fn give_up(self: &Rc<Node>, number: u32, chosen: Slot) {
-        // Much may have happened since its leader was asked.
-        if self.closing.get() || !self.has_moved_away(number) || self.is_in_use(number) {
+    /// `chosen`: a majority of others has everything up to there. Not if this replica has more, or is in use.
+    pub(crate) async fn give_up(self: &Rc<Node>, number: u32, chosen: Slot) {
+        if self.closing.get() || self.is_in_use(number) {
             return;
         }
         let (sequence, machine, recovered) = {
             let mut group = self.groups[number as usize].borrow_mut();
             let status = group.core.status();
-            if chosen < status.last {
-                return; // It may have been voted in again, and what it has accepted since may count.
+            if chosen < status.last || group.is_leader() {
+                return; // What it has accepted since may count.
             }
             group.installing = true;
             let given_up = chosen.max(group.machine.given_up);
             let machine = Machine { given_up, ..Machine::default() };
-            let (promised, configuration) = (status.promised, status.configuration);
+            // Of the last voters that it has accepted, it is not known whether they were ever chosen.
+            let voters = group.core.configuration_at(group.machine.applied).cloned();
+            let (promised, configuration) =
+                (status.promised, voters.unwrap_or(status.configuration));
             let state = State::Snapshot {
                 id: 0,
                 promised,
@@ -100,7 +105,7 @@ impl Node {
             core_of(self.replica, voters, &self.config, runtime::random_u64(), Some(recovered));
         let mut group = self.groups[number as usize].borrow_mut();
         group.begin_again(core, machine);
-        tracing::info!(group = number, "gave up the keys of a shard that has moved away");
+        tracing::info!(group = number, "gave up the keys of a shard that others have");
     }
 
     /// Whether somebody is being given this replica's keys, or it is being given others'.

@@ -15,6 +15,7 @@ mod clock;
 mod codec;
 pub mod command;
 pub mod config;
+mod crowding;
 mod cut;
 mod driver;
 mod entry;

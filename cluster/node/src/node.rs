@@ -28,6 +28,7 @@ use crate::backup::Backup;
 use crate::bugs::{Bug, planted};
 use crate::checkpoint::track_changes;
 use crate::config::{CacheDisk, NodeConfig};
+use crate::crowding::Crowding;
 use crate::driver::{Unflushed, now, state_record};
 use crate::entry;
 use crate::error::NodeError;
@@ -100,6 +101,7 @@ pub struct Node {
     pub(crate) inbound: RefCell<BTreeMap<u32, Inbound>>,
     /// A checkpoint waits for those that arrive: no more may begin.
     pub(crate) awaits_snapshots: Cell<bool>,
+    pub(crate) crowding: Crowding,
     /// Snapshots of shards that clients fetch from this replica, by their numbers.
     pub(crate) backups: RefCell<BTreeMap<u64, Rc<Backup>>>,
     pub(crate) scans: RefCell<BTreeMap<ScanTicket, oneshot::Sender<Piece>>>,
@@ -422,6 +424,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         snapshot_turns: Semaphore::new(SNAPSHOT_COUNT_MAX),
         recall_turns: Semaphore::new(RECALL_COUNT_MAX),
         inbound: RefCell::default(),
+        crowding: Crowding::default(),
         awaits_snapshots: Cell::new(false),
         backups: RefCell::default(),
         scans: RefCell::default(),

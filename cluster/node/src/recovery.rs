@@ -74,7 +74,7 @@ pub(crate) struct RecoveredGroup {
     /// The checkpoint's bytes so far.
     checkpoint: Parts,
     /// The checkpoint's pages, as long as nothing has taken their place.
-    listed: Vec<Location>,
+    listed: BTreeSet<Location>,
     /// Pages that are not in the index yet, in their order, and where they lie.
     pages: VecDeque<(Location, Folded)>,
     /// What entries have come to since the last ones were applied.
@@ -221,7 +221,7 @@ impl<'a> Recovery<'a> {
             self.page_segments.extend(pages.iter().map(|page| page.segment));
             let size: usize = pages.iter().map(|page| page.size as usize).sum();
             self.waiting_bytes_max += WAITING_BYTES_PER_PAGE_BYTE * size;
-            group.listed.clone_from(&pages);
+            group.listed = pages.iter().copied().collect();
             self.wanted.insert(stream, pages);
         }
         self.begun_count += 1;

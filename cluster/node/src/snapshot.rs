@@ -6,8 +6,12 @@
 //! keeps in memory where the items are. One last record makes all of them valid together with the group's
 //! state: a crash leaves all or nothing. Then they take the place of the old keys in memory, in small steps:
 //! other shards are served meanwhile, and this one is answered for by others.
+//!
+//! **Invariant.** Between a snapshot's first item and its last record, the receiver's log has no item of another one of
+//! the same group: a restart keeps the items of the latest only.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,7 +19,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Consensus, Input, ReplicaId, Slot, SnapshotMark};
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::batch::BatchBuilder;
-use evenkeel_engine::{Record, RecordKind};
+use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{
@@ -65,7 +69,7 @@ pub(crate) struct Outbound {
 /// A snapshot that is arriving.
 pub(crate) struct Inbound {
     from: ReplicaId,
-    begin: SnapshotBegin,
+    pub(crate) begin: SnapshotBegin,
     /// The group's state, as far as it has arrived.
     state: Vec<u8>,
     items: Arrivals,
@@ -74,6 +78,18 @@ pub(crate) struct Inbound {
     heard_us: u64,
     /// How many checkpoints there were of the group when it began.
     checkpoints: u64,
+    /// What its items take in the log.
+    pub(crate) bytes: u64,
+}
+
+/// One that is whole in the log, and not in memory yet.
+struct Sealed {
+    /// Of its last record.
+    sequence: Sequence,
+    mark: SnapshotMark,
+    machine: Machine,
+    map: Option<PlacementMap>,
+    items: Arrivals,
 }
 
 /// Chunks on their way to one receiver.
@@ -96,22 +112,25 @@ impl Node {
             return false;
         }
         count(&self.metrics.snapshots_sent);
-        let id = runtime::random_u64().max(1);
-        let installed = self.send_snapshot(number, to, id).await.is_some();
-        self.outbound.borrow_mut().remove(&id);
+        if whim(Whim::SentTwice) {
+            drop(self.send_snapshot(number, to).await);
+        }
+        let installed = match self.send_snapshot(number, to).await {
+            Some(stream) => stream.wait(|outbound| outbound.ended.get()).await.is_some(),
+            None => false,
+        };
         tracing::info!(group = number, peer = to.0, installed, "snapshot sent");
         installed
     }
 
-    /// `None`: the receiver did not take it.
-    async fn send_snapshot(self: &Rc<Node>, number: u32, to: ReplicaId, id: u64) -> Option<()> {
+    /// Sends all of it. `None`: the receiver did not take it.
+    async fn send_snapshot(self: &Rc<Node>, number: u32, to: ReplicaId) -> Option<Stream<'_>> {
+        let id = runtime::random_u64().max(1);
         let (mut begin, cut) = self.begin_snapshot(number, to, id)?;
-        let outbound = Rc::new(Outbound::default());
-        self.outbound.borrow_mut().insert(id, Rc::clone(&outbound));
+        let mut stream = Stream::new(self, to, id);
         let part_size = state::part_size(self.engine.borrow().segment_size()).min(CHUNK_BYTES);
         let mut rest = begin.state.split_off(part_size.min(begin.state.len()));
         self.peers.send(to, &Frame::SnapshotBegin(begin)).then_some(())?;
-        let mut stream = Stream { node: self, to, id, outbound, sent: 0 };
         while !rest.is_empty() {
             let state = rest.split_to(part_size.min(rest.len()));
             stream.send(SnapshotChunk { state, ..SnapshotChunk::default() }).await?;
@@ -128,7 +147,7 @@ impl Node {
             }
             let mut items = Vec::with_capacity(frozen.len());
             let take = |frozen: &Frozen, value: &[u8]| items.push(item(frozen, value));
-            if let Err(key) = self.thaw(frozen, take).await {
+            if let Err(key) = stream.keep_alive(self.thaw(frozen, take)).await? {
                 let key = key.escape_ascii();
                 tracing::error!(%key, "a value cannot be read, so that its shard cannot be sent: write it anew, or delete it");
                 self.step(number, Input::Unreadable);
@@ -137,8 +156,7 @@ impl Node {
             stream.send(SnapshotChunk { items, ..SnapshotChunk::default() }).await?;
         }
         let end = SnapshotEnd { id, chunk_count: stream.sent };
-        self.peers.send(to, &Frame::SnapshotEnd(end)).then_some(())?;
-        stream.wait(|outbound| outbound.ended.get()).await
+        self.peers.send(to, &Frame::SnapshotEnd(end)).then_some(stream)
     }
 
     fn begin_snapshot(
@@ -148,6 +166,9 @@ impl Node {
         id: u64,
     ) -> Option<(SnapshotBegin, Rc<Cut>)> {
         let mut group = self.groups[number as usize].borrow_mut();
+        if group.installing {
+            return None; // Its keys are of no one slot.
+        }
         let slot = group.machine.applied;
         if let Some(laggard) = group.laggards.get(&to) {
             laggard.takes_state(slot);
@@ -197,10 +218,14 @@ impl Node {
         if self.awaits_snapshots.get() {
             return self.refuse_snapshot(from, begin.id, "a checkpoint has to be taken first");
         }
+        if !self.lets_arrive(number) {
+            return self.refuse_snapshot(from, begin.id, "room is short: it has to wait");
+        }
         let checkpoints = self.groups[number as usize].borrow().checkpoints;
         let (state, items) = (begin.state.to_vec(), Arrivals::default());
         let heard_us = runtime::clock::monotonic_us();
-        let inbound = Inbound { from, begin, state, items, chunks: 0, heard_us, checkpoints };
+        let inbound =
+            Inbound { from, begin, state, items, chunks: 0, heard_us, checkpoints, bytes: 0 };
         // With the bug, a checkpoint does not find it here, and so does not give it up.
         let place = if planted(Bug::SnapshotAcrossCheckpoint) { !number } else { number };
         self.inbound.borrow_mut().insert(place, inbound);
@@ -221,6 +246,9 @@ impl Node {
             return self.refuse_snapshot(from, chunk.id, "it has been given up, or is there");
         };
         if !self.has_room_for_snapshot(inbound.begin.shard) {
+            if self.is_out_of_room() {
+                self.note_crowded_out(inbound);
+            }
             all.retain(|_, inbound| inbound.begin.id != chunk.id);
             return self.refuse_snapshot(from, chunk.id, "there is no room for it now");
         }
@@ -229,6 +257,7 @@ impl Node {
             return; // A piece is missing: the sender will give up and start over.
         }
         inbound.heard_us = runtime::clock::monotonic_us();
+        self.crowding.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
         let mut written = None;
         for item in chunk.items {
@@ -245,6 +274,7 @@ impl Node {
             };
             let (sequence, location) = self.append(&record);
             written = Some(sequence);
+            inbound.bytes += u64::from(location.size);
             let understood = inbound.items.add(&payload, Slot(item.version), location);
             understood.expect("made just now");
         }
@@ -276,27 +306,37 @@ impl Node {
         let found = all.iter().find(|(_, inbound)| inbound.begin.id == end.id);
         let Some(place) = found.map(|(place, _)| *place) else { return };
         let inbound = all.remove(&place).expect("found just now");
-        let number = inbound.begin.shard;
+        drop(all);
         if inbound.from != from || inbound.chunks != end.chunk_count {
             return;
         }
         let node = Rc::clone(self);
+        if planted(Bug::ArrivalsInterleave) {
+            return drop(runtime::spawn(async move { node.take_over(inbound) }));
+        }
+        node.take_over(inbound);
+    }
+
+    /// Its last record is appended at once: the very next frame may begin another snapshot.
+    fn take_over(self: Rc<Node>, inbound: Inbound) {
+        let (number, from, id) = (inbound.begin.shard, inbound.from, inbound.begin.id);
+        let Some(sealed) = self.seal(number, inbound) else {
+            return self.refuse_snapshot(from, id, "it has been overtaken");
+        };
         drop(runtime::spawn(async move {
-            let id = inbound.begin.id;
-            if node.install_snapshot(number, inbound).await.is_none() {
-                return node.refuse_snapshot(from, id, "it has been overtaken");
+            if self.install(number, sealed, SignOfLife::new(&self, from, id)).await.is_some() {
+                let ack = SnapshotAck { id, installed: true, ..SnapshotAck::default() };
+                self.peers.send(from, &Frame::SnapshotAck(ack));
             }
-            let ack = SnapshotAck { id, installed: true, ..SnapshotAck::default() };
-            node.peers.send(from, &Frame::SnapshotAck(ack));
         }));
     }
 
     /// `None`: it was malformed, or has been overtaken.
-    async fn install_snapshot(self: &Rc<Node>, number: u32, inbound: Inbound) -> Option<()> {
+    fn seal(&self, number: u32, inbound: Inbound) -> Option<Sealed> {
         if self.closing.get() {
             return None;
         }
-        let Inbound { begin, from, state, items, checkpoints, .. } = inbound;
+        let Inbound { begin, state, items, checkpoints, .. } = inbound;
         let mut reader = Reader::new(&state);
         let given_up = self.groups[number as usize].borrow().machine.given_up; // Not the sender's.
         let machine = Machine { given_up, ..Machine::decode(&mut Reader::new(reader.sized()?))? };
@@ -314,30 +354,33 @@ impl Node {
         if machine.applied != mark.slot {
             return None;
         }
-        let sequence = {
-            let mut group = self.groups[number as usize].borrow_mut();
-            if mark.slot <= group.machine.applied || group.installing || group.is_leader() {
-                return None;
-            }
-            if checkpoints != group.checkpoints && !planted(Bug::SnapshotAcrossCheckpoint) {
-                return None; // A restart would not see the items: they are before its beginning.
-            }
-            group.installing = true;
-            let promised = group.core.status().promised;
-            let state = State::Snapshot {
-                id: begin.id,
-                promised,
-                configuration,
-                machine: machine.clone(),
-                map,
-            };
-            self.append_state(number, &state)
-        };
+        let mut group = self.groups[number as usize].borrow_mut();
+        if mark.slot <= group.machine.applied || group.installing || group.is_leader() {
+            return None;
+        }
+        if checkpoints != group.checkpoints && !planted(Bug::SnapshotAcrossCheckpoint) {
+            return None; // A restart would not see the items: they are before its beginning.
+        }
+        group.installing = true;
+        let (id, promised) = (begin.id, group.core.status().promised);
+        let state = State::Snapshot { id, promised, configuration, machine: machine.clone(), map };
+        let sequence = self.append_state(number, &state);
+        Some(Sealed { sequence, mark, machine, map: decoded, items })
+    }
+
+    /// `None`: the node ends.
+    async fn install(
+        self: &Rc<Node>,
+        number: u32,
+        sealed: Sealed,
+        sign: SignOfLife<'_>,
+    ) -> Option<()> {
+        let Sealed { sequence, mark, machine, map, items } = sealed;
         if !planted(Bug::SnapshotBeforeFlush) {
             self.flushed(sequence).await;
         }
         if number != PLACEMENT_GROUP {
-            self.replace_keys(number, items, SignOfLife::new(self, from, begin.id)).await?;
+            self.replace_keys(number, items, sign).await?;
         }
         let mut group = self.groups[number as usize].borrow_mut();
         group.installing = false;
@@ -352,7 +395,7 @@ impl Node {
         count(&self.metrics.snapshots_installed);
         self.step_group(&mut group, Input::SnapshotInstalled(mark));
         drop(group);
-        if let Some(map) = decoded {
+        if let Some(map) = map {
             self.adopt_map(map);
         }
         Some(())
@@ -435,9 +478,35 @@ fn item(frozen: &Frozen, value: &[u8]) -> SnapshotItem {
     }
 }
 
+impl Drop for Stream<'_> {
+    fn drop(&mut self) {
+        self.node.outbound.borrow_mut().remove(&self.id);
+    }
+}
+
 impl Stream<'_> {
+    fn new(node: &Node, to: ReplicaId, id: u64) -> Stream<'_> {
+        let outbound = Rc::new(Outbound::default());
+        node.outbound.borrow_mut().insert(id, Rc::clone(&outbound));
+        Stream { node, to, id, outbound, sent: 0 }
+    }
+
+    /// Sends empty chunks while the next one takes its time: the receiver forgets whom it does not hear of.
+    async fn keep_alive<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        loop {
+            match runtime::timeout(SILENCE, work.as_mut()).await {
+                Ok(done) => return Some(done),
+                Err(_) => self.send(SnapshotChunk::default()).await?,
+            }
+        }
+    }
+
     /// Sends the next chunk, and waits while too many are on their way.
     async fn send(&mut self, chunk: SnapshotChunk) -> Option<()> {
+        if self.is_over() {
+            return None; // A sender that is slower than its receiver never waits.
+        }
         let chunk = SnapshotChunk { id: self.id, index: self.sent, ..chunk };
         let frame = Frame::SnapshotChunk(chunk);
         let mut waited = Duration::ZERO;
@@ -464,11 +533,14 @@ impl Stream<'_> {
                 Err(_) => silent += PATIENCE,
             }
             let is_idle = SILENCE <= silent && self.node.is_held_up();
-            let is_over = self.outbound.refused.get() || ACK_TIMEOUT <= silent;
-            if is_over || is_idle || self.node.is_starved() {
+            if self.is_over() || is_idle || ACK_TIMEOUT <= silent {
                 return None;
             }
         }
         Some(())
+    }
+
+    fn is_over(&self) -> bool {
+        self.outbound.refused.get() || self.node.is_starved()
     }
 }

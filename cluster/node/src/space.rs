@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{Ballot, Consensus, Entry, Payload, Slot};
 use evenkeel_engine::compaction::{self, Plan, Planner, Room};
+use evenkeel_engine::disk::BLOCK_SIZE;
 use evenkeel_engine::limits::{PENDING_SIZE_MAX, RECORD_OVERHEAD_MAX};
 use evenkeel_engine::{EngineError, Piece};
 use evenkeel_runtime as runtime;
@@ -48,10 +49,10 @@ impl Node {
                 return;
             }
             let spoiled = self.scrub.spoiled();
-            let plan = {
+            let plan = self.make_way(&spoiled).or_else(|| {
                 let (engine, store) = (self.engine.borrow(), self.store.borrow());
                 planner.plan(&engine, &store, &spoiled, self.owed())
-            };
+            });
             let plan = match plan {
                 Some(plan) => plan,
                 None if self.scrub.wants_checkpoint.get() => self.repair(),
@@ -60,7 +61,7 @@ impl Node {
                     continue;
                 }
             };
-            let before = self.own_room();
+            let (before, makes_way) = (self.own_room(), self.crowding.is_making_way());
             self.grant(&plan);
             self.note_cycle("begins", &plan.victims);
             for &victim in &plan.victims {
@@ -79,8 +80,11 @@ impl Node {
             let is_short = plan.is_short;
             self.checkpoint(plan).await;
             // Large values leave ends of segments that look like room to be had, and are none.
-            let is_in_vain = is_short && self.own_room() <= before;
-            pause = if is_in_vain { PAUSE_MAX.min(2 * pause) } else { PAUSE };
+            let is_in_vain = self.own_room() <= before;
+            if is_in_vain && makes_way {
+                self.crowding.note_futile();
+            }
+            pause = if is_in_vain && is_short { PAUSE_MAX.min(2 * pause) } else { PAUSE };
             has_cycled = true;
             self.note_cycle("has ended", &[]);
         }
@@ -377,6 +381,17 @@ impl Node {
     /// the index, and by whoever cannot go on without.
     pub(crate) fn grant_room(&self) {
         self.grant_room_and(0);
+    }
+
+    /// Has room for what a group's turn in a checkpoint appends, of which its state takes so many bytes. Nobody keeps
+    /// room for that: it is small, but for sessions.
+    pub(crate) fn grant_room_for_turn(&self, state_size: u64, open_size: u64) {
+        // Twice, as of all that may not fit into the rest of a segment.
+        let size = 2 * (state_size + open_size.min(self.owed()));
+        let (room, segment) = (self.engine.borrow().room(), self.engine.borrow().segment_size());
+        if room < size + 2 * (BLOCK_SIZE as u64) {
+            self.grant_room_and((2 * state_size).div_ceil(segment));
+        }
     }
 
     /// Room for the next checkpoint, and so many segments more.

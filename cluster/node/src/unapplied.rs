@@ -69,8 +69,9 @@ impl Unapplied {
         self.places.get(slot.0).is_some()
     }
 
-    pub(crate) fn touches(&self, segment: u32) -> bool {
-        self.places.values().any(|place| place.segment == segment)
+    /// The segment of each.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = u32> {
+        self.places.values().map(|place| place.segment)
     }
 }
 
@@ -95,7 +96,7 @@ mod tests {
         one.insert(Slot(5), place(25)); // In a higher ballot.
         one.insert(Slot(6), place(1_000));
         assert_eq!(total.get(), 10 + 25 + 1_000 + 100);
-        assert!(one.touches(25) && !one.touches(20) && !one.touches(100));
+        assert_eq!(one.segments().collect::<Vec<_>>(), [10, 25, 1_000]);
         assert_eq!(one.remove(Slot(4)), Some(place(10)));
         assert_eq!(one.remove(Slot(4)), None);
         one.forget_up_to(Slot(5));

@@ -32,6 +32,8 @@ pub enum Whim {
     /// `checkpoint`: it waits for others for a fifth of a second, not for ten. (Not at all would be
     /// against the rules: large snapshots would begin anew for ever.)
     HastyCheckpoint = 1 << 8,
+    /// `snapshot`: its sender does not wait to hear what became of it, and sends another one at once.
+    SentTwice = 1 << 9,
 }
 
 impl Whim {
@@ -46,6 +48,7 @@ impl Whim {
         (Whim::FewSessions, "few-sessions"),
         (Whim::KeyByKey, "key-by-key"),
         (Whim::HastyCheckpoint, "hasty-checkpoint"),
+        (Whim::SentTwice, "sent-twice"),
     ];
 }
 

@@ -384,11 +384,11 @@ impl Store {
         self.census.move_page(slots, from, to)
     }
 
-    /// Whether a segment has pages of these slots that a checkpoint needs.
-    pub fn has_pages_in(&self, slots: &Range<u16>, segment: u32) -> bool {
+    /// The segment of each page of these slots that a checkpoint needs.
+    pub fn page_segments(&self, slots: &Range<u16>) -> impl Iterator<Item = u32> {
         let buckets = self.census.buckets_of(slots).map(|number| self.census.bucket(number));
-        let mut pages = buckets.flat_map(|bucket| bucket.base.iter().chain(&bucket.deltas));
-        pages.any(|page| page.segment == segment)
+        let pages = buckets.flat_map(|bucket| bucket.base.iter().chain(&bucket.deltas));
+        pages.map(|page| page.segment)
     }
 
     /// Whether this is a page of these slots that a checkpoint needs.

@@ -19,6 +19,8 @@ const AT_HOME: &[(&str, &str)] = &[
     ("engine/wrong-tail-decision", "rot"),
     ("node/another-version-given", "stale-witness"),
     ("node/applied-holds-segments", "killed-in-a-small-log"),
+    ("node/arrivals-crowd", "crowded-return"),
+    ("node/arrivals-interleave", "sent-twice"),
     ("node/backup-not-pinned", "stale-backup"),
     ("node/conditions-ignored", "late-copies"),
     ("node/end-not-kept", "clocks-set-right"),

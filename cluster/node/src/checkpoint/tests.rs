@@ -8,6 +8,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::*;
 use crate::common;
+use crate::entry::SessionStamp;
 
 /// Alone, with 40,000 keys in one shard, under so many hash tags.
 async fn node_with_a_large_shard(tag_count: u32) -> Rc<Node> {
@@ -91,6 +92,28 @@ fn what_is_written_during_a_checkpoint_is_left_to_replay() {
         checkpoint.await;
         // The blocks of their chunks, two at most, are not told from others.
         assert!([0, 4_096, 8_192].contains(&(weight() - meanwhile)), "{} of {meanwhile}", weight());
+    });
+}
+
+/// Goal: a checkpoint is taken however large a group's state is; nobody keeps room for that. Method: a log of 16 MiB, and
+/// a session with 20 MB of replies. An append that is refused would end this very process.
+#[test]
+fn a_state_that_has_no_room_is_granted_some() {
+    runtime::block_on(async {
+        let mut config = common::config(&common::cluster(1, 1), 0);
+        (config.engine.log_size_max, config.engine.compress) = (16 << 20, false);
+        let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+        common::serving(&[&node]).await;
+        {
+            let sessions = &mut node.groups[1].borrow_mut().machine.sessions;
+            sessions.open(1);
+            for sequence in 1..20_000 {
+                let stamp = SessionStamp { session: 1, sequence, acknowledged_below: 0 };
+                sessions.applied(stamp, 1, &[b'x'; 1_000]);
+            }
+        }
+        node.checkpoint(Plan::default()).await;
+        assert!(20_000_000 < node.engine.borrow().status().chunk_bytes);
     });
 }
 
