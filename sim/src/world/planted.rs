@@ -15,6 +15,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("engine/flush-error-ignored", "disk-slow"),
     ("engine/full-for-good", "full-disks"),
     ("engine/misdirected-write-accepted", "writes-astray"),
+    ("engine/room-not-granted", "long-keys"),
     ("engine/victim-freed-early", "killed-again"),
     ("engine/wrong-tail-decision", "rot"),
     ("node/another-version-given", "stale-witness"),
