@@ -44,7 +44,7 @@ impl Crowding {
         self.room_wanted.get() != 0
     }
 
-    /// A cycle that was to make room has left no more than there was.
+    /// A cycle that was to make room has left no more than there was, or there was none to be planned.
     pub(crate) fn note_futile(&self) {
         self.futile.set(self.futile.get() + 1);
     }
@@ -123,14 +123,15 @@ impl Node {
         let wanted = Some(self.crowding.room_wanted.get()).filter(|wanted| *wanted != 0)?;
         let (engine, store) = (self.engine.borrow(), self.store.borrow());
         let lacking = wanted.saturating_sub(self.room().to_put);
-        let victims = match 0 < lacking && self.crowding.futile.get() < FUTILE_COUNT_MAX {
-            true => compaction::victims(&engine, &store, spoiled, self.owed(), lacking),
-            false => Vec::new(),
-        };
-        if victims.is_empty() {
+        if lacking == 0 || FUTILE_COUNT_MAX <= self.crowding.futile.get() {
             // What waits for a pin will be room.
             self.crowding.open(0 < lacking && engine.leaving_count() == 0);
             return None;
+        }
+        let victims = compaction::victims(&engine, &store, spoiled, self.owed(), lacking);
+        if victims.is_empty() {
+            self.crowding.note_futile();
+            return None; // The planner may know another way.
         }
         Some(Plan { victims, is_short: self.is_low_on_room(), grant: 0 })
     }

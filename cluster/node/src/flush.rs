@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! while they fill an entry   keys that nobody has written since the flush began: found at once, and they get fewer
-//! then, from slot to slot    all that there is, in the order of a scan: whoever writes all the time cannot hold it up
+//! then, from slot to slot    all that there is, by a hash of its own: whoever writes all the time cannot hold it up
 //! ```
 //!
 //! To be written since is no reason to stay: `INCR`, `APPEND` and `RENAME` give what was there a new version.

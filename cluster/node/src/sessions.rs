@@ -15,11 +15,9 @@ use crate::whims::{Whim, whim};
 
 /// The most sessions a group remembers; beyond it the one idle for longest is forgotten.
 pub(crate) const SESSION_COUNT_MAX: usize = 1024;
-/// So many of them keep their replies: more than there are nodes. Every life of a process leaves one behind, with what
+/// So many of those that have replies keep them: more than there are nodes. Every life of a process leaves one behind, with what
 /// it had under way, and every checkpoint writes all of that again.
 const REPLYING_COUNT_MAX: usize = 8;
-/// And no more of them once those that were used later have so many bytes of replies.
-const REPLYING_BYTES_MAX: usize = 128 * 1024;
 /// The most unacknowledged writes remembered of one session.
 pub(crate) const SESSION_WINDOW_MAX: usize = 65_536;
 /// A longer reply is not kept: a repeated request then hears that it was applied, without the reply.
@@ -93,15 +91,10 @@ impl Sessions {
             self.sessions.remove(&idle);
         }
         self.sessions.insert(slot, Session { used: slot, ..Session::default() });
-        let mut by_use: Vec<&mut Session> = self.sessions.values_mut().collect();
+        let replying = self.sessions.values_mut().filter(|session| !session.applied.is_empty());
+        let mut by_use: Vec<&mut Session> = replying.collect();
         by_use.sort_unstable_by_key(|session| Reverse(session.used));
-        let mut bytes = 0;
-        for (place, session) in by_use.into_iter().enumerate() {
-            if REPLYING_COUNT_MAX <= place || REPLYING_BYTES_MAX <= bytes {
-                session.forget_replies();
-            }
-            bytes += session.applied.iter().map(|(_, reply)| reply.len()).sum::<usize>();
-        }
+        by_use.into_iter().skip(REPLYING_COUNT_MAX).for_each(Session::forget_replies);
     }
 
     pub(crate) fn look(&self, stamp: SessionStamp) -> Seen {

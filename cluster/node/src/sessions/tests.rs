@@ -39,27 +39,27 @@ fn the_idlest_session_goes_first_and_its_writes_are_refused() {
 }
 
 /// Goal: what processes had under way when they ended does not pile up, and none of it is taken for new or for applied
-/// by mistake. Method: a hundred lives, each with a hundred replies, short or long, and one write that never came.
+/// by mistake. Method: a hundred lives, each with a hundred replies and one write that never came; then sessions that
+/// write nothing.
 #[test]
 fn sessions_of_long_ago_keep_no_replies() {
-    for (reply, oldest_kept) in [(&[b'x'; 10][..], 93_000), (&[b'x'; 900], 98_000)] {
-        let mut sessions = Sessions::default();
-        for session in (1..=100).map(|life| life * 1_000) {
-            sessions.open(session);
-            for sequence in (1..=100).filter(|sequence| *sequence != 98) {
-                sessions.applied(stamp(session, sequence, 1), session + sequence, reply);
-            }
+    let mut sessions = Sessions::default();
+    for session in (1..=100).map(|life| life * 1_000) {
+        sessions.open(session);
+        for sequence in (1..=100).filter(|sequence| *sequence != 98) {
+            sessions.applied(stamp(session, sequence, 1), session + sequence, b":1\r\n");
         }
-        assert_eq!(sessions.sessions[&1_000].applied.len(), 2, "those behind the gap");
-        let seen =
-            |session| [1, 97, 98, 99, 101].map(|number| sessions.look(stamp(session, number, 1)));
-        let expected = |reply: &[u8]| {
-            let applied = || Seen::Applied(reply.to_vec());
-            [applied(), applied(), Seen::New, applied(), Seen::New]
-        };
-        assert_eq!(seen(oldest_kept - 1_000), expected(b""));
-        assert_eq!(seen(oldest_kept), expected(reply));
     }
+    (200_000..200_020).for_each(|slot| sessions.open(slot));
+    assert_eq!(sessions.sessions[&1_000].applied.len(), 2, "those behind the gap");
+    let seen =
+        |session| [1, 97, 98, 99, 101].map(|number| sessions.look(stamp(session, number, 1)));
+    let expected = |reply: &[u8]| {
+        let applied = || Seen::Applied(reply.to_vec());
+        [applied(), applied(), Seen::New, applied(), Seen::New]
+    };
+    assert_eq!(seen(92_000), expected(b""));
+    assert_eq!(seen(93_000), expected(b":1\r\n"));
 }
 
 #[test]
