@@ -313,7 +313,7 @@ pub fn allowance(engine: &Engine, store: &Store, owed: u64, is_short: bool) -> A
     let room = room.saturating_sub(ROOM_DELETE_SEGMENTS * segment);
     // As much as deltas take, where there is ample room: else they come faster than bases take their place, and a restart
     // has to hold ever more of them.
-    let is_ample = store.live_total().index_bytes <= room / 8;
+    let is_ample = store.live_total().index_bytes <= room / 64;
     let usual = (segment / 2).max(if is_ample { store.change_bytes() } else { 0 });
     let usual = if is_short { u64::MAX } else { usual };
     Allowance { room: room::fitting_pages(room, segment), usual, is_short }

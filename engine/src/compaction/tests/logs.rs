@@ -85,7 +85,7 @@ fn a_checkpoint_writes_anew_what_fits_beside_the_room_for_deletes() {
         allowance(&engine, &store, 0, false).usual
     };
     assert_eq!(
-        [usual(20), usual(60)],
+        [usual(60), usual(100)],
         [SEGMENT / 2, 2_000 * 32],
         "what deltas take, if room is ample"
     );
