@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 pub use self::buffer::Buffer;
 use self::directory::Directory;
 pub(crate) use self::directory::areas_in;
-pub use self::directory::{DirectoryState, directory_state};
+pub use self::directory::{DirectoryState, directory_state, holds_log};
 use self::pool::PoolDisk;
 #[cfg(target_os = "linux")]
 use self::uring::UringDisk;

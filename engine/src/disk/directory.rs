@@ -46,11 +46,11 @@ pub enum DirectoryState {
     Foreign,
 }
 
-/// Looks at a folder without changing or locking it.
+/// Looks at a folder without changing or locking it. What is called as one of `own` does not make it a foreign one.
 ///
 /// # Errors
 /// `Folder` if it cannot be listed.
-pub fn directory_state(path: &Path) -> Result<DirectoryState, EngineError> {
+pub fn directory_state(path: &Path, own: &[&str]) -> Result<DirectoryState, EngineError> {
     let refused = |source| EngineError::Folder { path: path.to_owned(), source };
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
@@ -63,11 +63,17 @@ pub fn directory_state(path: &Path) -> Result<DirectoryState, EngineError> {
         let name = name.to_string_lossy();
         match area_named(&name) {
             Some(_) => return Ok(DirectoryState::Evenkeel),
-            None if is_half_made(&name) || name == HARMLESS => (),
+            None if is_half_made(&name) || name == HARMLESS || own.contains(&&*name) => (),
             None => state = DirectoryState::Foreign,
         }
     }
     Ok(state)
+}
+
+/// Whether a folder has the superblock of a log, which is larger than that of a cache's ring.
+pub fn holds_log(path: &Path) -> bool {
+    let superblock = fs::metadata(path.join(AreaName(Area::Super).to_string()));
+    superblock.is_ok_and(|superblock| (BLOCK_SIZE as u64) < superblock.len())
 }
 
 /// The areas in a folder, with their files and sizes, in order.

@@ -204,7 +204,7 @@ fn a_folder_has_one_process_at_a_time() {
 #[test]
 fn a_folder_of_other_things_is_told_from_ours() {
     let folder = Folder::new("states");
-    let state = || directory_state(&folder.0).expect("it can be listed");
+    let state = || directory_state(&folder.0, &[]).expect("it can be listed");
     assert_eq!(state(), DirectoryState::Empty);
     fs::create_dir_all(folder.0.join("lost+found")).expect("a folder");
     assert_eq!(state(), DirectoryState::Empty);

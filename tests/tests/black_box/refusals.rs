@@ -191,3 +191,31 @@ fn wrong_settings_are_refused_before_anything_happens() {
     }
     assert!(!dir.exists());
 }
+
+#[test]
+fn a_node_does_not_begin_in_the_folder_above_its_own() {
+    // Goal: a wrong `node.dir` makes no empty node, and costs no other its data. Method: the folder above one with data,
+    // which is then called as a node's folder for its cache is.
+    let folder = Folder::new();
+    assert_eq!(Cluster::start(&folder.path, 1).stop().code(), Some(0));
+    let (above, config) = (folder.path.join("above"), folder.path.join("node-1/evenkeel.yaml"));
+    let check = |words: &str| {
+        let (before, dir) = (snapshot(&above), format!("node.dir={}", above.display()));
+        let said = run(&[
+            "serve",
+            "--until-stdin-ends",
+            "--config",
+            config.to_str().unwrap(),
+            "--set",
+            &dir,
+        ]);
+        assert_eq!(said.code, Some(USAGE), "{}", said.err);
+        assert!(said.err.contains(words), "{}", said.err);
+        assert!(snapshot(&above) == before, "the folder has changed");
+    };
+    fs::create_dir(&above).unwrap();
+    fs::rename(folder.path.join("node-1/data"), above.join("data")).unwrap();
+    check("holds no node's data");
+    fs::rename(above.join("data"), above.join("cache")).unwrap();
+    check("has a node's data in `cache`");
+}

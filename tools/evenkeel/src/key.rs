@@ -99,7 +99,7 @@ fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
         };
         Failure::new(exit, what).because(error).next(next)
     };
-    match directory_state(dir).map_err(|error| cannot(&error))? {
+    match directory_state(dir, &[]).map_err(|error| cannot(&error))? {
         DirectoryState::Evenkeel => (),
         DirectoryState::Empty | DirectoryState::Foreign => return Err(cannot(&EngineError::Empty)),
     }

@@ -14,7 +14,9 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_engine::EngineError;
-use evenkeel_engine::disk::{open_disk, open_disk_with};
+use evenkeel_engine::disk::{
+    DirectoryState, directory_state, holds_log, open_disk, open_disk_with,
+};
 use evenkeel_engine::flash::{self, discard};
 use evenkeel_engine::keys::Encryption;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
@@ -95,10 +97,7 @@ fn load(file: Option<&Path>, settings: &[String]) -> Result<Config, Failure> {
 }
 
 fn load_text(file: Option<(&str, &str)>, settings: &[String]) -> Result<Config, ConfigError> {
-    // A variable that is not UTF-8 cannot be a value of ours.
-    let variables = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let mut overrides = Override::from_environment(variables)?;
+    let mut overrides = Override::of_this_process()?;
     for text in settings {
         overrides.push(Override::from_flag(text)?);
     }
@@ -176,6 +175,7 @@ struct Running {
 
 async fn start(config: &Config) -> Result<Running, Failure> {
     let encryption = encryption(config)?;
+    check_folder(config)?;
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| refused_disk(config, &error))?;
     let cache_disk = cache_disk(config, encryption.as_ref())?;
@@ -193,6 +193,25 @@ async fn start(config: &Config) -> Result<Running, Failure> {
     })?;
     gateway.report_process(evenkeel_gateway::process::usage);
     Ok(Running { node, gateway })
+}
+
+/// A node that is given the folder above its own would begin empty, as if it had lost everything.
+fn check_folder(config: &Config) -> Result<(), Failure> {
+    let dir = &config.node.dir;
+    // Whoever opens it says why it cannot be listed.
+    let is_foreign =
+        directory_state(dir, &[CACHE_FOLDER]).is_ok_and(|state| state == DirectoryState::Foreign);
+    let what = if holds_log(&dir.join(CACHE_FOLDER)) {
+        format!(
+            "has a node's data in `{CACHE_FOLDER}`, which this one would take for its own cache"
+        )
+    } else if is_foreign {
+        "is not empty, and holds no node's data".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Exit::Usage, format!("the folder `{}` {what}", dir.display()))
+        .next("Give `node.dir` the folder with this node's data, or an empty one."))
 }
 
 impl Running {

@@ -131,11 +131,14 @@ fn configuration(
             reason: "`evenkeel up` decides this itself, see its other options".to_owned(),
         });
     }
-    let settings: Result<Vec<Override>, _> =
-        arguments.settings.iter().chain(&own).map(|text| Override::from_flag(text)).collect();
-    let text = config::render(&settings?)?;
+    // The file has the last word of all three: the nodes do not see these variables.
+    let mut settings = Override::of_this_process()?;
+    for text in arguments.settings.iter().chain(&own) {
+        settings.push(Override::from_flag(text)?);
+    }
+    Config::load(None, &settings)?;
+    let text = config::render(&settings)?;
     let header = "# Written by `evenkeel up` at every start: change it with `evenkeel up --set`.\n";
-    Config::load(Some(("the configuration", &text)), &[])?;
     Ok(format!("{header}{text}"))
 }
 

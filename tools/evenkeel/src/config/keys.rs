@@ -33,6 +33,20 @@ impl Override {
         }
     }
 
+    /// What this process's environment says.
+    pub(crate) fn of_this_process() -> Result<Vec<Override>, ConfigError> {
+        // A variable that is not UTF-8 cannot be a value of ours.
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Override::from_environment(variables)
+    }
+
+    /// All variables that can say something.
+    pub(crate) fn variables() -> impl Iterator<Item = String> {
+        paths().into_iter().map(|path| environment_name(&path))
+    }
+
     /// Finds the variables that are keys of ours.
     ///
     /// A name close to a key is refused; others that begin with `EVENKEEL_` are left alone, since

@@ -10,6 +10,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use crate::config::Override;
 use crate::failure::{Exit, Failure};
 
 /// How much of a dead child's log is shown.
@@ -35,7 +36,9 @@ impl NodeProcess {
         };
         let (config, log) = (dir.join("evenkeel.yaml"), dir.join("log"));
         let output = File::options().create(true).append(true).open(&log).map_err(cannot)?;
-        let process = Command::new(std::env::current_exe().map_err(cannot)?)
+        let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
+        Override::variables().for_each(|name| _ = command.env_remove(name));
+        let process = command
             .arg("serve")
             .arg("--until-stdin-ends")
             .arg("--config")
