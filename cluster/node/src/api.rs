@@ -115,7 +115,7 @@ pub enum Operation {
         /// Which node.
         node: String,
     },
-    /// Votes spread evenly.
+    /// Votes spread evenly; if they are, leaders.
     Balance {
         /// Over all nodes but these.
         without: Vec<String>,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{Configuration, Consensus, Input, ReplicaId, Slot};
-use evenkeel_core::placement::plan::{self, Plan};
+use evenkeel_core::placement::plan::{self, Led, Plan};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
@@ -191,20 +191,54 @@ impl Node {
         Ok(decided)
     }
 
-    /// Spreads votes evenly over all nodes but some. Returns once it is decided.
+    /// Spreads votes evenly over all nodes but some, and returns once that is decided. If they are, it spreads leaders,
+    /// and returns once those lead.
     ///
     /// # Errors
     /// As `operate`.
     pub async fn balance(self: &Rc<Node>, without: &[String]) -> Result<Decided, String> {
-        self.decide(|map| {
-            let named = without.iter().map(|name| self.replica_named(name));
-            let without: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
+        let named = || without.iter().map(|name| self.replica_named(name));
+        let decided = self.decide(|map| {
+            let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;
             if without.len() == map.nodes().len() {
                 return Err("ERR no node is left to vote".to_string());
             }
             Ok(plan::balance(map, &without))
-        })
-        .await
+        });
+        let decided = decided.await?;
+        if decided.shards.is_empty() {
+            self.spread_leaders(without).await?;
+        }
+        Ok(decided)
+    }
+
+    /// A shard takes no writes while it is handed over: so none is that a voter lags in, or whose voters change.
+    async fn spread_leaders(self: &Rc<Node>, without: &[String]) -> Result<(), String> {
+        let is_able = |name: &&String| {
+            !without.contains(name) && (**name == self.config.name || self.peers.is_connected(name))
+        };
+        let led = |state: ShardState| {
+            let may_move = state.voters == state.voters_wanted && state.lag_max <= LAG_MAX;
+            let able = state.voters.iter().filter(|name| may_move && is_able(name));
+            let successors = able.filter_map(|name| self.replica_named(name).ok()).collect();
+            let leader = self.replica_named(state.leader.as_ref()?).ok()?;
+            Some(((state.shard, leader), Led { leader, successors }))
+        };
+        let (before, mut after): (Vec<_>, Vec<_>) =
+            self.shard_states().await.into_iter().filter_map(led).unzip();
+        plan::spread_leaders(&mut after);
+        let moves = before.into_iter().zip(after).filter(|((_, was), led)| *was != led.leader);
+        let moves: Vec<_> = moves.map(|((shard, _), led)| (shard, led.leader)).collect();
+        for some in moves.chunks(ASKED_COUNT_MAX) {
+            let begin = |&(shard, to): &(u16, ReplicaId)| {
+                let (node, to) = (Rc::clone(self), self.name_of(to));
+                runtime::spawn(async move { node.transfer_leader(shard, Some(&to)).await })
+            };
+            for transfer in some.iter().map(begin).collect::<Vec<_>>() {
+                transfer.await.transpose()?;
+            }
+        }
+        Ok(())
     }
 
     /// Every shard as its leader sees it.

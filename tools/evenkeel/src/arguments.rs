@@ -306,7 +306,7 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Spread votes evenly over the nodes, and wait until it is done.
+    /// Spread votes and leaders evenly over the nodes, and wait until it is done.
     Balance {
         /// Give nothing to this node; may be repeated.
         #[arg(long, value_name = "NODE")]

@@ -81,7 +81,14 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
                 words.push("WITHOUT".to_owned());
                 words.extend(without.iter().cloned());
             }
-            carry_out(target, words)
+            let mut report = block_on(ask_and_watch(target, &words))?;
+            if report.settled && report.votes_moved != 0 {
+                // Leaders are spread when there are no votes to move.
+                report.shards = block_on(ask_and_watch(target, &words))?.shards;
+                report = report.judged();
+            }
+            show(target, &report)?;
+            report.verdict()
         }
     }
 }

@@ -84,7 +84,8 @@ impl Paxos {
         }
     }
 
-    /// The voter that has most, of those heard lately; the lowest id of equals.
+    /// The voter that has most, of those heard lately. Of equals each group has its own favourite: else all shards of a
+    /// node that stops would go to the same one.
     fn best_successor(&self, now: Micros) -> Option<ReplicaId> {
         let State::Leader(leadership) = &self.state else { return None };
         let configuration = self.log.configuration();
@@ -93,7 +94,9 @@ impl Paxos {
             .peers
             .iter()
             .filter(|&(&peer, progress)| configuration.contains(peer) && lately(progress.heard_at));
-        able.max_by_key(|&(&peer, progress)| (progress.vouched, core::cmp::Reverse(peer)))
-            .map(|(&peer, _)| peer)
+        able.max_by_key(|&(&peer, progress)| {
+            (progress.vouched, core::cmp::Reverse(peer.0 ^ self.seed ^ self.id.0))
+        })
+        .map(|(&peer, _)| peer)
     }
 }

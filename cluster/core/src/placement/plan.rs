@@ -134,6 +134,38 @@ pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Plan {
     plan
 }
 
+/// A shard that has a leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Led {
+    /// Who leads it.
+    pub leader: ReplicaId,
+    /// Who could: none, if it has to stay where it is.
+    pub successors: Vec<ReplicaId>,
+}
+
+/// Gives shards other leaders, until nobody could hand one over to a node that leads two fewer.
+pub fn spread_leaders(shards: &mut [Led]) {
+    let mut counts: BTreeMap<ReplicaId, usize> = BTreeMap::new();
+    shards.iter().for_each(|shard| *counts.entry(shard.leader).or_default() += 1);
+    // The sum of the counts' squares shrinks with every move. Large steps first: small ones might have to be undone.
+    let mut step = shards.len();
+    while 2 <= step {
+        let mut has_moved = false;
+        for shard in shards.iter_mut() {
+            let count = |node: &ReplicaId| counts.get(node).copied().unwrap_or(0);
+            let fewest = shard.successors.iter().copied().min_by_key(count);
+            if let Some(to) = fewest.filter(|to| count(to) + step <= count(&shard.leader)) {
+                *counts.entry(core::mem::replace(&mut shard.leader, to)).or_default() -= 1;
+                *counts.entry(to).or_default() += 1;
+                has_moved = true;
+            }
+        }
+        if !has_moved {
+            step = if step == 2 { 0 } else { step.div_ceil(2) };
+        }
+    }
+}
+
 /// All shards, those first for which this node ranks highest.
 fn ranked(map: &PlacementMap, node: ReplicaId) -> Vec<u16> {
     let name = &map.node(node).expect("it has a count because the map has it").name;

@@ -139,7 +139,7 @@ const CLUSTER: [CommandInfo; 13] = [
 
 #[rustfmt::skip] // A row is a line.
 const EVENKEEL: [CommandInfo; 11] = [
-    row("evenkeel|balance", Name::EvenkeelBalance, -2, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Spreads votes evenly over the nodes."),
+    row("evenkeel|balance", Name::EvenkeelBalance, -2, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Spreads votes evenly over the nodes; if they are, leaders."),
     row("evenkeel|drain", Name::EvenkeelDrain, 3, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Moves every vote of a node to others."),
     row("evenkeel|help", Name::EvenkeelHelp, 2, LOADING, NONE, Group::Cluster, "7.2.0", "Lists the subcommands."),
     row("evenkeel|join", Name::EvenkeelJoin, 3, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Lets a node of this name join."),

@@ -173,3 +173,27 @@ fn balance_adds_votes_where_there_are_too_few() {
         map = after;
     }
 }
+
+/// Goal: leaders end up even, by no more hand-overs than that takes, and only with those who may lead. Method: three
+/// nodes, who lead so many shards each; then the same with a third node that may not.
+#[test]
+fn leaders_are_spread() {
+    let spread = |counts: [usize; 3], able: u64| {
+        let successors: Vec<ReplicaId> = (0..able).map(ReplicaId).collect();
+        let led = |node| Led { leader: ReplicaId(node), successors: successors.clone() };
+        let before: Vec<Led> =
+            (0..3).flat_map(|node| vec![led(node); counts[node as usize]]).collect();
+        let mut after = before.clone();
+        spread_leaders(&mut after);
+        let count = |node| after.iter().filter(|shard| shard.leader == ReplicaId(node)).count();
+        let moved = before.iter().zip(&after).filter(|(before, after)| before != after).count();
+        ([0, 1, 2].map(count), moved)
+    };
+    assert_eq!(spread([64, 0, 0], 3), ([22, 21, 21], 42));
+    assert_eq!(spread([32, 32, 0], 3).1, 21);
+    assert_eq!(spread([0, 4_096, 0], 3), ([1_365, 1_366, 1_365], 2_730));
+    assert_eq!(spread([2, 1, 1], 3), ([2, 1, 1], 0));
+    assert_eq!(spread([3, 0, 0], 3), ([1, 1, 1], 2));
+    assert_eq!(spread([64, 0, 0], 2), ([32, 32, 0], 32));
+    assert_eq!(spread([64, 0, 0], 0), ([64, 0, 0], 0));
+}
