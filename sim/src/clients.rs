@@ -86,6 +86,7 @@ pub async fn live(world: &impl Surroundings, number: u32) {
         session: None,
         node: 0,
         due_ns: 0,
+        cold_next: number as usize,
     };
     while world.asks() {
         client.turn(world).await;
@@ -107,6 +108,8 @@ struct Client {
     node: usize,
     /// When its turn was to begin.
     due_ns: u64,
+    /// The next object that it fills, if that is one of `Knobs::cold_objects`.
+    cold_next: usize,
 }
 
 impl Client {
@@ -120,13 +123,7 @@ impl Client {
             let node = self.random.below(world.plan().node_count as u64) as usize;
             return self.turn_to(world, node).await;
         }
-        let object = self.random.below(world.plan().objects.len() as u64) as usize;
-        let may_write = world.ledger().borrow().unsettled(object) < UNSETTLED_COUNT_MAX;
-        let request = if may_write && !world.only_reads() {
-            self.workload.request(world.plan().objects[object])
-        } else {
-            Request { steps: vec![(0, Action::Get)], shape: Shape::Single }
-        };
+        let (object, request) = self.next_request(world);
         let mut outcome = self.ask(world, object, &request).await;
         for _ in 0..MOVED_COUNT_MAX {
             let moved = outcome.as_ref().and_then(|outcome| moved_to(world, outcome));
@@ -137,6 +134,25 @@ impl Client {
         if !stays(world, outcome.as_ref()) {
             self.session = None;
         }
+    }
+
+    fn next_request(&mut self, world: &impl Surroundings) -> (usize, Request) {
+        let plan = world.plan();
+        let cold_count = plan.knobs.cold_objects.min(plan.objects.len() - 1);
+        if self.cold_next < cold_count {
+            let object = self.cold_next;
+            self.cold_next += plan.client_count;
+            return (object, self.workload.fill());
+        }
+        let object =
+            cold_count + self.random.below((plan.objects.len() - cold_count) as u64) as usize;
+        let may_write = world.ledger().borrow().unsettled(object) < UNSETTLED_COUNT_MAX;
+        let request = if may_write && !world.only_reads() {
+            self.workload.request(plan.objects[object])
+        } else {
+            Request { steps: vec![(0, Action::Get)], shape: Shape::Single }
+        };
+        (object, request)
     }
 
     async fn turn_to(&mut self, world: &impl Surroundings, node: NodeIndex) {

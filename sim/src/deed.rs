@@ -106,6 +106,13 @@ pub enum CacheWish {
     Rename,
     /// `FLUSHDB`.
     Flush,
+    /// `MGET` of the key and some behind it, and `GET` of it, in one pipeline; another connection sets it meanwhile.
+    Race {
+        /// Of the new value.
+        version: u64,
+        /// How much later it is sent.
+        wait_us: u64,
+    },
 }
 
 /// See `Deed::Time`.
@@ -171,6 +178,7 @@ impl Deed {
             Deed::Connect(_) => 0,
             Deed::Pipe(commands) => commands.len(),
             Deed::ReadTallies { keys, .. } => keys.len(),
+            Deed::Cache { wish: CacheWish::Race { .. }, .. } => 3,
             Deed::RenewLate { .. } => 4,
             Deed::RenewBeside { .. } => 7,
             _ => 1,

@@ -225,6 +225,8 @@ pub struct Knobs {
     pub replica_staleness: Duration,
     /// Of so many entries a node remembers where its log has them; who lacks older ones needs a snapshot.
     pub history: usize,
+    /// The first so many objects are written once, when the clients begin, with all their padding.
+    pub cold_objects: usize,
     /// Bytes added to values; large ones fill the log, so that whoever was away needs a snapshot.
     pub padding: usize,
     /// Bytes added to keys: the longer they are, the more the index has to say.
@@ -270,6 +272,7 @@ impl Default for Knobs {
             replica_readers: 0,
             replica_staleness: Duration::ZERO,
             history: HISTORY,
+            cold_objects: 0,
             padding: 0,
             key_padding: 0,
             disk_slowness: 1,

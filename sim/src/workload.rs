@@ -96,6 +96,11 @@ impl Workload {
         }
     }
 
+    /// Both keys of a register get a value with all the padding.
+    pub fn fill(&mut self) -> Request {
+        Request { steps: both(|| Action::Set(self.padded(self.padding))), shape: Shape::SetMany }
+    }
+
     fn register(&mut self) -> Request {
         let key = self.random.below(2) as usize;
         let single = |action| Request { steps: vec![(key, action)], shape: Shape::Single };

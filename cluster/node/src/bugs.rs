@@ -115,6 +115,10 @@ pub enum Bug {
     ArrivalsInterleave,
     /// `crowding`: snapshots that were given up for want of room begin again as they did before.
     ArrivalsCrowd,
+    /// `laggard`: who needs a snapshot in the end is first sent what the log still has of the beginning.
+    ReplayedInVain,
+    /// `overflow`: a read in `cache` is answered before an earlier one of its connection that waits for the SSD.
+    CachedReadOvertakes,
 }
 
 impl Bug {
@@ -173,6 +177,8 @@ impl Bug {
         Bug::RestOfSlotSkipped,
         Bug::ArrivalsInterleave,
         Bug::ArrivalsCrowd,
+        Bug::ReplayedInVain,
+        Bug::CachedReadOvertakes,
     ];
 
     /// As people type it.
@@ -231,6 +237,8 @@ impl Bug {
             Bug::RestOfSlotSkipped => "rest-of-slot-skipped",
             Bug::ArrivalsInterleave => "arrivals-interleave",
             Bug::ArrivalsCrowd => "arrivals-crowd",
+            Bug::ReplayedInVain => "replayed-in-vain",
+            Bug::CachedReadOvertakes => "cached-read-overtakes",
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Bringing up to date who lags, while clients write on.
 //!
 //! ```text
-//! core: CatchUp ─▶ has the log what it lacks? ─yes─▶ read some ─▶ Recalled ─▶ the core sends it, and asks
+//! core: CatchUp ─▶ has the log all it lacks? ──yes─▶ read some ─▶ Recalled ─▶ the core sends it, and asks
 //!                              │ no                                           for more when there is room
 //!                              ▼
 //!                       wait for a turn ─▶ send the state (`snapshot`) ─▶ SnapshotEnded ─▶ the core asks
@@ -162,7 +162,8 @@ impl Node {
             if self.is_starved() {
                 hold = Hold::new(&self, number); // Clients go first.
             }
-            if let Some(payloads) = self.read_entries(number, first).await {
+            let goes_on = end == Some(first) || self.has_entries(number, first);
+            if goes_on && let Some(payloads) = self.read_entries(number, first).await {
                 end = Some(Slot(first.0 + payloads.len() as u64));
                 self.step(number, Input::Recalled { to, after: first.previous(), payloads });
                 continue;
@@ -219,6 +220,16 @@ impl Node {
     /// Of so many entries of each group it is remembered where they are.
     pub(crate) fn history_max(&self) -> usize {
         self.config.history_max / self.groups.len()
+    }
+
+    /// Whether the log has all entries from a slot on. A beginning is of no use if a state has to follow; and who has
+    /// given up its keys to make room for that state would get them back.
+    fn has_entries(&self, number: u32, first: Slot) -> bool {
+        let (group, engine) = (self.groups[number as usize].borrow(), self.engine.borrow());
+        let mut before = None;
+        let segments = group.history.places_from(first).map(|place| place.segment);
+        let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
+        segments.all(|segment| engine.has_segment(segment)) || planted(Bug::ReplayedInVain)
     }
 
     /// Entries out of the log, from a slot on. `None`: the first one is not there any more.

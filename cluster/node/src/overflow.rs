@@ -20,30 +20,30 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::flash::{
     Candidate, Crowd, Event, Flash, Found, KeyHash, PART_COUNT, Position, ReadTicket, Status, Taken,
 };
-use evenkeel_engine::store::{self, Evicted, Store, Value};
+use evenkeel_engine::store::{Evicted, Store};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use self::changed::Changed;
+use self::recalled::Changes;
 pub(crate) use self::recalled::Recalled;
-use self::recalled::{Changes, Hold};
 use self::wish::{Wish, wishes_of};
 use crate::api::{Execution, Order};
-use crate::command::{self, REPLY_SIZE_MAX};
+use crate::bugs::{Bug, planted};
+use crate::command;
 use crate::node::Node;
 use crate::order::{Entry, Kind, Slots};
 use crate::views::is_over;
 
 mod changed;
 mod recalled;
+mod settle;
 pub(crate) mod wish;
 
 /// What an earlier process has left is sifted in steps of so many parts.
 const SIFTED_PARTS: u16 = 16;
-/// So many keys a command looks for on the SSD at a time.
-const RECALL_COUNT_MAX: usize = 64;
 /// How long a stopping node waits for the disk.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
@@ -90,7 +90,7 @@ impl Overflow {
     /// Whether a read of this connection must wait for an earlier command.
     #[inline]
     pub(crate) fn holds_up_read(&self, order: &Order) -> bool {
-        self.awaited.get() != 0 && !order.reads_may_run()
+        self.awaited.get() != 0 && !order.is_free() && !(order.reads_may_run() && overtakes())
     }
 
     /// Whether a change to a key must wait, for an earlier command of its connection or for the SSD.
@@ -265,15 +265,6 @@ impl Overflow {
     }
 }
 
-/// A key that is being read from the SSD.
-struct Recalling {
-    key: Bytes,
-    wish: Wish,
-    hold: Hold,
-    position: Position,
-    read: oneshot::Receiver<Option<Found>>,
-}
-
 /// A command that waits for the disk, as the others see it.
 struct Awaited(Rc<Overflow>);
 
@@ -407,7 +398,7 @@ impl Node {
         let node = Rc::clone(self);
         Execution::Pending(Box::pin(async move {
             let _awaited = awaited;
-            let _turn = match entry {
+            let turn = match entry {
                 Entry::Now(turn) => Some(turn),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
@@ -415,7 +406,8 @@ impl Node {
                 true => Some(node.empty_overflow().await),
                 false => None,
             };
-            match node.settle(&wishes_of(&commands)).await {
+            let reads = turn.as_ref().filter(|_| kind == Kind::Read && !overtakes());
+            match node.settle_in_turn(&wishes_of(&commands), reads).await {
                 Ok(recalled) => {
                     let reply = run(&node, &commands, &recalled);
                     node.give_back(&recalled);
@@ -443,133 +435,10 @@ impl Node {
         let _pause = self.empty_overflow().await;
         self.clear_cache();
     }
-
-    /// Ends when commands on these keys can run in one go: what they look at is in memory or in what this
-    /// returns, and what they change, or what is over, is on the SSD no more.
-    ///
-    /// # Errors
-    /// They would need too much memory. The error for the client.
-    async fn settle(&self, wishes: &BTreeMap<Bytes, Wish>) -> Result<Recalled, Reply> {
-        let mut recalled = Recalled::default();
-        loop {
-            if self.recall_all(wishes, &mut recalled).await? {
-                continue; // Others may have changed something meanwhile.
-            }
-            let forgets =
-                |(key, wish): &(&Bytes, &Wish)| wish.changes || self.is_expired(key, &recalled);
-            let doomed: Vec<&Bytes> = wishes.iter().filter(forgets).map(|(key, _)| key).collect();
-            let doomed = doomed.iter().map(|key| &key[..]);
-            match self.overflow.with(|flash| flash.forget(doomed)).flatten() {
-                Some(number) => self.overflow.noted(number).await,
-                None => return Ok(recalled),
-            }
-        }
-    }
-
-    /// Looks for all that is neither in memory nor recalled. Whether that took any time.
-    async fn recall_all(
-        &self,
-        wishes: &BTreeMap<Bytes, Wish>,
-        recalled: &mut Recalled,
-    ) -> Result<bool, Reply> {
-        let mut rest = wishes.iter();
-        let mut has_waited = false;
-        loop {
-            let recalls = self.begin_recalls(&mut rest, recalled);
-            if REPLY_SIZE_MAX < recalled.size() {
-                return Err(Reply::error(format!(
-                    "ERR the values on disk are more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): ask for \
-                     fewer keys at once"
-                )));
-            }
-            if recalls.is_empty() {
-                return Ok(has_waited);
-            }
-            has_waited = true;
-            for Recalling { key, wish, hold, position, read } in recalls {
-                let found = read.await.ok().flatten();
-                if let Some(found) = &found
-                    && wish.reads
-                    && hold.is_true()
-                {
-                    self.promote(&key, found);
-                }
-                recalled.keep(key, hold, position, found, wish.reads);
-            }
-        }
-    }
-
-    /// Asks for the next keys that are neither in memory nor recalled.
-    fn begin_recalls<'a>(
-        &self,
-        rest: &mut impl Iterator<Item = (&'a Bytes, &'a Wish)>,
-        recalled: &mut Recalled,
-    ) -> Vec<Recalling> {
-        let mut recalls = Vec::new();
-        while recalls.len() < RECALL_COUNT_MAX
-            && recalled.size() <= REPLY_SIZE_MAX
-            && let Some((key, &wish)) = rest.next()
-        {
-            let Some(position) = self.overflow.position(key) else { continue };
-            if !wish.looks || recalled.has(key, position) {
-                continue;
-            }
-            let hold = Hold::new(&self.overflow.changes, key);
-            match self.cache.borrow().peek(slots::slot(key), key) {
-                None => recalls.extend(self.overflow.read(key).map(|read| {
-                    let key = key.clone();
-                    Recalling { key, wish, hold, position, read }
-                })),
-                // It may have to leave memory while the SSD forgets it.
-                Some(store::Found { value: Value::Memory(value), expires_at_ms, .. })
-                    if wish.changes =>
-                {
-                    let found = Found { value: Bytes::copy_from_slice(value), expires_at_ms };
-                    recalled.keep(key.clone(), hold, position, Some(found), wish.reads);
-                }
-                Some(_) => (),
-            }
-        }
-        recalls
-    }
-
-    /// A value that somebody has asked for is in memory again.
-    fn promote(&self, key: &[u8], Found { value, expires_at_ms }: &Found) {
-        let store = &mut *self.cache.borrow_mut();
-        if !is_in(store, key) && !is_past(*expires_at_ms) && store.fits(key.len(), value.len()) {
-            let version = self.cache_version();
-            store.put(slots::slot(key), key, value, version, *expires_at_ms, None);
-        }
-    }
-
-    /// A command has left a key as it was, for which the SSD has forgotten it.
-    fn give_back(&self, recalled: &Recalled) {
-        for (key, found) in recalled.values() {
-            if !self.overflow.has(key) {
-                self.promote(key, &found);
-            }
-        }
-    }
-
-    /// Whoever hears that a key's time is over must not see it again, even if the clock goes back.
-    fn is_expired(&self, key: &Bytes, recalled: &Recalled) -> bool {
-        let in_memory =
-            self.cache.borrow().peek(slots::slot(key), key).map(|found| found.expires_at_ms);
-        let expires_at_ms = in_memory.or_else(|| recalled.expires_at_ms(key)).unwrap_or(0);
-        is_past(expires_at_ms)
-    }
-
-    /// For `WATCH`: a key that is on the SSD comes back first, so that its version tells of changes.
-    pub(crate) async fn recall(&self, key: &Bytes) {
-        if self.overflow.has(key) {
-            let looks = Wish { looks: true, reads: true, ..Wish::default() };
-            let _in_memory = self.settle(&BTreeMap::from([(key.clone(), looks)])).await;
-        }
-    }
 }
 
-fn is_in(store: &Store, key: &[u8]) -> bool {
-    store.peek(slots::slot(key), key).is_some()
+fn overtakes() -> bool {
+    planted(Bug::CachedReadOvertakes)
 }
 
 fn is_alive(store: &Store, key: &[u8]) -> bool {

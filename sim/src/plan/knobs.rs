@@ -55,6 +55,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         replica_staleness: Duration::from_millis(staleness_ms),
         // Mostly none: snapshots are where more can go wrong.
         history: *random.child("history").pick(&[0, 0, 0, HISTORY]),
+        cold_objects: 0,
         padding: *random.pick(&[0, 0, 0, 6_000, 20_000]),
         key_padding: 0,
         disk_slowness: *random.pick(&[1, 1, 1, 8, 40]),

@@ -2,11 +2,13 @@
 //!
 //! **The claim.** A node says of a key what was last acknowledged there, or nothing; through kills, power cuts
 //! and bad disks, and never an error. A key whose last write has an unknown end is not asked for any more, so
-//! a client knows exactly what it may hear.
+//! a client knows exactly what it may hear. And of two reads of one connection the later one tells of no older value.
+
+use std::time::Duration;
 
 use evenkeel_engine::flash::Options;
 use evenkeel_node::config::CacheDisk;
-use evenkeel_runtime::simulated;
+use evenkeel_runtime::{self as runtime, simulated};
 use evenkeel_wire::reply::Reply;
 
 use super::company::{self, Companion};
@@ -24,6 +26,10 @@ const SEGMENT_SIZE: u64 = 64 << 10;
 const SEGMENT_COUNT: u64 = 8;
 /// A client waits up to so long between two requests.
 const THINK_US: u64 = 2_000;
+/// A read that races a write asks for so many keys: most have left memory, and some are on the disk.
+const RACED_COUNT: usize = 8;
+/// The write is sent up to so much later.
+const RACE_US: u64 = 200;
 
 /// For one start of a node.
 pub(super) fn disk(world: &World, index: NodeIndex) -> CacheDisk {
@@ -112,6 +118,10 @@ impl Companion for Client {
                 self.version += count;
                 CacheWish::Set { count: count as usize, version }
             }
+            190.. => {
+                self.version += 1;
+                CacheWish::Race { version: self.version - 1, wait_us: random.below(RACE_US) }
+            }
             _ => CacheWish::Get,
         };
         Deed::Cache { key: self.last, wish }
@@ -120,6 +130,10 @@ impl Companion for Client {
     async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
         let Deed::Cache { key, wish } = *deed else { unreachable!("a deed is of its role") };
         let index = key % KEY_COUNT;
+        if let CacheWish::Race { wait_us, .. } = wish {
+            let other = Client::connect(world, 0, self.node).await?;
+            return self.race(world, (session, other), (index, wish), wait_us).await;
+        }
         let (command, changes) = self.request(wish, index);
         let reply =
             session.exchange(&[command]).await.ok().and_then(|replies| replies.into_iter().next());
@@ -157,6 +171,46 @@ fn words(words: &[&str]) -> Vec<Vec<u8>> {
 }
 
 impl Client {
+    async fn race(
+        &mut self,
+        world: &World,
+        (mut session, mut other): (Session, Session),
+        (index, wish): (usize, CacheWish),
+        wait_us: u64,
+    ) -> Option<Session> {
+        let (set, changes) = self.request(wish, index);
+        let (old, new) = (self.keys[index].1, changes[0].1);
+        let writing = runtime::spawn(async move {
+            runtime::sleep(Duration::from_micros(wait_us)).await;
+            other.exchange(&[set]).await.is_ok_and(|replies| replies == [Reply::OK])
+        });
+        let keys =
+            (index..).take(RACED_COUNT).map(|index| self.key(index % KEY_COUNT).into_bytes());
+        let many = words(&["MGET"]).into_iter().chain(keys).collect();
+        let replies = session.exchange(&[many, words(&["GET", &self.key(index)])]).await;
+        let is_new = |reply: &Reply| new.is_some_and(|new| *reply == Reply::bulk(self.value(new)));
+        if let Ok([Reply::Array(many), second]) = replies.as_deref() {
+            let (first, are_new) = (&many[0], [is_new(&many[0]), is_new(second)]);
+            if are_new == [true, false] && *second != Reply::Null {
+                self.protest(world, "tells a connection of a value, and then of the one before");
+            }
+            for (reply, is_new) in [first, second].into_iter().zip(are_new) {
+                if let Reply::Bulk(bytes) = reply {
+                    self.judge(world, if is_new { new } else { old }, bytes);
+                }
+            }
+        }
+        match writing.await {
+            Some(true) => self.keys[index].1 = new,
+            Some(false) | None => self.renew(index),
+        }
+        replies.ok().map(|_| session)
+    }
+
+    fn key(&self, index: usize) -> String {
+        format!("cached:{}", self.keys[index].0)
+    }
+
     fn renew(&mut self, index: usize) {
         self.number += 1;
         self.keys[index] = (self.number, None);
@@ -169,7 +223,7 @@ impl Client {
     }
 
     fn request(&self, wish: CacheWish, index: usize) -> Request {
-        let key = |index: usize| format!("cached:{}", self.keys[index].0);
+        let key = |index: usize| self.key(index);
         match wish {
             CacheWish::Flush => {
                 (words(&["FLUSHDB"]), (0..KEY_COUNT).map(|index| (index, None)).collect())
@@ -191,6 +245,9 @@ impl Client {
                     command[0] = b"SET".to_vec();
                 }
                 (command, changes)
+            }
+            CacheWish::Race { version, .. } => {
+                self.request(CacheWish::Set { count: 1, version }, index)
             }
             CacheWish::Get => (words(&["GET", &key(index)]), Vec::new()),
         }

@@ -1,0 +1,11 @@
+about: A node comes back to a shard that it has no room for twice, and whose beginning the others still have in their logs.
+nodes: 3
+lasts: 9s
+clients: 4
+think: 100ms
+objects: [register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register, register]
+knobs: { cold_objects: 40, shard_count: 1, segment_size: 1048576, log_size_max: 35651584, memory_bytes: 65536, padding: 249500 }
+promises: { lag_max: 3s }
+faults:
+  - at: 2s
+    fault: { kill: { node: node-2, death: process, down: 3s } }
