@@ -52,8 +52,8 @@ pub enum EngineError {
     /// Acknowledged data is damaged, and `Options::serve_with_holes` is off. Nothing was changed.
     #[error(
         "acknowledged data is damaged in {count} place(s); the first: {first}. \
-         Restore the folder from a copy, replace the node, or allow `serve_with_holes` to start \
-         with what is left"
+         Restore the folder from a copy, replace the node, or, if there is no other copy, allow \
+         `serve_with_holes` to start with what is left"
     )]
     Damaged {
         /// The first place.

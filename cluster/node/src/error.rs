@@ -47,6 +47,13 @@ pub enum NodeError {
     #[error("the data directory cannot be opened")]
     Engine(#[from] EngineError),
 
+    /// Even with holes it cannot start. Keep the folder, if there is no other copy: the values are still in it.
+    #[error(
+        "what is damaged in the data directory says which cluster this is, and a start with holes cannot do without: \
+         restore the folder from a copy, or replace the node"
+    )]
+    MapLost,
+
     /// What the keyspace `cache` had on its disk can neither be used nor made void: remove its folder, which
     /// holds nothing but copies. The log has files of the same names beside it.
     #[error(

@@ -18,6 +18,7 @@ use evenkeel_runtime::net::TcpStream;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{Join, JoinReply, MetLife};
 
+use crate::birthmarks;
 use crate::bugs::{Bug, planted};
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::error::NodeError;
@@ -108,7 +109,8 @@ pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
                 let replica = founder_id(cluster.id, &config.name);
                 // All must begin with the same addresses, too; who has moved since says so through the log.
                 let map = theirs.map_or_else(|| founding_map(cluster), Ok)?;
-                return Ok(Birth { replica, founder: true, map, met: Vec::new() });
+                let met = vec![birthmarks::draw(&config.name)];
+                return Ok(Birth { replica, founder: true, map, met });
             }
             Verdict::Newcomer => break,
             Verdict::AtOdds => {
@@ -124,7 +126,24 @@ pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
             }
         }
     }
+    check_name(config).await?;
     join(config, &others).await
+}
+
+/// A configuration that was copied from another node may still have its name. To take that node's place would end it.
+async fn check_name(config: &NodeConfig) -> Result<(), NodeError> {
+    let name = &config.name;
+    let Some(own) = config.cluster.member(name) else { return Ok(()) };
+    let answer = ask(config, own.peer_address, ReplicaId(0)).await;
+    // Who answers names itself last; this node, which has no life yet, names nobody.
+    if answer.is_some_and(|answer| answer.met.last().is_some_and(|life| life.name == *name)) {
+        let problem = format!(
+            "another process runs as `{name}` at {}: give this one a `node.name` of its own, or stop that one",
+            own.peer_address
+        );
+        return Err(NodeError::Config { problem });
+    }
+    Ok(())
 }
 
 /// Becomes a node of a cluster that runs, as a replica that never was.

@@ -25,6 +25,9 @@ use crate::state::State;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most connections from peers at a time; more than this is not a cluster of ours.
 const CONNECTION_COUNT_MAX: usize = 256;
+const NOT_READY: &str = "this node is not ready for it yet";
+/// Of nodes of another founding the log tells once in so many microseconds: they dial ten times a second.
+const STRANGERS_TOLD_US: u64 = 10_000_000;
 /// New memory for reads, in bytes, and the room that a read has at least.
 const READ_BYTES: usize = 64 * 1024;
 const READ_BYTES_MIN: usize = 8 * 1024;
@@ -85,6 +88,8 @@ pub(crate) struct Door {
     newest: RefCell<BTreeMap<ReplicaId, u64>>,
     /// Counts the changes of both: a connection that was found good stays so until the next one.
     news: Cell<u64>,
+    /// Until then the log is silent on nodes of another founding, by this node's monotonic clock.
+    silent_until_us: Cell<u64>,
 }
 
 impl Door {
@@ -97,7 +102,29 @@ impl Door {
             unmet: RefCell::default(),
             newest: RefCell::default(),
             news: Cell::default(),
+            silent_until_us: Cell::default(),
         }
+    }
+
+    /// A node that has a life greets by a new connection.
+    fn admit(&self, hello: &Hello, connection: u64) -> Result<(), String> {
+        let Phase::Running(node) = &*self.phase.borrow() else { return Err(NOT_READY.to_string()) };
+        if node.is_of_another_founding(hello) {
+            let now_us = runtime::clock::monotonic_us();
+            if self.silent_until_us.get() <= now_us {
+                self.silent_until_us.set(now_us + STRANGERS_TOLD_US);
+                tracing::error!(
+                    name = hello.name,
+                    "refused a node of another founding of this cluster: all nodes were once started on empty \
+                     folders, and now some run on those and some on the older ones; start all on the same \
+                     (`node.dir`)"
+                );
+            }
+            return Err("it belongs to another founding of this cluster".to_string());
+        }
+        node.peers.met(hello);
+        self.hears(ReplicaId(hello.node), connection);
+        Ok(())
     }
 
     /// A replica speaks by this connection, and by no older one.
@@ -167,11 +194,8 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
     };
     check_hello(&hello, &door.me)?;
     let from = ReplicaId(hello.node);
-    if let (Phase::Running(node), true) = (&*door.phase.borrow(), hello.node != 0) {
-        node.peers.met(&hello);
-    }
     if hello.node != 0 {
-        door.hears(from, number);
+        door.admit(&hello, number)?;
     }
     let (mut met, mut requests) = (false, Requests::new());
     let (mut link, mut known) = (None::<Rc<Link>>, None);
@@ -190,7 +214,9 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
             continue;
         }
         let phase = door.phase.borrow().clone();
-        if let (Phase::Running(node), false) = (&phase, met) {
+        let meets =
+            if let (Phase::Running(node), false) = (&phase, met) { Some(node) } else { None };
+        if let Some(node) = meets {
             node.meet(&hello.name, from).await;
             met = true;
         }
@@ -199,6 +225,7 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
             return Err("it speaks for a life that nobody has met and that is over".to_string());
         }
         known = news;
+        meets.inspect(|node| node.note_birthmark(&hello));
         match (frame, phase) {
             (Frame::Join(join), Phase::Running(node)) => {
                 let reply = node.answer_join(&join);
@@ -218,7 +245,7 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
                 node.receive(from, &hello.name, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => {
-                return Err("this node is not ready for it yet".to_string());
+                return Err(NOT_READY.to_string());
             }
         }
     }

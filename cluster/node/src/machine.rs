@@ -42,6 +42,8 @@ pub(crate) struct Machine {
     pub(crate) given_up: Slot,
     /// Where a leader last began.
     pub(crate) opened: Slot,
+    /// Only while a log with holes is replayed: the last slot that it lacks. See `salvage`.
+    pub(crate) lost: Slot,
 }
 
 /// What became of an entry.
@@ -112,12 +114,18 @@ impl Machine {
             Seen::New => (),
             Seen::Applied(_) if planted(Bug::RepeatedWriteApplied) => (),
             Seen::Applied(reply) => return Some(Outcome::Repeated(reply.into())),
+            Seen::NoSession if write.session.session <= self.lost.0 => {
+                self.sessions.open(write.session.session);
+            }
             Seen::NoSession => return Some(Outcome::NoSession),
         }
         let holds = |(key, wanted): (&[u8], u64)| match wanted & ABSENT {
             0 => version_of(store, key, self.time_ms) == wanted,
             _ => token_of(store, &self.vanished, key, self.time_ms) == wanted,
         };
+        // What was lost may have made it so.
+        let may_hold = |(key, _): (&[u8], u64)| version_of(store, key, self.time_ms) < self.lost.0;
+        let holds = |condition| holds(condition) || may_hold(condition);
         let is_sound = write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
         if !is_sound || self.is_ghost(write.evaluated_in) {
             return Some(Outcome::ConditionFailed);
@@ -200,6 +208,7 @@ impl Machine {
             digest,
             given_up,
             opened,
+            lost: Slot(0),
         })
     }
 }

@@ -18,13 +18,16 @@ use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::flash::Flash;
 use evenkeel_engine::store::{Store, StoreOptions, Tier};
-use evenkeel_engine::{Engine, EngineError, Identity, Piece, ReadTicket, ScanTicket, Sequence};
+use evenkeel_engine::{
+    DamagedRange, Engine, EngineError, Identity, Piece, ReadTicket, ScanTicket, Sequence,
+};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::admission::Queue;
 use crate::backup::Backup;
+use crate::birthmarks;
 use crate::bugs::{Bug, planted};
 use crate::checkpoint::track_changes;
 use crate::config::{CacheDisk, NodeConfig};
@@ -45,6 +48,7 @@ use crate::origin::Origin;
 use crate::overflow::Overflow;
 use crate::peers::{Introduction, Peers};
 use crate::recovery::{RecoveredGroup, Recovery};
+use crate::salvage;
 use crate::scrub::Scrub;
 use crate::snapshot::{Inbound, Outbound};
 use crate::state::{self, State};
@@ -140,6 +144,8 @@ struct Foundation {
     met: Vec<(String, ReplicaId)>,
     recovered: BTreeMap<u32, RecoveredGroup>,
     page_segments: BTreeSet<u32>,
+    /// Where the log has holes.
+    damaged: Vec<DamagedRange>,
 }
 
 impl Node {
@@ -184,13 +190,14 @@ impl Node {
         let areas = disk.areas().map_err(|source| NodeError::Config {
             problem: format!("the data directory cannot be listed: {source}"),
         })?;
-        let foundation = if areas.is_empty() {
+        let mut foundation = if areas.is_empty() {
             let founding = founding_map(&config.cluster)?.encode().into();
             *door.phase.borrow_mut() = Phase::Forming(founding);
             found(&config, disk, be_born(&config).await?).await?
         } else {
             recover(&config, disk, &mut store).await?
         };
+        let damaged = std::mem::take(&mut foundation.damaged);
         let node = assemble(config, foundation, store);
         if node.engine.borrow().room() != u64::MAX {
             // Before all keys are there, nobody knows what may still be written.
@@ -206,6 +213,9 @@ impl Node {
         }
         *door.phase.borrow_mut() = Phase::Running(Rc::clone(&node));
         node.run();
+        if !damaged.is_empty() {
+            node.leave_holes_behind(&damaged).await;
+        }
         Ok(node)
     }
 
@@ -289,7 +299,18 @@ async fn found(
         std::future::poll_fn(|context| engine.poll(context, &mut events)).await?;
     }
     let (recovered, page_segments, genesis) = (BTreeMap::new(), BTreeSet::new(), map.clone());
-    Ok(Foundation { engine, replica, founder, genesis, map, met, recovered, page_segments })
+    let damaged = Vec::new();
+    Ok(Foundation {
+        engine,
+        replica,
+        founder,
+        genesis,
+        map,
+        met,
+        recovered,
+        page_segments,
+        damaged,
+    })
 }
 
 /// Takes up a life where the disk left it.
@@ -324,11 +345,26 @@ async fn recover(
         "the log has been read"
     );
     let replica = ReplicaId(opened.identity.node);
+    let damaged = opened.damaged;
+    if !damaged.is_empty() {
+        salvage::take_stock(&mut recovery, &damaged);
+    }
     let Recovery { groups: recovered, genesis, map, met, page_segments, .. } = recovery;
     // It comes with the first records of every log; without it the node died before it was born.
-    let (founder, genesis) = genesis.ok_or_else(abandoned)?;
+    let unborn = || if damaged.is_empty() { abandoned() } else { NodeError::MapLost };
+    let (founder, genesis) = genesis.ok_or_else(unborn)?;
     let map = map.unwrap_or_else(|| genesis.clone());
-    Ok(Foundation { engine, replica, founder, genesis, map, met, recovered, page_segments })
+    Ok(Foundation {
+        engine,
+        replica,
+        founder,
+        genesis,
+        map,
+        met,
+        recovered,
+        page_segments,
+        damaged,
+    })
 }
 
 fn abandoned() -> NodeError {
@@ -377,8 +413,9 @@ fn peers(config: &NodeConfig, replica: ReplicaId, map: &PlacementMap) -> Rc<Peer
 }
 
 fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node> {
-    let Foundation { engine, replica, founder, genesis, map, met, recovered, page_segments } =
-        foundation;
+    let Foundation {
+        engine, replica, founder, genesis, map, met, recovered, page_segments, ..
+    } = foundation;
     let mut sleeping = recovered;
     let group_count = config.cluster.shard_count + 1;
     let mut groups = Vec::new();
@@ -394,6 +431,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         groups.push(RefCell::new(group));
     }
     let peers = peers(&config, replica, &map);
+    peers.birthmarks.replace(birthmarks::among(&met));
     let origins = groups.iter().map(|_| Origin::default()).collect();
     let cache = cache(&config);
     Rc::new(Node {

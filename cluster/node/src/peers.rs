@@ -21,7 +21,7 @@ use evenkeel_core::placement::{NodeInfo, PlacementMap};
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{self as runtime, Either};
 use evenkeel_wire::peer::consensus::{ConsensusBatch, Envelope};
-use evenkeel_wire::peer::messages::{Hello, MapReply};
+use evenkeel_wire::peer::messages::{Hello, MapReply, MetLife};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
@@ -116,6 +116,8 @@ pub(crate) struct Peers {
     links: RefCell<Vec<Rc<Link>>>,
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
     pub(crate) map_epoch: Cell<u64>,
+    /// Those that this node knows: who is dialled is told.
+    pub(crate) birthmarks: RefCell<Vec<MetLife>>,
     /// The map, encoded: who is dialled gets it first.
     map: RefCell<Bytes>,
     /// Empty: memory for the next frame of consensus messages, of any link.
@@ -207,6 +209,7 @@ impl Introduction {
             peer_address: String::new(),
             age_us: runtime::clock::monotonic_us(),
             hears_nothing: false,
+            birthmarks: Vec::new(),
         }
     }
 }
@@ -226,6 +229,7 @@ impl Peers {
             links: RefCell::new(links.collect()),
             by_replica: RefCell::default(),
             map_epoch: Cell::new(0),
+            birthmarks: RefCell::default(),
             map: RefCell::default(),
             envelopes: Cell::default(),
             started: Cell::new(false),
@@ -328,13 +332,13 @@ impl Peers {
     }
 
     /// What a connection to this member says first.
-    fn hello(&self, to: &str) -> Frame {
+    fn hello(&self, to: &str) -> Hello {
         let mut hello = self.me.hello(to, self.map_epoch.get());
         if self.has_moved.get() {
             hello.peer_address = self.address.to_string();
         }
         hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_heard());
-        Frame::Hello(hello)
+        hello
     }
 
     /// A member has introduced itself.
@@ -454,7 +458,8 @@ async fn until_refused(reader: &mut TcpReader) {
 /// Writes what there is to say until the connection breaks or seems half open.
 async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::io::Result<()> {
     let mut bytes = BytesMut::new();
-    encode(&peers.hello(&link.name), &mut bytes);
+    let birthmarks = peers.birthmarks.borrow().clone();
+    encode(&Frame::Hello(Hello { birthmarks, ..peers.hello(&link.name) }), &mut bytes);
     let (epoch, placement) = (peers.map_epoch.get(), peers.map.borrow().clone());
     encode(&Frame::MapReply(MapReply { epoch, placement }), &mut bytes);
     let since = link.dialled_us.get();
@@ -478,7 +483,7 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
         fill(peers, link, &mut bytes);
         if QUIET_BEATS_MAX <= link.quiet_beats.get() && bytes.is_empty() {
             // Who has nothing to say, votes nowhere for instance, is there nevertheless.
-            encode(&peers.hello(&link.name), &mut bytes);
+            encode(&Frame::Hello(peers.hello(&link.name)), &mut bytes);
         }
     }
 }

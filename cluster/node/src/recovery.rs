@@ -93,6 +93,8 @@ pub(crate) struct RecoveredGroup {
     /// Items of a snapshot that is still arriving.
     items: Arrivals,
     items_of: u64,
+    /// See `pass_holes`.
+    passes_holes: bool,
 }
 
 impl<'a> Recovery<'a> {
@@ -122,6 +124,12 @@ impl<'a> Recovery<'a> {
     pub(crate) fn other_shard_count(&self) -> Option<usize> {
         let count = self.map.as_ref()?.shards().len();
         (count != self.shard_count as usize).then_some(count)
+    }
+
+    /// Those of which a checkpoint should have said something, and did not.
+    pub(crate) fn shards_without_checkpoint(&self) -> impl Iterator<Item = u32> {
+        let lacking = self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.begun);
+        lacking.filter_map(|(number, _)| number.checked_sub(1))
     }
 
     fn entry(&mut self, record: &Record<'_>, location: Location) -> Option<()> {
@@ -333,6 +341,13 @@ impl RecoveredGroup {
         Ok(applied.all(|outcome| outcome.is_some()))
     }
 
+    /// The log has holes, and this replica is the only one: all that it has is chosen, and what it lacks nobody has.
+    pub(crate) fn pass_holes(&mut self) {
+        self.sort_in();
+        self.commit = self.entries.keys().copied().fold(self.commit, Slot::max);
+        self.passes_holes = true;
+    }
+
     /// Of two entries of one slot, the later one counts.
     fn sort_in(&mut self) {
         self.entries.extend(std::mem::take(&mut self.unsorted));
@@ -341,6 +356,13 @@ impl RecoveredGroup {
     /// Applies the next entry, if it is there and known to be chosen.
     fn apply_next(&mut self, store: &mut Store, history_count: usize) -> Option<Outcome> {
         self.sort_in();
+        if self.passes_holes
+            && let Some((&next, _)) = self.entries.range(self.machine.applied.next()..).next()
+            && next != self.machine.applied.next()
+        {
+            (self.machine.applied, self.machine.lost) = (next.previous(), next.previous());
+            (self.entries, self.applied_bytes) = (self.entries.split_off(&next), 0);
+        }
         let slot = self.machine.applied.next();
         let (_, payload, location) = self.entries.get(&slot).filter(|_| slot <= self.commit)?;
         self.history.push(slot, *location, history_count, None);
@@ -384,7 +406,7 @@ impl RecoveredGroup {
         let snapshot = SnapshotMark { slot: mark, configuration };
         let hard_state = HardState { promised: self.promised };
         let recovered = Recovered { hard_state, snapshot, entries, commit: applied };
-        (recovered, self.machine, locations)
+        (recovered, Machine { lost: Slot(0), ..self.machine }, locations)
     }
 }
 

@@ -117,6 +117,7 @@ impl Sender {
             peer_address: String::new(),
             age_us: 0,
             hears_nothing: false,
+            birthmarks: Vec::new(),
         };
         sender.say(&Frame::Hello(hello)).await;
         let slot = 1_000_000;

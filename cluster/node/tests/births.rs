@@ -104,6 +104,7 @@ impl Talk {
             peer_address: String::new(),
             age_us: 0,
             hears_nothing: false,
+            birthmarks: Vec::new(),
         }))
         .await;
         talk

@@ -57,10 +57,7 @@ fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
     let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 2));
     let peers = Rc::new(Peers::new(me, address, Vec::new()));
-    let said = || match peers.hello("other") {
-        Frame::Hello(hello) => hello.peer_address,
-        frame => panic!("a greeting, not {frame:?}"),
-    };
+    let said = || peers.hello("other").peer_address;
     let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
     peers.update(&map);
     assert_eq!(said(), "127.0.0.1:2");

@@ -43,6 +43,10 @@ pub struct Hello {
     /// It has heard nothing of the receiver for a while: what that sends does not arrive.
     #[prost(bool, tag = "33")]
     pub hears_nothing: bool,
+    /// What founders drew when they were born, in place of their identities, as far as the speaker knows: they tell one
+    /// founding of a cluster from another. Only in the first greeting of a connection.
+    #[prost(message, repeated, tag = "34")]
+    pub birthmarks: Vec<MetLife>,
 }
 
 /// Work for a group's leader: commands, or one of `versions_of`, `open_session`, `placement`, `transfer`,

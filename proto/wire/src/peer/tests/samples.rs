@@ -175,6 +175,7 @@ fn others() -> Vec<Message> {
             peer_address: "h:1".into(),
             age_us: 4,
             hears_nothing: true,
+            birthmarks: vec![MetLife { name: "one".into(), replica: 5 }],
         }),
         Message::MapRequest(MapRequest { epoch: 3 }),
         Message::MapReply(MapReply { epoch: 4, placement: BYTES }),

@@ -1,0 +1,43 @@
+//! A start with what is left of a damaged log, where the operator has allowed it (`serve_with_holes`).
+//!
+//! **Invariant.** A node that is alone loses what was in the damaged places, and nothing that came behind them; and
+//! before it serves, a checkpoint has left those places behind, so that the next start is an ordinary one.
+
+use std::rc::Rc;
+
+use evenkeel_engine::DamagedRange;
+
+use crate::node::Node;
+use crate::recovery::Recovery;
+
+/// Says what is lost, and sees to it that no more is.
+pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
+    for range in damaged {
+        tracing::error!("acknowledged data is lost (`serve_with_holes`): {range}");
+        let is_sound = |offset: u32| u64::from(offset) != range.offset;
+        recovery.store.replace_pages(range.segment, |page| is_sound(page.offset));
+    }
+    for shard in recovery.shards_without_checkpoint() {
+        tracing::error!(
+            shard,
+            "what said where this shard's keys are is lost, and all of them with it"
+        );
+    }
+    if recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1) {
+        recovery.groups.values_mut().for_each(|group| group.pass_holes());
+    } else {
+        tracing::error!(
+            "this node has lost data, and others take it for whole: it may answer wrongly and hand that on; as soon \
+             as all shards have leaders, stop it, empty its folder and start it again"
+        );
+    }
+}
+
+impl Node {
+    /// Ends when a restart would not come to the damage any more.
+    pub(crate) async fn leave_holes_behind(self: &Rc<Node>, damaged: &[DamagedRange]) {
+        damaged.iter().for_each(|range| self.engine.borrow_mut().pass_by(range.segment));
+        self.scrub.has_moved.set(true);
+        self.keep_what_moved().await;
+    }
+}
