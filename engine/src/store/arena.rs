@@ -484,10 +484,19 @@ pub(super) fn taken_by(size: usize) -> usize {
     if SHARED_ITEM_BYTES_MAX < size { rounded(size) } else { size }
 }
 
-/// What an allocation takes: there are four sizes between two powers of two (mimalloc, as jemalloc). A value of 8 KiB,
-/// with its key, takes ten.
+/// What an allocation takes, with mimalloc 3. There are four sizes between two powers of two, and those of one size share
+/// a page, with what is left at its end: a value of 8 KiB, with its key, is one of six in 64. The largest have pages of
+/// their own, and a slice more.
 fn rounded(size: usize) -> usize {
-    size.next_multiple_of(1 << size.max(4).ilog2() >> 2)
+    const SLICE: usize = 64 << 10;
+    let class = size.max(1).next_multiple_of(1 << size.max(4).ilog2() >> 2);
+    let page = match class >> 10 {
+        ..=10 => SLICE,
+        11..=80 => 8 * SLICE,
+        81..=512 => 64 * SLICE,
+        _ => return size.next_multiple_of(SLICE) + SLICE,
+    };
+    page / (page / class)
 }
 
 fn join(number: u32, offset: usize) -> Place {

@@ -97,7 +97,7 @@ fn a_renewed_item_is_the_youngest_and_keeps_its_bytes() {
 #[test]
 fn a_large_item_counts_what_it_is_rounded_up_to() {
     let mut arena = Arena::new(Tier::MemoryOnly);
-    for (size, taken) in [(8_192, 10_240), (65_536, 81_920), (1_000_000, 1 << 20)] {
+    for (size, taken) in [(8_192, 10_922), (65_536, 87_381), (1_000_000, 17 << 16)] {
         let place = push(&mut arena, Queue::Main, b"key", size);
         assert_eq!(arena.bytes(Queue::Main), taken);
         arena.kill(place);
