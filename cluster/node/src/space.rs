@@ -26,6 +26,8 @@ use crate::views::Write;
 const PAUSE: Duration = Duration::from_millis(50);
 /// The same while looking gives nothing.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The same while nothing is written, and nobody is refused: else a full log would wear its disk out for nothing.
+const IDLE_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// How long is waited for others before looking again.
 pub(crate) const WAIT: Duration = Duration::from_millis(5);
 /// So often is it looked whether what was emptied is free at last.
@@ -41,8 +43,8 @@ impl Node {
         loop {
             match std::mem::take(&mut has_cycled) {
                 // All of the pause: in a full log that is when clients have room to write.
-                true => runtime::sleep(pause).await,
-                false => runtime::next_beat(pause).await,
+                true => self.pause_while_idle(pause).await,
+                false => runtime::next_beat(pause.min(PAUSE_MAX)).await,
             }
             self.wait_for_pins().await;
             if self.stopping.get() {
@@ -84,9 +86,26 @@ impl Node {
             if is_in_vain && makes_way {
                 self.crowding.note_futile();
             }
-            pause = if is_in_vain && is_short { PAUSE_MAX.min(2 * pause) } else { PAUSE };
+            pause = if is_in_vain && is_short { IDLE_PAUSE_MAX.min(2 * pause) } else { PAUSE };
             has_cycled = true;
             self.note_cycle("has ended", &[]);
+        }
+    }
+
+    /// Waits for so long; for no more than `PAUSE_MAX` once anything has happened that a cycle might help with.
+    async fn pause_while_idle(&self, mut pause: Duration) {
+        let state = || {
+            let wishes = (
+                self.scrub.wants_checkpoint.get(),
+                self.crowding.is_making_way(),
+                self.stopping.get(),
+            );
+            (self.engine.borrow().durable(), self.metrics.full_refusals.get(), wishes)
+        };
+        let before = state();
+        while !pause.is_zero() && state() == before {
+            runtime::sleep(pause.min(PAUSE_MAX)).await;
+            pause = pause.saturating_sub(PAUSE_MAX);
         }
     }
 

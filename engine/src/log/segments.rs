@@ -110,9 +110,12 @@ impl Segments {
         size_new: u64,
         size_max: u64,
     ) -> Segments {
+        let bytes = sizes.values().sum();
+        // A free file counts as room. One of another size is removed and made anew: the limit must allow for that.
+        let has_odd = size_max != 0 && sizes.values().any(|size| *size != size_new);
         Segments {
             frontier: incarnations.keys().next_back().copied().unwrap_or(0),
-            bytes: sizes.values().sum(),
+            bytes,
             claimed_bytes: incarnations.keys().filter_map(|segment| sizes.get(segment)).sum(),
             unmade: incarnations
                 .keys()
@@ -126,7 +129,7 @@ impl Segments {
             free: BTreeMap::new(),
             size_new,
             size_max,
-            size_limit: size_max,
+            size_limit: if has_odd { size_max.max(bytes) } else { size_max },
             owed: 0,
             making: None,
             removing: None,

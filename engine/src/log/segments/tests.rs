@@ -210,3 +210,17 @@ fn nothing_is_granted_on_a_disk_that_is_known_to_be_full() {
     segments.release(5);
     assert_eq!((rest(&mut segments), segments.may_exceed_limit()), (String::new(), true));
 }
+
+/// Goal: a segment that was claimed is made. Method: a log with larger files than are wanted now, five of them spare, and a
+/// new limit that the others reach by themselves.
+#[test]
+fn a_lowered_limit_leaves_room_for_what_it_has_promised() {
+    let sizes = (1..=15).map(|segment| (segment, 16 * SIZE)).collect();
+    let claimed = (1..=10).map(|segment| (segment, 7)).collect();
+    let mut segments = Segments::new(sizes, claimed, SIZE, 160 * SIZE);
+    segments.give_up_odd();
+    segments.exceed_limit(0);
+    let segment = segments.claim(8).unwrap();
+    let asked = rest(&mut segments);
+    assert!(asked.contains(&format!("make {segment}")), "{asked}");
+}
