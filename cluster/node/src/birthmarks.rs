@@ -26,6 +26,11 @@ pub(crate) fn draw(name: &str) -> (String, ReplicaId) {
     (format!("{PREFIX}{name}"), ReplicaId(runtime::random_u64()))
 }
 
+/// Whether what is kept as a life of this name is one.
+pub(crate) fn is_one(name: &str) -> bool {
+    name.starts_with(PREFIX)
+}
+
 /// Those among these lives, as a greeting has them.
 pub(crate) fn among(met: &[(String, ReplicaId)]) -> Vec<MetLife> {
     let mark = |(name, mark): &(String, ReplicaId)| {

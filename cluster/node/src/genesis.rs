@@ -154,8 +154,12 @@ async fn join(config: &NodeConfig, others: &[SocketAddr]) -> Result<Birth, NodeE
     loop {
         for address in others {
             let Some(reply) = ask(config, *address, replica).await else { continue };
-            for MetLife { name, replica } in reply.met {
-                let life = (name, ReplicaId(replica));
+            // Who answers may be of another founding: birthmarks count only from who lets this node in.
+            let lives =
+                reply.met.into_iter().map(|MetLife { name, replica }| (name, ReplicaId(replica)));
+            let (marks, lives): (Vec<_>, Vec<_>) =
+                lives.partition(|(name, _)| birthmarks::is_one(name));
+            for life in lives {
                 if !met.contains(&life) {
                     met.push(life);
                 }
@@ -177,6 +181,7 @@ async fn join(config: &NodeConfig, others: &[SocketAddr]) -> Result<Birth, NodeE
             }
             if map.node(replica).is_some() {
                 met.retain(|(name, _)| *name != config.name);
+                met.extend(marks);
                 return Ok(Birth { replica, founder: false, map, met });
             }
             if is_strange(&map, &config.name) {

@@ -14,6 +14,7 @@ use evenkeel_wire::peer::messages::{Forward, Hello, JoinReply, MapReply, MapRequ
 use evenkeel_wire::peer::{self, Message as Frame};
 
 use crate::codec;
+use crate::copies::Lengths;
 use crate::genesis::MET;
 use crate::group::PLACEMENT_GROUP;
 use crate::node::Node;
@@ -26,8 +27,12 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most connections from peers at a time; more than this is not a cluster of ours.
 const CONNECTION_COUNT_MAX: usize = 256;
 const NOT_READY: &str = "this node is not ready for it yet";
-/// Of nodes of another founding the log tells once in so many microseconds: they dial ten times a second.
-const STRANGERS_TOLD_US: u64 = 10_000_000;
+const ANOTHER_FOUNDING: &str = "it is of another founding of this cluster: all nodes were once started on empty folders, \
+    and now some run on those and some on the older ones; start all on the same (`node.dir`)";
+const EARLIER_COPY: &str = "its log has less than it had, as an earlier copy of its folder would: it has forgotten what \
+    it vouched for; start it on its own folder, or on an empty one";
+/// Of such nodes the log tells once in so many microseconds: they dial ten times a second.
+const REFUSALS_TOLD_US: u64 = 10_000_000;
 /// New memory for reads, in bytes, and the room that a read has at least.
 const READ_BYTES: usize = 64 * 1024;
 const READ_BYTES_MIN: usize = 8 * 1024;
@@ -88,7 +93,8 @@ pub(crate) struct Door {
     newest: RefCell<BTreeMap<ReplicaId, u64>>,
     /// Counts the changes of both: a connection that was found good stays so until the next one.
     news: Cell<u64>,
-    /// Until then the log is silent on nodes of another founding, by this node's monotonic clock.
+    lengths: Lengths,
+    /// Until then the log is silent on nodes that are refused, by this node's monotonic clock.
     silent_until_us: Cell<u64>,
 }
 
@@ -102,6 +108,7 @@ impl Door {
             unmet: RefCell::default(),
             newest: RefCell::default(),
             news: Cell::default(),
+            lengths: Lengths::default(),
             silent_until_us: Cell::default(),
         }
     }
@@ -110,21 +117,24 @@ impl Door {
     fn admit(&self, hello: &Hello, connection: u64) -> Result<(), String> {
         let Phase::Running(node) = &*self.phase.borrow() else { return Err(NOT_READY.to_string()) };
         if node.is_of_another_founding(hello) {
-            let now_us = runtime::clock::monotonic_us();
-            if self.silent_until_us.get() <= now_us {
-                self.silent_until_us.set(now_us + STRANGERS_TOLD_US);
-                tracing::error!(
-                    name = hello.name,
-                    "refused a node of another founding of this cluster: all nodes were once started on empty \
-                     folders, and now some run on those and some on the older ones; start all on the same \
-                     (`node.dir`)"
-                );
-            }
-            return Err("it belongs to another founding of this cluster".to_string());
+            return Err(self.refuse(hello, ANOTHER_FOUNDING));
+        }
+        if self.lengths.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
+            return Err(self.refuse(hello, EARLIER_COPY));
         }
         node.peers.met(hello);
         self.hears(ReplicaId(hello.node), connection);
         Ok(())
+    }
+
+    /// Somebody has to see to it.
+    fn refuse(&self, hello: &Hello, why: &str) -> String {
+        let now_us = runtime::clock::monotonic_us();
+        if self.silent_until_us.get() <= now_us {
+            self.silent_until_us.set(now_us + REFUSALS_TOLD_US);
+            tracing::error!(name = hello.name, "refused a node: {why}");
+        }
+        why.to_string()
     }
 
     /// A replica speaks by this connection, and by no older one.
@@ -242,12 +252,21 @@ async fn serve(door: &Door, stream: TcpStream, number: u64) -> Result<(), String
             (frame, Phase::Running(node)) => {
                 link = link.or_else(|| node.peers.link(&hello.name));
                 link.iter().for_each(|link| link.heard());
+                door.lengths.hear(from, number, durable_in(&frame));
                 node.receive(from, &hello.name, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => {
                 return Err(NOT_READY.to_string());
             }
         }
+    }
+}
+
+fn durable_in(frame: &Frame) -> u64 {
+    match frame {
+        Frame::Hello(hello) => hello.durable,
+        Frame::Consensus(batch) => batch.durable,
+        _ => 0,
     }
 }
 

@@ -16,6 +16,7 @@ mod clock;
 mod codec;
 pub mod command;
 pub mod config;
+mod copies;
 mod crowding;
 mod cut;
 mod driver;

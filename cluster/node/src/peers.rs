@@ -118,6 +118,8 @@ pub(crate) struct Peers {
     pub(crate) map_epoch: Cell<u64>,
     /// Those that this node knows: who is dialled is told.
     pub(crate) birthmarks: RefCell<Vec<MetLife>>,
+    /// How far this node's log is durable: see `copies`.
+    pub(crate) durable: Cell<u64>,
     /// The map, encoded: who is dialled gets it first.
     map: RefCell<Bytes>,
     /// Empty: memory for the next frame of consensus messages, of any link.
@@ -210,6 +212,7 @@ impl Introduction {
             age_us: runtime::clock::monotonic_us(),
             hears_nothing: false,
             birthmarks: Vec::new(),
+            durable: 0,
         }
     }
 }
@@ -230,6 +233,7 @@ impl Peers {
             by_replica: RefCell::default(),
             map_epoch: Cell::new(0),
             birthmarks: RefCell::default(),
+            durable: Cell::new(0),
             map: RefCell::default(),
             envelopes: Cell::default(),
             started: Cell::new(false),
@@ -338,7 +342,7 @@ impl Peers {
             hello.peer_address = self.address.to_string();
         }
         hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_heard());
-        hello
+        Hello { durable: self.durable.get(), ..hello }
     }
 
     /// A member has introduced itself.
@@ -533,7 +537,8 @@ fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mu
         let messages = std::mem::take(batch);
         let map_epoch = peers.map_epoch.get();
         let sent_us = link.clock_to_tell();
-        let frame = Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us });
+        let durable = if sent_us == 0 { 0 } else { peers.durable.get() };
+        let frame = Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us, durable });
         encode(&frame, bytes);
         if let Frame::Consensus(ConsensusBatch { mut messages, .. }) = frame {
             messages.clear();

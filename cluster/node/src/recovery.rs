@@ -341,6 +341,14 @@ impl RecoveredGroup {
         Ok(applied.all(|outcome| outcome.is_some()))
     }
 
+    /// Whether the last entry that names voters names several.
+    pub(crate) fn has_other_voters(&mut self) -> bool {
+        self.sort_in();
+        let mut named =
+            self.entries.values().filter_map(|(_, payload, _)| entry::voters_in(payload));
+        named.next_back().is_some_and(|named| 1 < named.voters.len())
+    }
+
     /// The log has holes, and this replica is the only one: all that it has is chosen, and what it lacks nobody has.
     pub(crate) fn pass_holes(&mut self) {
         self.sort_in();

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use evenkeel_engine::DamagedRange;
 
 use crate::node::Node;
-use crate::recovery::Recovery;
+use crate::recovery::{RecoveredGroup, Recovery};
 
 /// Says what is lost, and sees to it that no more is.
 pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
@@ -23,8 +23,10 @@ pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) 
             "what said where this shard's keys are is lost, and all of them with it"
         );
     }
-    if recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1) {
-        recovery.groups.values_mut().for_each(|group| group.pass_holes());
+    // The map is as it was before the first hole: what lies behind that may know of others.
+    let was_alone = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);
+    if was_alone && !recovery.groups.values_mut().any(RecoveredGroup::has_other_voters) {
+        recovery.groups.values_mut().for_each(RecoveredGroup::pass_holes);
     } else {
         tracing::error!(
             "this node has lost data, and others take it for whole: it may answer wrongly and hand that on; as soon \

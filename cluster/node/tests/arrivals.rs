@@ -118,6 +118,7 @@ impl Sender {
             age_us: 0,
             hears_nothing: false,
             birthmarks: Vec::new(),
+            durable: 0,
         };
         sender.say(&Frame::Hello(hello)).await;
         let slot = 1_000_000;

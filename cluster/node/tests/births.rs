@@ -105,6 +105,7 @@ impl Talk {
             age_us: 0,
             hears_nothing: false,
             birthmarks: Vec::new(),
+            durable: 0,
         }))
         .await;
         talk

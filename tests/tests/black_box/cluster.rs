@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -44,9 +44,20 @@ impl Cluster {
 
     /// As `start_with`, on these ports.
     pub(crate) fn start_on(port: u16, dir: &Path, nodes: u16, arguments: &[&str]) -> Cluster {
+        Cluster::start_by(command(), port, dir, nodes, arguments)
+    }
+
+    /// As `start_on`, by a command that may have an environment of its own.
+    pub(crate) fn start_by(
+        mut command: Command,
+        port: u16,
+        dir: &Path,
+        nodes: u16,
+        arguments: &[&str],
+    ) -> Cluster {
         // A test that failed with a cluster has nothing left that could hurt the next one.
         let machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut process = command()
+        let mut process = command
             .arg("up")
             .args(["--nodes", &nodes.to_string(), "--port", &port.to_string()])
             .arg("--dir")

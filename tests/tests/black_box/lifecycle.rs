@@ -226,3 +226,23 @@ fn each_node_logs_into_its_own_folder() {
         }
     }
 }
+
+/// Goal: under `up` as under `serve`, the command line goes before the environment. Method: one variable that `--set`
+/// overrides, one that `up` does, and one that counts.
+#[test]
+fn up_puts_its_settings_on_top_of_the_environment() {
+    let folder = Folder::new();
+    let variables = [
+        ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", "77 MiB"),
+        ("EVENKEEL_NODE_NAME", "another"),
+        ("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "99 MiB"),
+    ];
+    let mut command = command();
+    command.envs(variables);
+    let settings = ["--set", "keyspaces.cache.memory_max=88 MiB"];
+    let cluster = Cluster::start_by(command, free_ports(1), &folder.path, 1, &settings);
+    let Answer::Bulk(info) = cluster.connect(1).ask("INFO all") else { panic!("a text") };
+    let has = |mib: u64| String::from_utf8_lossy(&info).contains(&(mib << 20).to_string());
+    assert_eq!([77, 88, 99].map(has), [false, true, true]);
+    assert_eq!(cluster.stop().code(), Some(0));
+}

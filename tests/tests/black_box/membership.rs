@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use crate::binary::{Folder, Said, command, run, signal};
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::crash::{Load, check_ledger};
-use crate::resp::Resp;
+use crate::resp::{Answer, Resp};
 
 /// Goal: a node joins, takes votes, and a dead one leaves, and no acknowledged write is lost; the one
 /// that was removed ends by itself when it comes back, and may join again as a new one.
@@ -120,4 +121,47 @@ fn said_in(log: &Path, words: &str) -> bool {
 fn succeeds(said: &Said) -> String {
     assert_eq!(said.code, Some(0), "{}", said.err);
     String::from_utf8_lossy(&said.out).into_owned()
+}
+
+/// Goal: a node that is started on an earlier copy of its folder does not vote, and the others say why. Method: a copy,
+/// writes, and the copy in the folder's place; then the folder itself again.
+#[test]
+fn an_earlier_copy_of_a_folder_is_refused() {
+    let folder = Folder::new();
+    let cluster = Cluster::start(&folder.path, 3);
+    let own = folder.path.join("node-3");
+    let [data, copy, aside] = ["data", "copy", "aside"].map(|name| own.join(name));
+    let is_connected = || {
+        let said =
+            run(&["cluster", "nodes", "--address", &format!("127.0.0.1:{}", cluster.port_of(1))]);
+        String::from_utf8_lossy(&said.out)
+            .lines()
+            .any(|line| line.split_whitespace().take(2).eq(["node-3", "connected"]))
+    };
+    let with_third = |meanwhile: &dyn Fn()| {
+        wait_until("it is missed", || !is_connected());
+        let mut node = serve(&cluster.config_of(3), &own);
+        meanwhile();
+        node.kill().unwrap();
+        ends(&mut node);
+    };
+    cluster.kill_node(3);
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    with_third(&|| {
+        wait_until("it is back", is_connected);
+        // It tells once a second how far it is.
+        for _ in 0..25 {
+            assert!(matches!(cluster.connect(1).ask("INCR count"), Answer::Integer(_)));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    });
+    fs::rename(&data, &aside).unwrap();
+    fs::rename(&copy, &data).unwrap();
+    with_third(&|| {
+        wait_until("it is refused", || said_in(&folder.path.join("node-1/log"), "an earlier copy"));
+        assert!(!is_connected());
+    });
+    fs::rename(&data, &copy).unwrap();
+    fs::rename(&aside, &data).unwrap();
+    with_third(&|| wait_until("it is back", is_connected));
 }

@@ -17,6 +17,9 @@ pub struct ConsensusBatch {
     /// What the sender's monotonic clock showed when this left, in microseconds; 0 if it does not say.
     #[prost(uint64, tag = "31")]
     pub sent_us: u64,
+    /// As in a greeting; 0 if it does not say.
+    #[prost(uint64, tag = "32")]
+    pub durable: u64,
 }
 
 /// One message of one shard.

@@ -47,6 +47,9 @@ pub struct Hello {
     /// founding of a cluster from another. Only in the first greeting of a connection.
     #[prost(message, repeated, tag = "34")]
     pub birthmarks: Vec<MetLife>,
+    /// The number of the last record that is durable in the speaker's log; 0 from earlier releases.
+    #[prost(uint64, tag = "35")]
+    pub durable: u64,
 }
 
 /// Work for a group's leader: commands, or one of `versions_of`, `open_session`, `placement`, `transfer`,

@@ -21,7 +21,12 @@ fn ballot(round: u64, replica: u64) -> Option<Ballot> {
 
 fn consensus(message: ConsensusMessage) -> Message {
     let envelope = Envelope { shard: 3, from: 1, to: 2, message: Some(message) };
-    Message::Consensus(ConsensusBatch { map_epoch: 9, messages: vec![envelope], sent_us: 8 })
+    Message::Consensus(ConsensusBatch {
+        map_epoch: 9,
+        messages: vec![envelope],
+        sent_us: 8,
+        durable: 7,
+    })
 }
 
 fn voters() -> Configuration {
@@ -176,6 +181,7 @@ fn others() -> Vec<Message> {
             age_us: 4,
             hears_nothing: true,
             birthmarks: vec![MetLife { name: "one".into(), replica: 5 }],
+            durable: 6,
         }),
         Message::MapRequest(MapRequest { epoch: 3 }),
         Message::MapReply(MapReply { epoch: 4, placement: BYTES }),
