@@ -11,6 +11,8 @@ faults:
     fault: { move-shard: { voters: [node-1, node-2, node-3, node-4, node-5] } }
   - at: 3s
     fault: { transfer-leader: { to: node-1 } }
+  - at: 3.5s # So it is not.
+    fault: { partition: { cut: { halves: [node-2] }, lasts: 1s } }
   - at: 4.5s
     fault: { partition: { cut: { bridge: node-2 }, lasts: 4s } }
   - at: 4.5s

@@ -211,6 +211,8 @@ pub struct Knobs {
     pub flushes: bool,
     /// Nodes send clients to whoever leads, and do not ask there themselves.
     pub redirect: bool,
+    /// Each start of each node has other settings, of those that need not be the same everywhere and for ever.
+    pub reconfigured: bool,
     /// Memory for values; little of it means reads from the log.
     pub memory_bytes: u64,
     /// Clients give up after this.
@@ -265,6 +267,7 @@ impl Default for Knobs {
             renewals: false,
             flushes: false,
             redirect: false,
+            reconfigured: false,
             memory_bytes: 16 << 20,
             client_timeout: Duration::from_secs(2),
             request_timeout: Duration::from_secs(1),

@@ -107,6 +107,8 @@ pub struct Summary {
     pub silence: Option<Duration>,
     /// The longest time for which a node that ran lagged, if there is a promise about that.
     pub lag: Option<Duration>,
+    /// How often nodes have said that their clocks run at speeds that leases do not allow for.
+    pub clock_alarms: u64,
 }
 
 impl fmt::Display for Summary {
@@ -135,6 +137,9 @@ impl fmt::Display for Summary {
         known.map_or(Ok(()), |ms| write!(formatter, " known_ms={ms}"))?;
         let silence = self.silence.map(|silence| silence.as_millis());
         silence.map_or(Ok(()), |ms| write!(formatter, " silence_ms={ms}"))?;
+        if self.clock_alarms != 0 {
+            write!(formatter, " clock_alarms={}", self.clock_alarms)?;
+        }
         let lag = self.lag.map(|lag| lag.as_millis());
         lag.map_or(Ok(()), |ms| write!(formatter, " lag_ms={ms}"))
     }

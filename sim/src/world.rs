@@ -439,6 +439,7 @@ impl World {
             oracle: failure.as_ref().map(|failure| failure.oracle.clone()),
             known: self.known.get(),
             silence: self.silence.get(),
+            clock_alarms: self.watch.borrow().clock_alarms,
             lag: self.watch.borrow().longest.map(|(lag, _)| lag),
             ..Summary::default()
         };

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule};
 use serde_json::Value;
@@ -207,6 +208,24 @@ fn clocks_beyond_their_bounds_are_no_secret() {
     world.plan.clocks.fill((0, 0));
     let (is_ok, text) = replay(&world);
     assert!(is_ok, "{text}");
+}
+
+/// Goal: the nodes themselves notice such clocks, and let those be that are at the very end of what is allowed. Method: that
+/// world for three minutes, with one client and without faults.
+#[test]
+fn nodes_notice_clocks_beyond_their_bounds() {
+    let mut world = Capsule::parse(include_str!("../testdata/beyond/clocks.json")).unwrap();
+    (world.plan.client_count, world.plan.duration) = (1, Duration::from_secs(180));
+    world.plan.faults.clear();
+    let mut raises_alarms = |ppm| {
+        world.plan.clocks = vec![(0, -ppm), (0, ppm), (0, 0)];
+        let path = scratch("alarms.json");
+        std::fs::write(&path, world.print()).unwrap();
+        let (is_ok, text) = sim(&["replay", path.to_str().unwrap()]);
+        assert!(is_ok, "{text}");
+        text.contains("clock_alarms=")
+    };
+    assert_eq!([500, 2_000].map(&mut raises_alarms), [false, true]);
 }
 
 /// Goal: the page holds the run: its lanes, faults, leaders, commits, disks, clocks and messages, and

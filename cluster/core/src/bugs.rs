@@ -54,6 +54,14 @@ pub enum Bug {
     LearnerCounted,
     /// `acceptor.rs`: whoever missed its own removal is promised to, if it asks a leaderless voter.
     OutvotedElected,
+    /// `leader.rs`, and the node's `values.rs`: a leader whose disk hangs goes on sending heartbeats.
+    HungLeaderBeatsOn,
+    /// `acceptor.rs`: who lacks entries never gets a pre-vote, though nobody else can reach a quorum.
+    PreVoteDeadlock,
+    /// `log.rs`: a snapshot takes the place of entries behind it, too.
+    SnapshotDropsNewer,
+    /// `paxos.rs`: who says that it has promised another ballot counts as having promised this one.
+    RefusalCounted,
 }
 
 impl Bug {
@@ -83,6 +91,10 @@ impl Bug {
         Bug::JointQuorumSkipped,
         Bug::LearnerCounted,
         Bug::OutvotedElected,
+        Bug::HungLeaderBeatsOn,
+        Bug::PreVoteDeadlock,
+        Bug::SnapshotDropsNewer,
+        Bug::RefusalCounted,
     ];
 
     /// Whether clients of a cluster can run into it. Nodes learn from the placement map that they were removed
@@ -118,6 +130,10 @@ impl Bug {
             Bug::JointQuorumSkipped => "joint-quorum-skipped",
             Bug::LearnerCounted => "learner-counted",
             Bug::OutvotedElected => "outvoted-elected",
+            Bug::HungLeaderBeatsOn => "hung-leader-beats-on",
+            Bug::PreVoteDeadlock => "pre-vote-deadlock",
+            Bug::SnapshotDropsNewer => "snapshot-drops-newer",
+            Bug::RefusalCounted => "refusal-counted",
         }
     }
 }

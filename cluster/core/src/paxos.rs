@@ -187,6 +187,11 @@ impl Paxos {
             Message::Promise { ballot, accepted, commit } => {
                 self.on_promise(now, from, ballot, accepted, commit, effects);
             }
+            Message::Reject { .. }
+                if self.role() == Role::Candidate && planted(Bug::RefusalCounted) =>
+            {
+                self.on_promise(now, from, self.promised, Vec::new(), Slot(0), effects);
+            }
             Message::Reject { promised } => self.on_reject(now, promised, effects),
             Message::Accept { ballot, after, payloads, commit } => {
                 self.on_accept(now, from, ballot, after, payloads, commit, effects);

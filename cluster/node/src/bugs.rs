@@ -119,6 +119,12 @@ pub enum Bug {
     ReplayedInVain,
     /// `overflow`: a read in `cache` is answered before an earlier one of its connection that waits for the SSD.
     CachedReadOvertakes,
+    /// `laggard`: a leader that has not all entries any more has nothing for who lacks them.
+    StateNeverSent,
+    /// `chores`: whatever map a peer sends is taken, also an older one.
+    OldMapAdopted,
+    /// `group`: a lease lasts as much longer as the wall clock was set back.
+    LeaseByWallClock,
 }
 
 impl Bug {
@@ -179,6 +185,9 @@ impl Bug {
         Bug::ArrivalsCrowd,
         Bug::ReplayedInVain,
         Bug::CachedReadOvertakes,
+        Bug::StateNeverSent,
+        Bug::OldMapAdopted,
+        Bug::LeaseByWallClock,
     ];
 
     /// As people type it.
@@ -239,6 +248,9 @@ impl Bug {
             Bug::ArrivalsCrowd => "arrivals-crowd",
             Bug::ReplayedInVain => "replayed-in-vain",
             Bug::CachedReadOvertakes => "cached-read-overtakes",
+            Bug::StateNeverSent => "state-never-sent",
+            Bug::OldMapAdopted => "old-map-adopted",
+            Bug::LeaseByWallClock => "lease-by-wall-clock",
         }
     }
 }

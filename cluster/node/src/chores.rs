@@ -9,6 +9,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::MapReply;
 use evenkeel_wire::reply::Reply;
 
+use crate::bugs::{Bug, planted};
 use crate::expiry::Walk;
 use crate::genesis::placement_voters;
 use crate::group::{PLACEMENT_GROUP, group_of};
@@ -35,6 +36,7 @@ impl Node {
             is_more = self.expire(&mut walk).await;
             if !self.stopping.get() {
                 (0..self.groups.len() as u32).for_each(|group| self.reconcile(group));
+                self.notice_hung_reads();
                 self.note_moves();
                 self.notice_removal();
                 self.clear_out();
@@ -89,7 +91,8 @@ impl Node {
     /// A newer map, decided elsewhere.
     pub(crate) fn adopt_map(&self, newer: PlacementMap) {
         let mut map = self.map.borrow_mut();
-        if map.epoch() < newer.epoch() {
+        if map.epoch() < newer.epoch() || newer.epoch() < map.epoch() && planted(Bug::OldMapAdopted)
+        {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
             self.peers.update(&newer);
             *map = newer;

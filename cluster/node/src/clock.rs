@@ -61,6 +61,12 @@ impl Clock {
         now.wall_ms.max(self.runs_on_ms(now.monotonic_us))
     }
 
+    /// How far the wall clock is behind it, in microseconds.
+    pub(crate) fn set_back_us(&self) -> u64 {
+        let now = Moment::now();
+        (self.time_ms(now) - now.wall_ms) * 1000
+    }
+
     /// An entry says that it is so late.
     pub(crate) fn hear(&mut self, said_ms: u64, now_us: u64) {
         if self.runs_on_ms(now_us) < said_ms {

@@ -322,6 +322,7 @@ impl Node {
             for event in events.drain(..) {
                 match event {
                     Event::Durable(sequence) => {
+                        self.peers.durable.set(sequence.0);
                         self.durable(sequence, &mut flushed);
                         self.wake_durable(sequence);
                     }
@@ -338,6 +339,7 @@ impl Node {
                         return;
                     }
                     Event::Read { ticket, result } => {
+                        self.disk_read.set(now());
                         if let Some((sender, since)) = self.disk_reads.borrow_mut().remove(&ticket)
                         {
                             self.metrics.device_read_us.borrow_mut().record(now().since(since).0);

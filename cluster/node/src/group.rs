@@ -14,7 +14,7 @@ use evenkeel_core::consensus::{
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_runtime as runtime;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::bugs::{Bug, planted};
 use crate::clock::Clock;
@@ -54,6 +54,8 @@ pub(crate) struct Group {
     pub(crate) muddle: Slot,
     /// Who waits until that is over.
     pub(crate) behind: Vec<oneshot::Sender<()>>,
+    /// Tells that this replica leads no more; held by each request that waits for the disk meanwhile.
+    pub(crate) deposed: Rc<Notify>,
     /// Here is the last entry that deletes keys which are over.
     pub(crate) expiring: Slot,
     /// Who waits for which slot to be applied.
@@ -151,6 +153,7 @@ impl Group {
             doubt: Slot(0),
             muddle: Slot(0),
             behind: Vec::new(),
+            deposed: Rc::default(),
             expiring: Slot(0),
             waiting: Ascending::default(),
             reads: BTreeMap::new(),
@@ -211,7 +214,8 @@ impl Group {
 
     /// Whether a read may be answered from the applied state at this very moment.
     pub(crate) fn lease_holds(&self, now: Micros) -> bool {
-        self.is_leader() && self.core.lease_holds(now)
+        let set_back_us = if planted(Bug::LeaseByWallClock) { self.clock.set_back_us() } else { 0 };
+        self.is_leader() && self.core.lease_holds(Micros(now.0.saturating_sub(set_back_us)))
     }
 
     pub(crate) fn next_proposal(&mut self) -> ProposalId {
@@ -261,6 +265,7 @@ impl Group {
     pub(crate) fn abandon_waiters(&mut self) -> Ascending<Waiter> {
         self.overlay.clear();
         self.behind.clear();
+        self.deposed.notify_waiters();
         (self.doubt, self.muddle) = (Slot(0), Slot(0));
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);

@@ -172,7 +172,8 @@ impl Node {
             laggard.held.set(None);
             let turn = self.snapshot_turns.acquire().await;
             hold = Hold::new(&self, number);
-            let is_installed = self.hand_over_state(number, to).await;
+            let is_installed =
+                !planted(Bug::StateNeverSent) && self.hand_over_state(number, to).await;
             drop(turn);
             if !is_installed {
                 drop(hold);
@@ -227,7 +228,9 @@ impl Node {
     fn has_entries(&self, number: u32, first: Slot) -> bool {
         let (group, engine) = (self.groups[number as usize].borrow(), self.engine.borrow());
         let mut before = None;
-        let segments = group.history.places_from(first).map(|place| place.segment);
+        let lacking = group.core.status().first.0.saturating_sub(first.0); // The core has the rest.
+        let segments =
+            group.history.places_from(first).take(lacking as usize).map(|place| place.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
         segments.all(|segment| engine.has_segment(segment)) || planted(Bug::ReplayedInVain)
     }

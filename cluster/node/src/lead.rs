@@ -12,6 +12,7 @@ use evenkeel_core::consensus::{Input, Slot};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::Value;
+use evenkeel_runtime::{self as runtime, Either};
 use evenkeel_wire::command::{Command, parse};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
@@ -165,7 +166,8 @@ impl Node {
                 Attempt::NotHere(not_here) => return Err(not_here),
                 Attempt::Fetch(keys) => {
                     // On the heap: every request that waits would be as large.
-                    Box::pin(self.fetch(keys, &mut known.fetched)).await?;
+                    Box::pin(self.fetch_while_leading(request.group, keys, &mut known.fetched))
+                        .await?;
                 }
                 Attempt::Part(receiver) => {
                     return receiver.await.map_err(|_| NotHere::Unsure);
@@ -184,6 +186,20 @@ impl Node {
                 }
             }
             attempt = self.await_fate(request.group, self.try_with(request, &known));
+        }
+    }
+
+    /// A leader whose disk hangs hands over: who waits for that disk must follow, and not sit its time out.
+    async fn fetch_while_leading(
+        self: &Rc<Node>,
+        number: u32,
+        keys: Vec<Bytes>,
+        fetched: &mut Fetched,
+    ) -> Result<(), NotHere> {
+        let deposed = Rc::clone(&self.groups[number as usize].borrow().deposed);
+        match runtime::either(self.fetch(keys, fetched), deposed.notified()).await {
+            Either::Left(result) => result,
+            Either::Right(()) => Err(NotHere::Leader(None)),
         }
     }
 

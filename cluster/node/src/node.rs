@@ -90,6 +90,8 @@ pub struct Node {
     pub(crate) disk_reported: Cell<Micros>,
     pub(crate) durable_waiters: RefCell<Vec<(Sequence, oneshot::Sender<()>)>>,
     /// Who waits for them, and since when.
+    /// When a read last ended.
+    pub(crate) disk_read: Cell<Micros>,
     pub(crate) disk_reads: RefCell<BTreeMap<ReadTicket, (ReadSender, Micros)>>,
     pub(crate) forwards: RefCell<BTreeMap<u64, PendingForward>>,
     pub(crate) next_forward: Cell<u64>,
@@ -431,6 +433,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         groups.push(RefCell::new(group));
     }
     let peers = peers(&config, replica, &map);
+    peers.durable.set(engine.durable().0);
     peers.birthmarks.replace(birthmarks::among(&met));
     let origins = groups.iter().map(|_| Origin::default()).collect();
     let cache = cache(&config);
@@ -451,6 +454,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         unflushed_facts: RefCell::default(),
         disk_reported: Cell::default(),
         durable_waiters: RefCell::default(),
+        disk_read: Cell::default(),
         disk_reads: RefCell::default(),
         forwards: RefCell::default(),
         // Not from 1: an answer to this node's last life must not pass for one to this life.

@@ -114,6 +114,16 @@ pub struct KeyState {
 }
 
 impl Node {
+    /// How often it has found that a peer's clock and its own differ by more than leases allow for.
+    pub fn clock_alarms(&self) -> u64 {
+        self.metrics.clock_alarms.get()
+    }
+
+    /// Of the placement map, as this node knows it.
+    pub fn map_epoch(&self) -> u64 {
+        self.map.borrow().epoch()
+    }
+
     /// All keys of a shard's group as this replica has them, and the last slot that it has applied. Replicas that
     /// have applied the same slots have the same keys. Costs a walk over all of them.
     pub fn keys_of(&self, group: u32) -> (Slot, BTreeMap<Bytes, KeyState>) {

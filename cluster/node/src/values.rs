@@ -3,7 +3,11 @@
 //! A record is read and checked as a whole, and that of an `MSET` has thousands of values: who wants several of them reads
 //! it once.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
+use evenkeel_core::bugs::{Bug, planted};
+use evenkeel_core::consensus::Input;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::{Location, ReadError};
 use tokio::sync::oneshot;
@@ -35,6 +39,25 @@ impl Node {
         let ticket = self.engine.borrow_mut().read(location);
         self.disk_reads.borrow_mut().insert(ticket, (sender, now()));
         receiver
+    }
+
+    /// Hands over the shards whose requests wait for a disk that answers nothing. Their cores would notice only if they
+    /// had something to write.
+    pub(crate) fn notice_hung_reads(self: &Rc<Node>) {
+        let Some(since) = self.disk_reads.borrow().values().next().map(|(_, since)| *since) else {
+            return;
+        };
+        let heard = self.disk_reported.get().max(self.disk_read.get());
+        if now().since(since.max(heard)) <= self.config.timing.election_max
+            || planted(Bug::HungLeaderBeatsOn)
+        {
+            return;
+        }
+        for (number, group) in (0..).zip(&self.groups) {
+            if 1 < Rc::strong_count(&group.borrow().deposed) {
+                self.step(number, Input::Transfer(None));
+            }
+        }
     }
 
     /// Asks for the next so many records of `homes`, which had best be in order. None: there are no more.

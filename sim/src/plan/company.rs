@@ -20,6 +20,7 @@ const RENEWALS: &str = "renewals 1993";
 const FLUSHES: &str = "flushes 242";
 const LOCKS: &str = "locks 226938";
 const REDIRECT: &str = "redirect 1";
+const RECONFIGURED: &str = "reconfigured 641942";
 
 /// In a plain world; a series is played to nobody else.
 pub(super) fn join(plan: &mut Plan, random: &Random, is_plain: bool) {
@@ -35,6 +36,7 @@ pub(super) fn join(plan: &mut Plan, random: &Random, is_plain: bool) {
     plan.knobs.tallies = has_room(TALLIES_BYTES_MIN) && one_in(8, TALLIES);
     plan.knobs.renewals = one_in(8, RENEWALS);
     plan.knobs.redirect = one_in(8, REDIRECT);
+    plan.knobs.reconfigured = one_in(4, RECONFIGURED);
     if one_in(4, LOCKS) {
         plan.objects[0] = ObjectKind::Lock;
     }

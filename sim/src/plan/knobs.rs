@@ -47,6 +47,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         renewals: false,
         flushes: false,
         redirect: false,
+        reconfigured: false,
         memory_bytes: *random.pick(&[4 << 10, 64 << 10, 16 << 20]),
         client_timeout,
         request_timeout: client_timeout.mul_f64(*random.pick(&[0.2, 0.5, 1.0])),

@@ -35,6 +35,9 @@ const RESTART_AFTER: Duration = Duration::from_millis(300);
 /// A node that was asked to end has this long to hand over.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
+const EVICTING: [Eviction; 5] =
+    [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo, Eviction::Auto];
+
 /// Makes all hosts, starts their nodes, and keeps them up.
 pub(super) fn start_all(world: &Rc<World>) {
     network::set_framed(PEER_PORT);
@@ -105,7 +108,7 @@ async fn process(index: NodeIndex) {
     let disk = Box::new(world.disks_in(index).drive.open());
     host.read_errors_at_start.set(host.drive.read_errors());
     let cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
-    let node = match Node::start_with(config(&world, index), disk, cache_disk).await {
+    let node = match Node::start_with(reconfigured(&world, index), disk, cache_disk).await {
         Ok(node) => node,
         Err(error) => return refuse(&world, index, &error),
     };
@@ -146,6 +149,26 @@ fn found_shards(world: &World, node: &Node) {
     }
 }
 
+/// What this start of a node is told: see `Knobs::reconfigured`. Limits are never less than the plan's, which the
+/// workload was made to fit.
+fn reconfigured(world: &World, index: NodeIndex) -> NodeConfig {
+    let mut config = config(world, index);
+    if world.plan.knobs.reconfigured {
+        let life =
+            format!("settings of {} in life {}", node_name(index), world.hosts[index].starts.get());
+        let mut random = Random::new(world.plan.seed, &life);
+        config.default_memory_bytes *= random.pick(&[1, 1, 4, 256]);
+        (config.default_eviction, config.cache_eviction) =
+            (*random.pick(&EVICTING), *random.pick(&EVICTING));
+        config.default_ordered |= random.coin();
+        config.engine.compress |= random.coin();
+        config.engine.log_size_max *= random.pick(&[1, 1, 2, 0]);
+        config.engine.chunk_size = *random.pick(&[4 << 10, config.engine.chunk_size]);
+        config.scrub_interval = *random.pick(&[Duration::ZERO, config.scrub_interval]);
+    }
+    config
+}
+
 fn config(world: &World, index: NodeIndex) -> NodeConfig {
     let knobs = &world.plan.knobs;
     let configured = world.hosts[index].configured.borrow();
@@ -156,8 +179,7 @@ fn config(world: &World, index: NodeIndex) -> NodeConfig {
     });
     let heartbeat = knobs.heartbeat_us;
     // From the seed itself: another draw would change the weather of every seed that is kept.
-    let evicting = [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo, Eviction::Auto];
-    let eviction = evicting[(world.plan.seed % evicting.len() as u64) as usize];
+    let eviction = EVICTING[(world.plan.seed % EVICTING.len() as u64) as usize];
     NodeConfig {
         name: node_name(index),
         cluster: ClusterConfig {

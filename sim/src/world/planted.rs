@@ -8,7 +8,10 @@ use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug}
 /// Bugs that take one kind of trouble, and the weather that has it. Each was somebody's story once; a hunt goes
 /// there every other time.
 const AT_HOME: &[(&str, &str)] = &[
+    ("core/hung-leader-beats-on", "hung-disk"),
+    ("core/pre-vote-deadlock", "constrained-election"),
     ("core/read-before-own-commit", "deposed"),
+    ("core/snapshot-drops-newer", "half-a-state"),
     ("core/stale-accepted-counted", "old-vouch"),
     ("core/transfer-keeps-lease", "deaf-hand-over"),
     ("engine/budget-leak", "large-values"),
@@ -31,7 +34,9 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/first-answer-counts", "asked-twice"),
     ("node/ghost-chain-applied", "ghost-chain"),
     ("node/gone-client-awaited", "lonely-start"),
+    ("node/lease-by-wall-clock", "set-back-and-cut-off"),
     ("node/mend-not-kept", "rot"),
+    ("node/old-map-adopted", "new-addresses"),
     ("node/own-time-unheard", "twitching-clock"),
     ("node/read-unsays-read", "tallies"),
     ("node/removed-lives-on", "readmit"),
@@ -43,6 +48,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/rewritten-key-spared", "flushes"),
     ("node/snapshot-across-checkpoint", "split-snapshot"),
     ("node/state-is-never-enough", "written-meanwhile"),
+    ("node/state-never-sent", "written-meanwhile"),
     ("node/strangers-folder-opened", "swapped-disks"),
     ("node/time-stands-still", "clocks-set-right"),
     ("node/unapplied-not-reserved", "hung-followers"),

@@ -1,5 +1,5 @@
-//! What is looked at in regular moments: whether nodes keep within their memory, whether anybody is answered while
-//! nothing is wrong, and who lags while clients write.
+//! What is looked at in regular moments: whether nodes keep within their memory, whether their maps only get
+//! newer, whether anybody is answered while nothing is wrong, and who lags while clients write.
 //!
 //! **Invariant.** Looking changes nothing.
 
@@ -26,18 +26,24 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Watch {
     /// Since when all has been well and nobody was answered, and how many answers there were by then.
     silent: Option<(u64, u64)>,
+    /// Of each node: which of its lives it is, and the epoch of its map.
+    epochs: Vec<(u32, u64)>,
     /// What was chosen of each group, at the moments of late.
     chosen: VecDeque<(u64, BTreeMap<u32, Slot>)>,
     /// Since when each node has run and lagged.
     lagging: BTreeMap<NodeIndex, u64>,
     /// For how long at a stretch one did, at most, and which one.
     pub(super) longest: Option<(Duration, NodeIndex)>,
+    /// The most that nodes which ran at one time had raised.
+    pub(super) clock_alarms: u64,
 }
 
 impl World {
     /// Takes a look.
     pub(super) fn watch(&self) {
         self.watch_memory();
+        self.watch_epochs();
+        self.watch_clock_alarms();
         if !self.is_healed.get() {
             self.watch_service();
             self.watch_lag();
@@ -58,6 +64,27 @@ impl World {
                 }
             }
         }
+    }
+
+    /// (A restart may go back: what a node was only told of is not on its disk.)
+    fn watch_epochs(&self) {
+        let epochs = &mut self.watch.borrow_mut().epochs;
+        epochs.resize(self.hosts.len(), (0, 0));
+        for (index, (host, seen)) in self.hosts.iter().zip(epochs).enumerate() {
+            let Some(node) = host.node.borrow().upgrade() else { continue };
+            let now = (host.starts.get(), node.map_epoch());
+            if now < std::mem::replace(seen, now) {
+                let claim =
+                    format!("{} has gone back to the map of epoch {}", host_name(index), now.1);
+                self.fail("epochs-grow", claim, Vec::new());
+            }
+        }
+    }
+
+    fn watch_clock_alarms(&self) {
+        let nodes = self.hosts.iter().filter_map(|host| host.node.borrow().upgrade());
+        let most = &mut self.watch.borrow_mut().clock_alarms;
+        *most = nodes.map(|node| node.clock_alarms()).sum::<u64>().max(*most);
     }
 
     fn watch_service(&self) {

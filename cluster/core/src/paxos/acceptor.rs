@@ -30,7 +30,7 @@ impl Paxos {
     ) {
         // A laggard can win and learn the rest from the promises, but whoever has more goes first:
         // who has tried in vain itself lets it.
-        let complete = self.log.commit() <= last || self.tried;
+        let complete = self.log.commit() <= last || self.tried && !planted(Bug::PreVoteDeadlock);
         let granted = self.promised.round < ballot.round
             && self.may_elect(now, from, ballot, transfer)
             && self.can_report_from(commit.next())

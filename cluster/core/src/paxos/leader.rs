@@ -324,7 +324,8 @@ impl Paxos {
         let commit = self.log.commit();
         let State::Leader(leadership) = &mut self.state else { return };
         let lags = leadership.lags(now, commit, patience);
-        if (lags || self.flushes.hang(now, patience)) && self.hand_over(now, effects) {
+        let is_unfit = lags || self.flushes.hang(now, patience);
+        if is_unfit && !planted(Bug::HungLeaderBeatsOn) && self.hand_over(now, effects) {
             return;
         }
         self.start_round(now, effects);

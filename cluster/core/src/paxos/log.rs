@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use super::timing::Limits;
 use crate::ascending::Ascending;
+use crate::bugs::{Bug, planted};
 use crate::consensus::{Configuration, Entry, Payload, Recovered, ReplicaId, Slot, SnapshotMark};
 
 /// What an entry weighs beside its payload, about.
@@ -153,7 +154,9 @@ impl Log {
     pub(super) fn install(&mut self, mark: SnapshotMark) {
         assert!(self.commit < mark.slot, "an older snapshot would undo what is applied");
         self.chosen.clear();
-        self.open.forget_below(mark.slot.next().0);
+        let kept =
+            if planted(Bug::SnapshotDropsNewer) { self.last().max(mark.slot) } else { mark.slot };
+        self.open.forget_below(kept.next().0);
         self.configurations.retain(|(slot, _)| mark.slot < *slot);
         self.bytes_chosen = 0;
         self.bytes_open = self.open.values().map(|entry| bytes_of(&entry.payload)).sum();
