@@ -259,6 +259,11 @@ impl Drive {
         self.0.borrow_mut().listener = Some(listener);
     }
 
+    /// See `Platter::flushed`. It takes no time, and nobody hears of it.
+    pub fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
+        self.0.borrow().platter.flushed()
+    }
+
     /// A copy of what the drive remembers.
     pub fn platter(&self) -> Platter {
         self.0.borrow().platter.clone()

@@ -21,6 +21,7 @@ pub mod model;
 pub mod pipeline;
 pub mod plan;
 pub mod random;
+pub mod reader;
 #[cfg(not(madsim))]
 pub mod real;
 pub mod shelf;

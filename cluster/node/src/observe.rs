@@ -137,6 +137,11 @@ impl Node {
         (applied, keys.map(state).collect())
     }
 
+    /// The sequence up to which the engine says that all records of the log are durable.
+    pub fn log_durable(&self) -> u64 {
+        self.engine.borrow().durable().0
+    }
+
     /// Of each keyspace, by their numbers.
     pub fn memory(&self) -> [Memory; 2] {
         [&self.store, &self.cache].map(|store| {

@@ -402,6 +402,19 @@ impl Platter {
         Ok(())
     }
 
+    /// What of each area would survive any power cut, up to the last block that was written.
+    pub fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
+        let bytes = |ground: &Ground| {
+            let block_count = ground.durable.numbers().last().map_or(0, |last| last as usize + 1);
+            let mut bytes = vec![0; block_count * BLOCK_SIZE];
+            for (block, sheet) in ground.durable.since(0) {
+                sheet.show(&mut bytes[*block as usize * BLOCK_SIZE..][..BLOCK_SIZE]);
+            }
+            bytes
+        };
+        self.areas.iter().map(|(area, ground)| (*area, bytes(ground))).collect()
+    }
+
     /// What is wrong with the blocks of a read, each with its kind.
     pub fn bad(&self, area: Area, offset: u64, size: usize) -> impl Iterator<Item = Rot> + '_ {
         let first = offset / BLOCK_SIZE as u64;

@@ -12,8 +12,8 @@ use evenkeel_runtime::simulated;
 use super::{
     Host, World, flushes, injector, machines, operator, ranges, readmission, replicas, scrub, world,
 };
-use crate::clients;
 use crate::workload::KEY_COUNT;
+use crate::{clients, reader};
 
 /// A healed cluster serves every object through every node within this.
 pub(super) const SERVES_WITHIN: Duration = Duration::from_secs(30);
@@ -24,6 +24,8 @@ pub(super) const CONVERGES_WITHIN: Duration = Duration::from_secs(30);
 const NOTICES_WITHIN: Duration = Duration::from_secs(40);
 /// A seed in which less was answered has shown nothing.
 const ANSWERS_MIN: u64 = 10;
+/// Of so many worlds, one has a log read by the independent reader.
+const WORLDS_PER_READING: u64 = 8;
 
 /// From the end of the weather to the verdict.
 pub(super) async fn finish(world: &Rc<World>) {
@@ -69,6 +71,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     check_bounds(world).await;
+    read_a_log(world);
     judge(world);
 }
 
@@ -231,6 +234,34 @@ async fn forget_clients(world: &World) {
 fn kept_for_clients(host: &Host) -> [usize; 3] {
     let status = host.node.borrow().upgrade().map(|node| node.status()).unwrap_or_default();
     [status.writes_awaited, status.forwards_awaited, status.snapshots_held]
+}
+
+/// Somebody who knows nothing but the format's page finds all that an engine calls durable, in what
+/// its disk has flushed. Nothing is drawn, noted or waited for: the run is the same without it.
+fn read_a_log(world: &World) {
+    let seed = world.plan.seed;
+    // With its upper digits, so that kinds of weather that take turns by the seed all have theirs.
+    let round = seed / WORLDS_PER_READING;
+    if seed % WORLDS_PER_READING != round % WORLDS_PER_READING {
+        return;
+    }
+    let index = (round % world.hosts.len() as u64) as usize;
+    let host = &world.hosts[index];
+    let Some(node) = host.node.borrow().upgrade() else { return };
+    if host.is_damaged.get() || host.is_scrubbed.get() {
+        return;
+    }
+    let durable = node.log_durable();
+    let finding = match reader::read(&host.drive.flushed()) {
+        Ok(log) if durable <= log.last_sequence => return,
+        Ok(log) => format!("it ends with record {}", log.last_sequence),
+        Err(error) => error.to_string(),
+    };
+    let claim = format!(
+        "{} calls its log durable up to record {durable}, but an independent reader says: {finding}",
+        super::host_name(index)
+    );
+    world.fail("format", claim, Vec::new());
 }
 
 /// Holds what clients were told so far against the model.

@@ -1,0 +1,226 @@
+//! The real engine writes on a disk in memory; the reader must find what was appended, or say why not.
+
+use std::task::{Context, Poll, Waker};
+
+use evenkeel_engine::disk::memory::{MemoryDisk, finish};
+use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
+use evenkeel_engine::{Checkpoint, Engine, Identity, Location, Options, RecordKind, Replay};
+
+use super::*;
+use crate::random::Random;
+
+type Files = BTreeMap<Area, Vec<u8>>;
+
+/// An engine, and what it was given since its last checkpoint began.
+struct Life {
+    disk: MemoryDisk,
+    options: Options,
+    engine: Engine,
+    appended: Vec<Record>,
+}
+
+struct Unheard;
+
+impl Replay for Unheard {
+    fn record(&mut self, _: &evenkeel_engine::Record<'_>, _: Location) {}
+}
+
+impl Life {
+    fn new(compress: bool, encrypt: bool) -> Life {
+        let (root, seed) = (RootKey::new([1; KEY_SIZE]), Seed::new([2; KEY_SIZE]));
+        let encryption = encrypt.then_some(Encryption { root, seed });
+        let (segment_size, chunk_size) = (48 << 10, 8 << 10);
+        let options =
+            Options { segment_size, chunk_size, compress, encryption, ..Options::default() };
+        let disk = MemoryDisk::new();
+        let identity = Identity { cluster: 7, node: 3, name: "node-3".to_owned() };
+        let engine = finish(Engine::create(Box::new(disk.clone()), options.clone(), identity));
+        Life { disk, options, engine: engine.unwrap(), appended: Vec::new() }
+    }
+
+    /// Plain, compressed, encrypted, and both.
+    fn of_each_sort() -> impl Iterator<Item = Life> {
+        (0..4).map(|sort| Life::new(sort & 1 != 0, sort & 2 != 0))
+    }
+
+    /// So many commits of three records, of which every other one is worth compressing; where the
+    /// first of each lies.
+    fn commit(&mut self, count: usize) -> Vec<Location> {
+        let mut commit = |_| {
+            let places = [RecordKind::Entry, RecordKind::State, RecordKind::Item]
+                .map(|kind| self.append(kind));
+            self.settle();
+            places[0]
+        };
+        (0..count).map(&mut commit).collect()
+    }
+
+    fn append(&mut self, kind: RecordKind) -> Location {
+        let number = self.engine.durable().0 + kind as u64;
+        let mut random = Random::new(number, "payload");
+        let (size, variety) = (random.below(2_000), [256, 1][number as usize % 2]);
+        let payload: Vec<u8> = (0..size).map(|_| !random.below(variety) as u8).collect();
+        let (stream, position) = (random.next_u64() as u32, random.next_u64() >> (number % 64));
+        let (stamp, commit) = ([number, u64::MAX], number / 2);
+        let record =
+            evenkeel_engine::Record { kind, stream, position, stamp, commit, payload: &payload };
+        let (_, place) = self.engine.append(&record).unwrap();
+        let payload = self.options.encryption.is_none().then_some(payload);
+        self.appended.push(Record { kind: kind as u8, stream, position, payload });
+        place
+    }
+
+    fn settle(&mut self) {
+        let mut context = Context::from_waker(Waker::noop());
+        while let Poll::Ready(result) = self.engine.poll(&mut context, &mut Vec::new()) {
+            result.unwrap();
+        }
+    }
+
+    fn checkpoint(&mut self, victims: Vec<u32>) {
+        let start = self.engine.mark();
+        self.appended.clear();
+        self.commit(1);
+        let (upto, aside_upto) = (self.engine.durable(), self.engine.aside_appended());
+        self.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
+        self.settle();
+    }
+
+    /// After a clean stop, or a power cut.
+    fn restart(self, is_clean: bool) -> Life {
+        if is_clean {
+            finish(self.engine.close()).unwrap();
+        }
+        let disk = self.disk.power_cut(|_, _| false);
+        let opened =
+            finish(Engine::open(Box::new(disk.clone()), self.options.clone(), &mut Unheard));
+        Life { disk, engine: opened.unwrap().0, options: self.options, appended: self.appended }
+    }
+
+    /// The last commit has lost its second sector, as if the power had failed on it.
+    fn tear(&mut self) {
+        let place = self.commit(1)[0];
+        let offset = place.offset as usize - HEADER_SIZE + 512;
+        self.disk.overwrite(Area::Segment(place.segment), offset, &[0; 512]);
+        self.appended.truncate(self.appended.len() - 3);
+    }
+
+    fn files(&self) -> Files {
+        self.disk.sizes().into_iter().map(|(area, _)| (area, self.disk.bytes(area))).collect()
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let log = read(&self.files()).unwrap();
+        assert_eq!(log.last_sequence, self.engine.durable().0);
+        assert!(log.records == self.appended, "other records than were appended");
+    }
+}
+
+#[test]
+fn what_was_appended_is_read_over_segments_and_restarts() {
+    for mut life in Life::of_each_sort() {
+        life.check();
+        for is_clean in [true, false, false, true] {
+            let places = life.commit(20);
+            assert!(places[0].segment < places[19].segment);
+            life.check();
+            assert_eq!(life.engine.status().compressed > 0, life.options.compress);
+            life = life.restart(is_clean);
+            life.check();
+        }
+    }
+}
+
+#[test]
+fn a_torn_tail_ends_the_log_and_is_passed_over_in_later_lives() {
+    for mut life in Life::of_each_sort() {
+        for commit_count in [0, 5, 0, 5] {
+            life.commit(commit_count);
+            life.tear();
+            assert!(read(&life.files()).unwrap().records == life.appended);
+            life = life.restart(false);
+            life.check();
+        }
+        life.commit(5);
+        life.check();
+    }
+}
+
+#[test]
+fn reading_begins_at_the_checkpoint_and_goes_through_recycled_segments() {
+    for mut life in Life::of_each_sort() {
+        let mut is_recycled = false;
+        for _ in 0..6 {
+            let places = life.commit(30);
+            life.check();
+            let flags = |place: &Location| life.disk.bytes(Area::Segment(place.segment))[10];
+            is_recycled |= places.iter().any(|place| flags(place) & 1 != 0);
+            life.checkpoint((places[0].segment..places[29].segment).collect());
+            life.check();
+        }
+        assert!(is_recycled);
+    }
+}
+
+/// What the reader says of a log of several segments when `spoil` has had the chunk of
+/// the records 4 to 6, with the rest of its segment.
+fn verdict(spoil: impl Fn(&mut [u8])) -> String {
+    let mut life = Life::new(true, false);
+    let place = life.commit(30)[1];
+    let mut files = life.files();
+    let segment = files.get_mut(&Area::Segment(place.segment)).unwrap();
+    spoil(&mut segment[place.offset as usize - HEADER_SIZE..]);
+    read(&files).map(|log| log.last_sequence).unwrap_err().to_string()
+}
+
+/// Makes the chunk's two checksums right again: a writer's mistake, not a disk's.
+fn seal(chunk: &mut [u8]) {
+    let checksum = crc32fast::hash(&chunk[HEADER_SIZE..][..integer(chunk, 12, 4) as usize]);
+    chunk[16..20].copy_from_slice(&checksum.to_le_bytes());
+    let checksum = crc32fast::hash(&chunk[4..HEADER_SIZE]);
+    chunk[..4].copy_from_slice(&checksum.to_le_bytes());
+}
+
+#[test]
+fn damage_to_what_is_proved_durable_is_rejected() {
+    let damage = "record 4 is missing or bad, and all up to 87 are proved durable";
+    for offset in 0..HEADER_SIZE + 32 {
+        assert_eq!(verdict(|chunk| chunk[offset] ^= 1), damage, "byte {offset}");
+    }
+    assert_eq!(verdict(|rest| rest.fill(0)), damage);
+}
+
+#[test]
+fn a_chunk_that_was_written_wrongly_is_rejected() {
+    for (offset, bit, flaw) in [
+        (8, 4, "has an unknown format"),
+        (10, 4, "has another cipher than the superblock"),
+        (20, 1, "is not chained to the one before"),
+        (48, 1, "does not have the next number"),
+        (56, 4, "has a record out of sequence"),
+        (64, 1, "does not end with its last sequence"),
+        (88, 1, "is another node's"),
+        (HEADER_SIZE, 1, "has a record whose checksum does not hold"),
+    ] {
+        let verdict = verdict(|chunk| {
+            chunk[offset] ^= bit;
+            seal(chunk);
+        });
+        assert!(verdict.ends_with(flaw), "byte {offset}: {verdict}");
+    }
+}
+
+#[test]
+fn one_copy_of_the_superblock_is_enough_and_none_is_not() {
+    let mut life = Life::new(false, false);
+    life.commit(3);
+    let without = |copies: &[usize]| {
+        let mut files = life.files();
+        let superblock = files.get_mut(&Area::Super).unwrap();
+        copies.iter().for_each(|copy| superblock[copy * BLOCK_SIZE + 99] ^= 1);
+        read(&files).map(|log| log.last_sequence)
+    };
+    assert_eq!([without(&[0]), without(&[1])], [Ok(9), Ok(9)]);
+    assert_eq!(without(&[0, 1]), Err(Error::Superblock));
+}
