@@ -81,7 +81,8 @@ limits:
   idle_ms_max: 0
 
 storage:
-  # Start although acknowledged data on this disk is damaged, and serve what is left.
+  # Start although acknowledged data on this disk is damaged, and serve what is left. For one start, and
+  # only if there is no other copy: see "Losing a node" in docs/operations.md.
   serve_with_holes: false
   # The most that the log may take of the disk; 0 for as much as there is. A node that comes near to it
   # refuses writes and goes on reading, until deletes and compaction have made room.
