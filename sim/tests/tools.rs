@@ -217,7 +217,7 @@ fn nodes_notice_clocks_beyond_their_bounds() {
     let mut world = Capsule::parse(include_str!("../testdata/beyond/clocks.json")).unwrap();
     (world.plan.client_count, world.plan.duration) = (1, Duration::from_secs(180));
     world.plan.faults.clear();
-    let mut raises_alarms = |ppm| {
+    let mut raises_alarms = |ppm: i32| {
         world.plan.clocks = vec![(0, -ppm), (0, ppm), (0, 0)];
         let path = scratch("alarms.json");
         std::fs::write(&path, world.print()).unwrap();
