@@ -56,6 +56,9 @@ pub struct Promises {
     /// Until then no node that runs lags behind what is chosen for longer at a stretch, however much clients
     /// write. Only the simulated world looks.
     pub lag_max: Option<Duration>,
+    /// Until then no shard that was led once is for longer without a leader whose lease holds and whose disk answers,
+    /// whether clients ask or not. Only the simulated world looks.
+    pub unled_max: Option<Duration>,
 }
 
 impl Promises {

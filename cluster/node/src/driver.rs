@@ -33,7 +33,7 @@ const APPLIED_ABREAST: u64 = 64;
 /// A batch of records on its way to the disk.
 pub(crate) struct Unflushed {
     sequence: Sequence,
-    since: Micros,
+    pub(crate) since: Micros,
     group: u32,
     token: Token,
     /// So many of `Node::unflushed_facts` are about it.

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, Micros, ReplicaId, Role, Slot};
 use evenkeel_engine::store::Found;
 
 use crate::node::Node;
@@ -117,6 +117,14 @@ impl Node {
     /// How often it has found that a peer's clock and its own differ by more than leases allow for.
     pub fn clock_alarms(&self) -> u64 {
         self.metrics.clock_alarms.get()
+    }
+
+    /// Whether it leads a group with a lease, and nothing has waited for its disk for so long. `now` is by its own clock.
+    pub fn leads_well(&self, group: u32, now: Micros, wait_max: Micros) -> bool {
+        let written = self.unflushed.borrow().front().map(|oldest| oldest.since);
+        let read = self.disk_reads.borrow().values().next().map(|(_, since)| *since);
+        let is_prompt = written.into_iter().chain(read).all(|since| now.since(since) <= wait_max);
+        is_prompt && self.groups[group as usize].borrow().lease_holds(now)
     }
 
     /// Of the placement map, as this node knows it.

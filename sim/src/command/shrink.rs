@@ -7,13 +7,13 @@ use std::{fs, io, iter};
 
 use evenkeel_sim::capsule::{Asked, Capsule};
 use evenkeel_sim::fault::LinkWeather;
-use evenkeel_sim::plan::{Knobs, Planned};
+use evenkeel_sim::plan::{Knobs, Plan, Planned};
 use evenkeel_sim::random::Random;
 use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 
 use self::edits::{
-    casts, parts, request_count, seeds, send_idlers_home, shorter_pipelines, smaller_cluster,
-    sooner, thinned, until, with_fair_promises, with_small_values,
+    casts, parts, promised_only_in, request_count, seeds, send_idlers_home, shorter_pipelines,
+    smaller_cluster, sooner, thinned, until, with_fair_promises, with_small_values,
 };
 use self::leaps::leap;
 use self::trials::{Good, Scratch, Trials, now};
@@ -48,7 +48,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         println!("shrink: nothing fails, so there is nothing to shrink");
         return Ok(ExitCode::FAILURE);
     };
-    let mut shrinker = Shrinker::new(options, &line, begun);
+    let mut shrinker = Shrinker::new(options, (&found, &line), begun);
     let before = size(&found);
     let mut small = shrinker.search(with_fair_promises(found), &line);
     let (same, line) = shrinker.verify(&small).map_err(cannot_try)?;
@@ -136,6 +136,8 @@ fn known(line: &str) -> Option<Duration> {
 struct Shrinker {
     /// See `class`.
     class: Option<String>,
+    /// The world that has failed.
+    found: Plan,
     trials: Trials,
     begun: Instant,
     time_max: Duration,
@@ -148,13 +150,14 @@ struct Shrinker {
 }
 
 impl Shrinker {
-    fn new(options: &Options, line: &str, begun: Instant) -> Shrinker {
+    fn new(options: &Options, (found, line): (&Capsule, &str), begun: Instant) -> Shrinker {
         let Options { jobs, time_max, is_content, .. } = *options;
         let (patience, end) =
             (2 * begun.elapsed() + PATIENCE, begun + time_max * SEARCH_PERCENT / 100);
         let trials = Trials { jobs, patience, last_start: begun, end, count: 0 };
         Shrinker {
             class: class(line),
+            found: found.plan.clone(),
             trials,
             begun,
             time_max,
@@ -221,7 +224,8 @@ impl Shrinker {
             return None;
         }
         let is_good = |line: &str| class(line) == self.class;
-        let tried = self.trials.first(candidates, is_good);
+        let fair = candidates.into_iter().map(|capsule| promised_only_in(&self.found, capsule));
+        let tried = self.trials.first(fair, is_good);
         let good = tried.map_err(|error| self.ended = Some(Err(error))).ok()??;
         self.known = known(&good.line);
         if self.is_content && is_small(&good.capsule) {

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::{Micros, Slot};
 use evenkeel_engine::store::BASE_BYTES;
 use evenkeel_node::api::KEYSPACE_NAMES;
 use evenkeel_node::observe::Memory;
-use evenkeel_runtime::simulated;
+use evenkeel_runtime::simulated::{self, clocks};
 
 use super::{World, host_name};
 use crate::fault::NodeIndex;
@@ -21,6 +21,9 @@ const LATELY: Duration = Duration::from_millis(250);
 /// then TCP has tried again, and nobody waits any more for an answer that was lost.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
+/// A disk that has let anything wait for longer does not answer.
+const DISK_WAIT_MAX: Micros = Micros(200_000);
+
 /// What was seen so far.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
@@ -30,6 +33,8 @@ pub(super) struct Watch {
     epochs: Vec<(u32, u64)>,
     /// What was chosen of each group, at the moments of late.
     chosen: VecDeque<(u64, BTreeMap<u32, Slot>)>,
+    /// When each group was last seen to be led well.
+    led_ns: BTreeMap<u32, u64>,
     /// Since when each node has run and lagged.
     lagging: BTreeMap<NodeIndex, u64>,
     /// For how long at a stretch one did, at most, and which one.
@@ -47,6 +52,7 @@ impl World {
         if !self.is_healed.get() {
             self.watch_service();
             self.watch_lag();
+            self.watch_leaders();
         }
     }
 
@@ -105,6 +111,30 @@ impl World {
                 "all nodes are up, no fault lasts, and nobody was answered for {silence:?}"
             );
             self.fail("silence", claim, Vec::new());
+        }
+    }
+
+    /// If a promise depends on it.
+    fn watch_leaders(&self) {
+        let promised = self.plan.written.as_ref().and_then(|written| written.promises.unled_max);
+        let Some(max) = promised else { return };
+        let (led_ns, now_ns) = (&mut self.watch.borrow_mut().led_ns, simulated::now_ns());
+        for group in 1..=self.plan.knobs.shard_count {
+            let leads = |(index, host): (NodeIndex, &super::Host)| {
+                let node = host.node.borrow().upgrade();
+                let now = || Micros(clocks::reading(self.id(index)).monotonic_us);
+                node.is_some_and(|node| node.leads_well(group, now(), DISK_WAIT_MAX))
+            };
+            if self.hosts.iter().enumerate().any(leads) {
+                led_ns.insert(group, now_ns);
+            } else if led_ns
+                .get(&group)
+                .is_some_and(|led_ns| max < Duration::from_nanos(now_ns - led_ns))
+            {
+                let claim =
+                    format!("shard {} has had no leader that can serve for {max:?}", group - 1);
+                self.fail("leaders", claim, Vec::new());
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_sim::capsule::{Asked, Capsule, is_beyond};
 use evenkeel_sim::deed::Role;
-use evenkeel_sim::plan::Knobs;
+use evenkeel_sim::plan::{Knobs, Plan};
 use evenkeel_sim::written::Promises;
 
 /// See `Deed::request_count`.
@@ -77,7 +77,19 @@ pub(super) fn with_fair_promises(mut capsule: Capsule) -> Capsule {
     if matches!(capsule.oracle.as_deref(), Some("promises" | "silence" | "work")) {
         capsule.requests = None;
     } else if let Some(written) = &mut capsule.plan.written {
-        written.promises = Promises::default();
+        let unled_max =
+            written.promises.unled_max.filter(|_| capsule.oracle.as_deref() == Some("leaders"));
+        written.promises = Promises { unled_max, ..Promises::default() };
+    }
+    capsule
+}
+
+/// Leaders are promised in one cluster and its weather, however early that ends: in another there may be no quorum.
+pub(super) fn promised_only_in(found: &Plan, mut capsule: Capsule) -> Capsule {
+    let plan = &mut capsule.plan;
+    let is_same = plan.node_count == found.node_count && found.faults.starts_with(&plan.faults);
+    if let Some(written) = plan.written.as_mut().filter(|_| !is_same) {
+        written.promises.unled_max = None;
     }
     capsule
 }
