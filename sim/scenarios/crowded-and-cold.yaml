@@ -1,4 +1,4 @@
-about: A node comes back to a shard that it has no room for twice, and whose beginning the others still have in their logs.
+about: A node comes back to a shard that does not fit twice, and whose beginning the logs still have.
 nodes: 3
 lasts: 9s
 clients: 4

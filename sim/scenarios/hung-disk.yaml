@@ -1,4 +1,4 @@
-about: The disk of the leader answers nothing for three seconds, and values have to be read from disks; it hands over.
+about: The disk of the leader answers nothing for three seconds, and has values; it hands over.
 nodes: 3
 lasts: 12s
 clients: 5

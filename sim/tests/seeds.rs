@@ -96,11 +96,11 @@ fn a_planted_bug_is_found() {
 
 /// Goal: a node whose log fills up is noticed. Method: keys so long that the index takes most of it, and no room
 /// granted for writing it anew. A node ends for want of room, or takes nothing more and holds up its shards:
-/// which of them comes first is the seed's. Without the bug this seed lives, see the scenario files.
+/// which of them comes first is the seed's. Without the bug this seed lives, see the kept ones.
 #[test]
 fn a_log_that_fills_up_is_noticed() {
     let bug = ["--planted", "engine/room-not-granted"];
-    let (is_ok, text) = run(&["1", "--scenario", "long-keys", bug[0], bug[1]]);
+    let (is_ok, text) = run(&["3", "--scenario", "long-keys", bug[0], bug[1]]);
     let oracles = ["room", "service", "convergence"];
     assert!(!is_ok && oracles.contains(&value(&text, "oracle")), "{text}");
 }
