@@ -185,7 +185,7 @@ impl Deed {
         }
     }
 
-    /// The same pipeline without one of its commands; `None` if it is none, or nothing would be left.
+    /// The same pipeline without one of its commands, or a part of a race; `None` if it is none, or nothing would be left.
     pub fn without(&self, index: usize) -> Option<Deed> {
         fn but<T: Clone>(all: &[T], index: usize) -> Option<Vec<T>> {
             (1 < all.len() && index < all.len())
@@ -195,6 +195,11 @@ impl Deed {
             Deed::Pipe(commands) => but(commands, index).map(Deed::Pipe),
             Deed::ReadTallies { keys, pause_ms } => {
                 but(keys, index).map(|keys| Deed::ReadTallies { keys, pause_ms: *pause_ms })
+            }
+            // Its write alone, or a read.
+            &Deed::Cache { key, wish: CacheWish::Race { version, .. } } => {
+                let parts = [CacheWish::Get, CacheWish::Set { count: 1, version }];
+                parts.get(index).map(|&wish| Deed::Cache { key, wish })
             }
             _ => None,
         }

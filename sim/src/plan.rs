@@ -227,6 +227,8 @@ pub struct Knobs {
     pub replica_staleness: Duration,
     /// Of so many entries a node remembers where its log has them; who lacks older ones needs a snapshot.
     pub history: usize,
+    /// So many of a shard it has in memory.
+    pub retained: u64,
     /// The first so many objects are written once, when the clients begin, with all their padding.
     pub cold_objects: usize,
     /// Bytes added to values; large ones fill the log, so that whoever was away needs a snapshot.
@@ -275,6 +277,7 @@ impl Default for Knobs {
             replica_readers: 0,
             replica_staleness: Duration::ZERO,
             history: HISTORY,
+            retained: evenkeel_node::config::RETAINED_MAX,
             cold_objects: 0,
             padding: 0,
             key_padding: 0,

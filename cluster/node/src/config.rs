@@ -15,6 +15,9 @@ pub const NODE_COUNT_MAX: usize = 7;
 /// Of so many entries a node remembers where its log has them, unless told otherwise: 24 MiB.
 pub const HISTORY_MAX: usize = 2 << 20;
 
+/// So many applied entries of each shard stay in memory, unless a node is told otherwise.
+pub const RETAINED_MAX: u64 = 1_024;
+
 /// One node's view of the world at start.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
@@ -56,6 +59,8 @@ pub struct NodeConfig {
     /// Of so many entries, of all shards together, the node remembers where its log has them, at twelve bytes
     /// each. A replica that lacks older ones needs a snapshot.
     pub history_max: usize,
+    /// So many applied entries of each shard stay in memory, at most, for replicas that are a little behind.
+    pub retained_max: u64,
 }
 
 /// Where the keyspace `cache` overflows to, if it does.

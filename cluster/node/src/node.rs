@@ -497,11 +497,13 @@ pub(crate) fn core_of(
     recovered: Option<Recovered>,
 ) -> Paxos {
     let share = RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count);
-    let mut limits =
-        Limits { retained_bytes_max: share.min(RETAINED_BYTES_MAX), ..Limits::default() };
-    if whim(Whim::ShortTail) {
-        limits.retained_count_max = 64;
-    }
+    let retained_count_max =
+        if whim(Whim::ShortTail) { config.retained_max.min(64) } else { config.retained_max };
+    let limits = Limits {
+        retained_count_max,
+        retained_bytes_max: share.min(RETAINED_BYTES_MAX),
+        ..Limits::default()
+    };
     Paxos::new(replica, voters, config.timing, seed, recovered, now()).with_limits(limits)
 }
 

@@ -12,8 +12,9 @@ use evenkeel_sim::random::Random;
 use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 
 use self::edits::{
-    casts, parts, promised_only_in, request_count, seeds, send_idlers_home, shorter_pipelines,
-    smaller_cluster, sooner, thinned, until, with_fair_promises, with_small_values,
+    casts, forgetful, parts, promised_only_in, request_count, seeds, send_idlers_home,
+    shorter_pipelines, smaller_cluster, sooner, thinned, until, with_fair_promises,
+    with_small_values,
 };
 use self::leaps::leap;
 use self::trials::{Good, Scratch, Trials, now};
@@ -30,6 +31,8 @@ const GRACE: Duration = Duration::from_millis(1_500);
 /// What is small enough.
 const FAULT_COUNT_AIM: usize = 10;
 const REQUEST_COUNT_AIM: usize = 20;
+/// Where nodes keep so few entries, few requests make a snapshot necessary.
+const RETAINED_FEW: u64 = 2;
 /// A world's end is looked for among so many parts of it, and once more among those of what is left.
 const END_PARTS: u32 = 8;
 /// A world that takes longer than this in real time has lost its way.
@@ -50,6 +53,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     };
     let mut shrinker = Shrinker::new(options, (&found, &line), begun);
     let before = size(&found);
+    let (found, line) = shrinker.hand_to_finale(found, line);
     let mut small = shrinker.search(with_fair_promises(found), &line);
     let (same, line) = shrinker.verify(&small).map_err(cannot_try)?;
     (small.hash, small.says) = (value(&line, "hash").map(str::to_owned), says(&line).to_owned());
@@ -128,6 +132,11 @@ fn class(line: &str) -> Option<String> {
     Some(format!("{oracle}{}", place.unwrap_or_default()))
 }
 
+fn broke_at(line: &str) -> Duration {
+    let at_s: f64 = value(line, "simulated_s").and_then(|text| text.parse().ok()).unwrap_or(1e9);
+    Duration::from_secs_f64(at_s.min(1e6))
+}
+
 /// When clients had been told enough to notice, to the next millisecond.
 fn known(line: &str) -> Option<Duration> {
     value(line, "known_ms")?.parse().ok().map(|ms: u64| Duration::from_millis(ms + 1))
@@ -167,6 +176,22 @@ impl Shrinker {
         }
     }
 
+    /// A silence means nothing unless clients ask all the time. If it lasts when all is healed, the finale notices the
+    /// same, whatever they have asked.
+    fn hand_to_finale(&mut self, found: Capsule, line: String) -> (Capsule, String) {
+        let is_silence = found.oracle.as_deref() == Some("silence");
+        let is_noticed =
+            |line: &str| matches!(value(line, "oracle"), Some("service" | "convergence"));
+        self.allow(10);
+        match self.trials.first(is_silence.then(|| until(&found, broke_at(&line))), is_noticed) {
+            Ok(Some(Good { capsule, line, .. })) => {
+                self.class = class(&line);
+                (Capsule { oracle: self.class.clone(), ..capsule }, line)
+            }
+            Ok(None) | Err(_) => (found, line),
+        }
+    }
+
     /// Steps take a little away and are sure; leaps are cheap and mostly miss. Nobody knows which will do, so they
     /// take turns, and neither gets all the time.
     fn search(&mut self, found: Capsule, line: &str) -> Capsule {
@@ -175,6 +200,7 @@ impl Shrinker {
         self.allow(10);
         let mut small = self.shorten(found, line);
         self.tell("shortened", &small);
+        let large = small.clone();
         self.allow(2);
         small = self.leap(small, &mut random);
         for step in [Shrinker::leave_alone, Shrinker::ask_little, Shrinker::end_early] {
@@ -184,10 +210,28 @@ impl Shrinker {
         let mut spared = None;
         while !is_small(&small) && self.allow(12) {
             small = self.leap(small, &mut random);
+            if small.plan.knobs.history == 0
+                && RETAINED_FEW < small.plan.knobs.retained
+                && self.allow(4)
+            {
+                let candidates = seeds(&forgetful(&small, RETAINED_FEW), 3);
+                small = self.prefer(small, candidates);
+                spared = spared.filter(|_| RETAINED_FEW < small.plan.knobs.retained);
+            }
             // The same steps would come to the same.
             if spared != Some(size(&small)) && self.allow(15) {
                 small = self.spare(small, 0);
                 spared = self.goes_on().then(|| size(&small));
+            } else if self.allow(15) {
+                while let Some(other) =
+                    self.begin_anew(&large, &mut random).filter(|_| !is_small(&small))
+                {
+                    small = if size(&other).1 < size(&small).1 || is_small(&other) {
+                        other
+                    } else {
+                        small
+                    };
+                }
             }
         }
         self.allow(100);
@@ -195,6 +239,19 @@ impl Shrinker {
         small = self.simplify(small);
         self.tell("made plainer", &small);
         self.spare(small, 1)
+    }
+
+    /// Steps end where no single thing can be spared. From another seed, or other requests, they end elsewhere.
+    fn begin_anew(&mut self, large: &Capsule, random: &mut Random) -> Option<Capsule> {
+        let other = || {
+            let mut other = large.clone();
+            other.plan.seed = random.next_u64() >> 20;
+            other.requests.iter_mut().for_each(|all| all.retain(|_| random.below(4) != 0));
+            other
+        };
+        let other = self.first_good(iter::repeat_with(other))?.capsule;
+        let other = self.ask_little(other);
+        Some(self.spare(other, 0))
     }
 
     /// What comes next may take so much of all the time; whether any is left.
@@ -242,9 +299,7 @@ impl Shrinker {
 
     /// Without what came after the failure.
     fn shorten(&mut self, found: Capsule, line: &str) -> Capsule {
-        let at_s: f64 =
-            value(line, "simulated_s").and_then(|text| text.parse().ok()).unwrap_or(1e9);
-        let at = Duration::from_secs_f64(at_s.min(1e6)) + GRACE;
+        let at = broke_at(line) + GRACE;
         if found.plan.duration <= at {
             self.known = known(line);
             return self.cut(found);
@@ -398,7 +453,7 @@ impl Shrinker {
 
     /// Ordinary values instead of extreme ones, and a world that is no larger than it has to be.
     fn simplify(&mut self, mut small: Capsule) -> Capsule {
-        let edits: [fn(&mut Capsule); 12] = [
+        let edits: [fn(&mut Capsule); 13] = [
             send_idlers_home,
             |capsule| capsule.plan.knobs.whims.clear(),
             |capsule| capsule.plan.clocks.iter_mut().for_each(|clock| *clock = (0, 0)),
@@ -418,6 +473,7 @@ impl Shrinker {
             |capsule| {
                 (capsule.plan.knobs.compress, capsule.plan.knobs.encrypt) = (false, false);
             },
+            |capsule| capsule.plan.knobs.retained = Knobs::default().retained,
             |capsule| capsule.plan.knobs.heartbeat_us = 50_000,
             smaller_cluster,
             |capsule| {

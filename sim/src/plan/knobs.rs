@@ -56,6 +56,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         replica_staleness: Duration::from_millis(staleness_ms),
         // Mostly none: snapshots are where more can go wrong.
         history: *random.child("history").pick(&[0, 0, 0, HISTORY]),
+        retained: evenkeel_node::config::RETAINED_MAX,
         cold_objects: 0,
         padding: *random.pick(&[0, 0, 0, 6_000, 20_000]),
         key_padding: 0,

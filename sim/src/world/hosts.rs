@@ -216,6 +216,7 @@ fn config(world: &World, index: NodeIndex) -> NodeConfig {
         request_timeout: knobs.request_timeout,
         replica_staleness_max: knobs.replica_staleness,
         history_max: knobs.history,
+        retained_max: knobs.retained,
     }
 }
 

@@ -41,7 +41,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/read-unsays-read", "tallies"),
     ("node/removed-lives-on", "readmit"),
     ("node/repeated-under-new-number", "asked-twice"),
-    ("node/repeated-write-applied", "late-copies"),
+    ("node/repeated-write-applied", "slow-quorum"),
     ("node/replayed-in-vain", "crowded-and-cold"),
     ("node/replica-half-installed", "half-a-state"),
     ("node/rest-of-slot-skipped", "flushes"),

@@ -22,7 +22,7 @@ use evenkeel_engine::keys::Encryption;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::config::{
-    CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig,
+    CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
@@ -380,6 +380,7 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
         request_timeout: Duration::from_millis(config.cluster.request_timeout_ms),
         replica_staleness_max: Duration::from_millis(config.cluster.replica_staleness_ms_max),
         history_max: HISTORY_MAX,
+        retained_max: RETAINED_MAX,
     }
 }
 

@@ -6,7 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, Order};
-use evenkeel_node::config::{ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig};
+use evenkeel_node::config::{
+    ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
+};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
@@ -46,6 +48,7 @@ pub(crate) fn config(cluster: &ClusterConfig, index: usize) -> NodeConfig {
         request_timeout: Duration::from_secs(5),
         replica_staleness_max: Duration::ZERO,
         history_max: HISTORY_MAX,
+        retained_max: RETAINED_MAX,
     }
 }
 

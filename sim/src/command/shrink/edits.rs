@@ -114,6 +114,14 @@ pub(super) fn until(capsule: &Capsule, end: Duration) -> Capsule {
     short
 }
 
+/// The same world, in which whoever has missed more than so many entries needs a snapshot.
+pub(super) fn forgetful(capsule: &Capsule, retained: u64) -> Capsule {
+    let mut forgetful = capsule.clone();
+    let knobs = &mut forgetful.plan.knobs;
+    (knobs.history, knobs.retained) = (0, knobs.retained.min(retained));
+    forgetful
+}
+
 /// Three nodes, without the faults of others.
 pub(super) fn smaller_cluster(capsule: &mut Capsule) {
     const NODE_COUNT: usize = 3;

@@ -5,7 +5,8 @@
 //! a fault strikes, or where slow disks, slow links and whims make that moment common. Such a world takes a hundredth of
 //! the time, so hundreds are tried ([0038](../../../../docs/decisions/0038-shrinking-leaps.md)).
 //!
-//! **Invariant.** No fault and no request is invented, and sizes and times stay within what seeds and scenarios have.
+//! **Invariant.** No fault and no request is invented, and sizes and times stay within what seeds and scenarios have,
+//! but for how few entries nodes keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use evenkeel_sim::random::Random;
 use evenkeel_sim::whims;
 use evenkeel_sim::workload::KEY_COUNT;
 
-use super::edits::{request_count, send_idlers_home, sooner, until, witness};
+use super::edits::{forgetful, request_count, send_idlers_home, sooner, until, witness};
 use super::{FAULT_COUNT_AIM, GRACE, REQUEST_COUNT_AIM};
 
 /// One such world.
@@ -31,6 +32,9 @@ pub(super) fn leap(large: &Capsule, random: &mut Random) -> Capsule {
         return Capsule { plan, ..large.clone() }; // Time is what fails: nothing may be made slower.
     }
     let mut requests = few_requests(large, random);
+    if random.below(3) == 0 {
+        focus(&mut requests, &plan);
+    }
     if random.coin() {
         gather(&mut requests, &plan, random);
     }
@@ -59,6 +63,10 @@ pub(super) fn leap(large: &Capsule, random: &mut Random) -> Capsule {
     let mut small =
         Capsule { oracle, says, commit, planted, hash: None, plan, requests, until: ends };
     send_idlers_home(&mut small);
+    // Where snapshots are what goes wrong, the world that has failed was one without a history.
+    if large.plan.knobs.history == 0 && random.coin() {
+        small = forgetful(&small, *random.pick(&[1, 2, 4]));
+    }
     let is_idle = small.plan.seed != large.plan.seed;
     let idle = first.filter(|_| is_idle).unwrap_or_default().min(end).saturating_sub(GRACE);
     sooner(&until(&small, ends.unwrap_or(end)), idle)
@@ -128,6 +136,14 @@ fn few<T: Clone>(all: &[T], count: usize, random: &mut Random) -> Vec<T> {
     places.truncate(count);
     places.sort_unstable();
     places.into_iter().map(|place| all[place].clone()).collect()
+}
+
+/// They are about one object of each kind: they meet there, and what they write takes the place of each other.
+fn focus(requests: &mut [Asked], plan: &Plan) {
+    for asked in requests.iter_mut().filter(|asked| asked.role().is_none()) {
+        let kind = plan.objects.get(asked.object);
+        asked.object = plan.objects.iter().position(|other| Some(other) == kind).unwrap_or(0);
+    }
 }
 
 /// They are asked around the moment at which one of the faults strikes.
