@@ -25,11 +25,13 @@ use evenkeel_wire::peer::messages::{Hello, MapReply, MetLife};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
+use self::addresses::{Addresses, Dial};
 use self::bell::Bell;
 use crate::codec;
 use crate::outbox::{Outbox, Outgoing};
 use crate::pace::{Pace, Reading, TELLS_EVERY_US};
 
+mod addresses;
 mod bell;
 
 /// How long a dial may take.
@@ -66,12 +68,7 @@ pub(crate) struct Introduction {
 /// The way to one member.
 pub(crate) struct Link {
     pub(crate) name: String,
-    /// Where the configuration says that it is.
-    configured: Option<SocketAddr>,
-    /// Where it says itself that it is, since it has moved.
-    told: Cell<Option<SocketAddr>>,
-    /// Where the map says that it is.
-    mapped: Cell<Option<SocketAddr>>,
+    addresses: RefCell<Addresses>,
     outbox: RefCell<Outbox>,
     bell: Bell,
     /// Beats since anything was written.
@@ -133,9 +130,7 @@ impl Link {
     fn new(name: String, configured: Option<SocketAddr>) -> Rc<Link> {
         Rc::new(Link {
             name,
-            configured,
-            told: Cell::new(None),
-            mapped: Cell::new(None),
+            addresses: RefCell::new(Addresses::new(configured)),
             outbox: RefCell::default(),
             bell: Bell::new(),
             quiet_beats: Cell::new(0),
@@ -182,17 +177,6 @@ impl Link {
         }
         self.told_us.set(now_us);
         now_us
-    }
-
-    /// The address to try after so many failures.
-    fn address(&self, failures: usize) -> SocketAddr {
-        let mut all: Vec<SocketAddr> = Vec::new();
-        for address in [self.told.get(), self.configured, self.mapped.get()].into_iter().flatten() {
-            if !all.contains(&address) {
-                all.push(address);
-            }
-        }
-        all[failures % all.len()]
     }
 }
 
@@ -248,7 +232,7 @@ impl Peers {
         by_replica.retain(|_, link| map.node_named(&link.name).is_none());
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
-            link.mapped.set(Some(node.peer_address));
+            link.addresses.borrow_mut().map(node.peer_address);
             by_replica.insert(node.replica, link);
         }
         *self.by_replica.borrow_mut() = by_replica;
@@ -264,7 +248,7 @@ impl Peers {
 
     fn add(self: &Rc<Peers>, node: &NodeInfo) -> Rc<Link> {
         let link = Link::new(node.name.clone(), None);
-        link.mapped.set(Some(node.peer_address));
+        link.addresses.borrow_mut().map(node.peer_address);
         self.links.borrow_mut().push(Rc::clone(&link));
         if self.started.get() {
             drop(runtime::spawn(run_link(Rc::clone(self), Rc::clone(&link))));
@@ -360,7 +344,7 @@ impl Peers {
         }
         if let Ok(address) = hello.peer_address.parse() {
             tracing::info!(peer = hello.name, %address, "it has moved, and is there now");
-            link.told.set(Some(address));
+            link.addresses.borrow_mut().tell(address);
         }
         // Where an earlier process of it was, nobody may be left who would say that it is gone.
         let age_us = hello.age_us.saturating_add(hello.age_us / CLOCK_PARTS);
@@ -419,16 +403,16 @@ async fn beat(peers: Rc<Peers>) {
 }
 
 async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
-    let mut failures = 0;
     while !peers.stopped.get() {
-        let stream = TcpStream::connect(link.address(failures));
+        let address = link.addresses.borrow().next();
+        let stream = TcpStream::connect(address);
         let called = async {
             runtime::sleep(DIAL_PATIENCE).await;
             link.called.notified().await;
         };
         let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), called).await;
         let Either::Left(dialled) = dialled else { continue };
-        failures += usize::from(!matches!(dialled, Ok(Ok(_))));
+        let mut dial = Dial::Failed;
         if let Ok(Ok(stream)) = dialled {
             link.connected.set(true);
             tracing::debug!(peer = link.name, "connected");
@@ -441,8 +425,9 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
             link.dialled_us.set(0);
             tracing::debug!(peer = link.name, ?ended, "the connection has ended");
             let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
-            failures = if lasted { 0 } else { failures + 1 };
+            dial = if lasted { Dial::Proven } else { Dial::Brief };
         }
+        link.addresses.borrow_mut().note(address, dial);
         if !peers.stopped.get() {
             runtime::sleep(REDIAL_PAUSE).await;
         }

@@ -37,20 +37,6 @@ fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
     assert!(!is_known(2) && is_known(3), "the name is another's");
 }
 
-#[test]
-fn what_it_says_and_what_the_map_says_is_tried_when_the_configuration_is_wrong() {
-    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let link = Link::new("other".to_owned(), Some(address(1)));
-    let tried = || [0, 1, 2, 3].map(|failures| link.address(failures).port());
-    assert_eq!(tried(), [1, 1, 1, 1]);
-    link.mapped.set(Some(address(2)));
-    assert_eq!(tried(), [1, 2, 1, 2]);
-    link.told.set(Some(address(3)));
-    assert_eq!(tried(), [3, 1, 2, 3]);
-    link.mapped.set(Some(address(3)));
-    assert_eq!(tried(), [3, 1, 3, 1]);
-}
-
 /// Goal: a node says where it is for as long as the map has it elsewhere. Method: a map that follows.
 #[test]
 fn a_node_that_has_moved_says_so_until_the_map_knows_it() {

@@ -1,0 +1,122 @@
+//! Where a member may be, and which of that is dialled next.
+//!
+//! An address that nobody has any more costs a dial its whole time-out, ten elections' worth: so a link stays with
+//! one that has worked, and goes on to another only when that has failed.
+
+use std::net::SocketAddr;
+
+/// What became of a dial.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dial {
+    /// Nobody took it.
+    Failed,
+    /// Somebody did, and the connection ended soon: the way may have broken, or a stranger is there.
+    Brief,
+    /// It has lasted, so it led to whom we meant.
+    Proven,
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(super) struct Addresses {
+    /// Where the member says itself that it is, since it has moved.
+    told: Option<SocketAddr>,
+    /// Where the configuration says that it is.
+    configured: Option<SocketAddr>,
+    /// Where the map says that it is.
+    mapped: Option<SocketAddr>,
+    /// The one to dial, for as long as anybody names it.
+    chosen: Option<SocketAddr>,
+    /// The last connection to that one was brief.
+    is_doubted: bool,
+}
+
+impl Addresses {
+    pub(super) fn new(configured: Option<SocketAddr>) -> Addresses {
+        Addresses { configured, ..Addresses::default() }
+    }
+
+    /// The map has this one.
+    pub(super) fn map(&mut self, address: SocketAddr) {
+        self.mapped = Some(address);
+    }
+
+    /// The member says where it is: if that is news, it is dialled there next.
+    pub(super) fn tell(&mut self, address: SocketAddr) {
+        if self.told.replace(address) != Some(address) {
+            (self.chosen, self.is_doubted) = (Some(address), false);
+        }
+    }
+
+    /// The one to dial.
+    pub(super) fn next(&self) -> SocketAddr {
+        let all = self.all();
+        self.chosen.filter(|chosen| all.contains(chosen)).unwrap_or(all[0])
+    }
+
+    /// A dial of `address` is over, and so is the connection that came of it.
+    pub(super) fn note(&mut self, address: SocketAddr, dial: Dial) {
+        if address != self.next() {
+            return; // Something newer is known.
+        }
+        let stays = dial == Dial::Proven || dial == Dial::Brief && !self.is_doubted;
+        let all = self.all();
+        let at = all.iter().position(|known| *known == address).expect("it is the next one");
+        self.chosen = Some(all[(at + usize::from(!stays)) % all.len()]);
+        self.is_doubted = stays && dial == Dial::Brief;
+    }
+
+    /// Each once, by trust; never none.
+    fn all(&self) -> Vec<SocketAddr> {
+        let mut all = Vec::new();
+        for address in [self.told, self.configured, self.mapped].into_iter().flatten() {
+            if !all.contains(&address) {
+                all.push(address);
+            }
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(port: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], port))
+    }
+
+    /// The ports that are dialled, if this becomes of each dial.
+    fn dialled<const N: usize>(addresses: &mut Addresses, dials: [Dial; N]) -> [u16; N] {
+        dials.map(|dial| {
+            let next = addresses.next();
+            addresses.note(next, dial);
+            next.port()
+        })
+    }
+
+    #[test]
+    fn what_it_says_and_what_the_map_says_is_tried_when_the_configuration_is_wrong() {
+        let mut addresses = Addresses::new(Some(address(1)));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed; 2]), [1, 1]);
+        addresses.map(address(2));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed; 3]), [1, 2, 1]);
+        addresses.tell(address(3));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed; 4]), [3, 1, 2, 3]);
+        addresses.map(address(3));
+        addresses.tell(address(3)); // That is no news.
+        assert_eq!(dialled(&mut addresses, [Dial::Brief; 5]), [1, 1, 3, 3, 1]);
+    }
+
+    /// Goal: a connection that breaks does not send the link to where its member was before (seed 180004770).
+    #[test]
+    fn an_address_that_has_worked_is_dialled_again() {
+        let mut addresses = Addresses::new(Some(address(1)));
+        addresses.map(address(2));
+        let dials = [Dial::Failed, Dial::Proven, Dial::Brief, Dial::Proven, Dial::Brief];
+        assert_eq!(dialled(&mut addresses, dials), [1, 2, 2, 2, 2]);
+        addresses.tell(address(3));
+        addresses.note(address(2), Dial::Brief); // The connection to its earlier process.
+        assert_eq!(addresses.next(), address(3));
+    }
+}
