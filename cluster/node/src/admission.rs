@@ -160,5 +160,8 @@ impl Request {
 
 /// Whether a request must not overtake others of its sender.
 fn keeps_order(task: &Task) -> bool {
-    matches!(task, Task::Command(_) | Task::Transaction { .. } | Task::Flush { .. })
+    matches!(
+        task,
+        Task::Command(_) | Task::Transaction { .. } | Task::Flush { .. } | Task::Range { .. }
+    )
 }

@@ -125,6 +125,8 @@ pub enum Bug {
     OldMapAdopted,
     /// `group`: a lease lasts as much longer as the wall clock was set back.
     LeaseByWallClock,
+    /// `errand`: a read whose answer comes late counts as asked when it comes.
+    LateTakenForNew,
 }
 
 impl Bug {
@@ -188,6 +190,7 @@ impl Bug {
         Bug::StateNeverSent,
         Bug::OldMapAdopted,
         Bug::LeaseByWallClock,
+        Bug::LateTakenForNew,
     ];
 
     /// As people type it.
@@ -251,6 +254,7 @@ impl Bug {
             Bug::StateNeverSent => "state-never-sent",
             Bug::OldMapAdopted => "old-map-adopted",
             Bug::LeaseByWallClock => "lease-by-wall-clock",
+            Bug::LateTakenForNew => "late-taken-for-new",
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::forward::Answer;
 use crate::lead::Attempt;
 use crate::metrics::count;
 use crate::node::Node;
-use crate::order::{Caller, Turn};
+use crate::order::{Caller, Moment, Span, Turn};
 use crate::origin::Opening;
 use crate::request::{GONE, NotHere, Request, Task};
 use crate::requests::slots_named;
@@ -50,8 +50,8 @@ pub(crate) struct Errand {
     /// Who was last said to lead.
     hint: Option<ReplicaId>,
     tries: u32,
-    /// When it was asked last, among the reads of its connection.
-    asked: u64,
+    /// When it was looked up last, among the reads of its connection.
+    span: Span,
     /// It has been asked again before those ahead of it had ended.
     was_hasty: bool,
     /// Its place among its connection's commands, if it has one of its own.
@@ -76,7 +76,7 @@ impl Errand {
             request.stamp = origin.stamp();
         }
         let hint = origin.leader;
-        let node = Rc::clone(node);
+        let (node, span) = (Rc::clone(node), Span::at(request.group, 0));
         Errand {
             node,
             request,
@@ -85,7 +85,7 @@ impl Errand {
             tried: false,
             hint,
             tries: 0,
-            asked: 0,
+            span,
             was_hasty: false,
             turn: None,
             caller: None,
@@ -125,19 +125,21 @@ impl Errand {
         }
     }
 
-    /// It is about to be answered from what is there now.
-    fn note_asked(&mut self) {
-        match &self.turn {
-            _ if self.writes => (),
-            Some(turn) => self.asked = turn.ask(),
-            None => self.caller.iter().for_each(Caller::ask_part),
-        }
+    fn now(&self) -> Moment {
+        self.caller.as_ref().map_or(0, |caller| caller.order.now())
     }
 
-    /// Whether this node may have told reads behind it of a state that is older than the leader's.
-    fn is_before_older_reads(&self) -> bool {
-        let may_be_old = !self.node.config.replica_staleness_max.is_zero();
-        may_be_old && self.caller.as_ref().is_some_and(|caller| caller.order.reads_replicas())
+    /// It is about to be answered from what is there now.
+    fn note_asked(&mut self) {
+        self.span = Span::at(self.request.group, self.now());
+    }
+
+    /// Its answer is of any moment from its asking until now.
+    fn note_late(&mut self) {
+        self.span.last = self.now();
+        if planted(Bug::LateTakenForNew) {
+            self.span.first = self.span.last;
+        }
     }
 
     /// Whether earlier reads of its connection are still under way.
@@ -152,14 +154,21 @@ impl Errand {
 
     /// Whether the answer may be told, now that earlier reads have ended: see `Turn::ends_in_order`.
     fn ends_in_order(&self) -> bool {
-        let group = self.request.group;
-        self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(group, self.asked))
+        // Of a part, the whole sees to that.
+        if let Some(parts) = self.caller.as_ref().and_then(|caller| caller.parts.as_ref()) {
+            let groups = match &self.request.task {
+                Task::Range { groups, .. } => groups.as_slice(),
+                _ => &[self.request.group],
+            };
+            parts.borrow_mut().extend(groups.iter().map(|&group| Span { group, ..self.span }));
+        }
+        self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(self.span))
     }
 
     /// Keeps an answer until earlier reads have ended, unless it is known that it will not do then. That only once: else
     /// each read of a long pipeline might have all behind it asked again.
     fn keep_answer(&mut self, reply: Reply) {
-        let is_overtaken = |turn: &Turn| turn.is_overtaken(Some(self.request.group), self.asked);
+        let is_overtaken = |turn: &Turn| turn.is_overtaken(self.span);
         if !self.was_hasty && self.turn.as_ref().is_some_and(is_overtaken) {
             self.was_hasty = true;
         } else {
@@ -262,7 +271,7 @@ impl Errand {
         let leader = match self.lead_within(attempt, deadline).await {
             Ok(reply) => {
                 if !self.writes && self.node.is_news(&self.request, &sight) {
-                    self.note_asked();
+                    self.note_late();
                 }
                 return Answer::Reply(reply);
             }
@@ -310,9 +319,14 @@ impl Errand {
         let answer = match forwarded.await {
             (Answer::Reply(_), _) if now_and_then(Whim::AnswerLost) => Answer::Lost,
             (answer, is_late) => {
-                if is_late || self.is_before_older_reads() {
-                    self.note_asked();
+                let dawdles = !self.writes && now_and_then(Whim::AnswerLate);
+                if dawdles {
+                    runtime::sleep(2 * RETRY_PAUSE).await;
                 }
+                if is_late || dawdles {
+                    self.note_late();
+                }
+                self.span.answered = Some((leader, self.now()));
                 answer
             }
         };
@@ -339,7 +353,7 @@ impl Errand {
         let reading = self.node.read_as_replica(&self.request, heard_us, deadline);
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
         if self.node.is_news(&self.request, &sight) {
-            self.note_asked();
+            self.note_late();
         }
         Some(reply)
     }

@@ -11,9 +11,9 @@
 //!
 //! Reads that run side by side are usually answered in their order. Where one has to be asked again, or has many parts,
 //! a later one may have seen an older state: so a read ends after those before it, and is asked again if one of them
-//! that may be about the same shard was asked later. So will those behind it have to be: they do so side by side.
+//! may have been looked up later in the same shard ([`moments`]). So will those behind it have to be: they do so side by side.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
@@ -21,7 +21,11 @@ use std::rc::Rc;
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
+use self::moments::Ended;
+pub(crate) use self::moments::{Moment, Span};
 use crate::bugs::{Bug, planted};
+
+mod moments;
 
 /// One connection's memory of what it has under way, and of what it may be told by whom. Kept by the door,
 /// used by the node.
@@ -40,10 +44,10 @@ struct Shared {
     writes: Vec<Running>,
     /// Reads that are running, by age; and whoever has its answer and waits for the end of those before it.
     reads: VecDeque<(u64, Option<oneshot::Sender<()>>)>,
-    /// Numbers the moments at which reads were asked.
-    asked_next: u64,
-    /// Of reads that have ended while others ran.
-    asked_last: Moments,
+    /// The last one that was told.
+    moment: Moment,
+    /// Reads that have ended while others ran.
+    ended: Ended,
     /// Numbers turns.
     turn_next: u64,
     reads_replicas: bool,
@@ -51,29 +55,6 @@ struct Shared {
     heard_us: u64,
     /// When the time of one of its commands was last up, by the group that it was for.
     gave_up_us: BTreeMap<u32, u64>,
-}
-
-/// The latest moments at which reads were asked.
-#[derive(Debug, Default)]
-struct Moments {
-    by_group: BTreeMap<u32, u64>,
-    /// Of those with many parts, which count for every group.
-    of_all: u64,
-    of_any: u64,
-}
-
-impl Moments {
-    /// Of those that may be about a group; `None`: about any.
-    fn of(&self, group: Option<u32>) -> u64 {
-        let of_one = |group| self.by_group.get(&group).copied().unwrap_or(0).max(self.of_all);
-        group.map_or(self.of_any, of_one)
-    }
-
-    fn note(&mut self, group: Option<u32>, moment: u64) {
-        let last = group.map_or(&mut self.of_all, |group| self.by_group.entry(group).or_default());
-        *last = moment.max(*last);
-        self.of_any = moment.max(self.of_any);
-    }
 }
 
 /// One that stands in the queue.
@@ -143,16 +124,8 @@ pub(crate) struct Caller {
     pub(crate) parts: Option<Rc<Parts>>,
 }
 
-/// The moments at which the first and the last part of a read were asked.
-#[derive(Debug, Default)]
-pub(crate) struct Parts(Cell<Option<(u64, u64)>>);
-
-impl Parts {
-    fn ask(&self, moment: u64) {
-        let (first, _) = self.0.get().unwrap_or((moment, moment));
-        self.0.set(Some((first, moment)));
-    }
-}
+/// When the parts of a read were looked up.
+pub(crate) type Parts = RefCell<Vec<Span>>;
 
 impl Caller {
     /// When its time begins: with its turn, or with its coming if meanwhile the time of another command for the same
@@ -161,13 +134,6 @@ impl Caller {
         let gave_up_us = self.order.shared.borrow().gave_up_us.get(&group).copied();
         let has_waited = 0 < self.came_us && gave_up_us.is_some_and(|up_us| self.came_us <= up_us);
         if has_waited { self.came_us } else { now_us }
-    }
-
-    /// A part of a read is asked now, or may have been until now.
-    pub(crate) fn ask_part(&self) {
-        if let Some(parts) = &self.parts {
-            parts.ask(self.order.shared.borrow_mut().ask());
-        }
     }
 }
 
@@ -206,6 +172,11 @@ impl Order {
         let (sender, receiver) = oneshot::channel();
         shared.queue.push_back(Waiting { kind, slots, sender });
         Entry::Later(receiver)
+    }
+
+    /// A moment after all that were told so far.
+    pub(crate) fn now(&self) -> Moment {
+        self.shared.borrow_mut().now()
     }
 
     /// Whether a read that waits for nothing may run between two others.
@@ -256,9 +227,9 @@ impl Shared {
         fits && earlier.all(|write| is_ordered(write) || planted(Bug::WriteOvertakes))
     }
 
-    fn ask(&mut self) -> u64 {
-        self.asked_next += 1;
-        self.asked_next
+    fn now(&mut self) -> Moment {
+        self.moment += 1;
+        self.moment
     }
 
     /// In order of age.
@@ -297,7 +268,7 @@ impl Shared {
             self.reads.remove(at);
         }
         if self.reads.is_empty() {
-            self.asked_last.by_group.clear(); // Whoever comes now is asked later.
+            self.ended.clear(); // Whoever comes now is asked later.
         }
         if let Some((_, waiting)) = self.reads.front_mut()
             && let Some(waiting) = waiting.take()
@@ -343,11 +314,6 @@ impl Turn {
         own.any(|own| own.turn == self.number && shared.writes_to(own.slot).any(is_earlier))
     }
 
-    /// The moment at which this read is asked, from which on it may have been answered.
-    pub(crate) fn ask(&self) -> u64 {
-        self.shared.borrow_mut().ask()
-    }
-
     /// Whether it only reads, beside others.
     pub(crate) fn reads(&self) -> bool {
         let shared = self.shared.borrow();
@@ -371,15 +337,15 @@ impl Turn {
         Some(receiver)
     }
 
-    /// This read of a group was asked at that moment, and has its answer; those before it have ended. Whether they were
-    /// all asked earlier: else they may know of something that this one does not, and it has to be asked again.
-    pub(crate) fn ends_in_order(&self, group: u32, asked: u64) -> bool {
-        if self.end_in_order(Some(group), (asked, asked)) {
+    /// This read has its answer, and those before it have ended. Whether they were all looked up earlier: else they may
+    /// know of something that this one does not, and it has to be asked again.
+    pub(crate) fn ends_in_order(&self, span: Span) -> bool {
+        if self.parts_end_in_order(&[span]) {
             return true;
         }
         let mut shared = self.shared.borrow_mut();
-        let again = shared.ask();
-        shared.asked_last.note(Some(group), again);
+        let again = Span::at(span.group, shared.now());
+        shared.ended.add(again);
         for waiting in shared.reads.iter_mut().filter_map(|(_, waiting)| waiting.take()) {
             let _gone = waiting.send(());
         }
@@ -387,22 +353,18 @@ impl Turn {
     }
 
     /// The same for a read of many parts.
-    pub(crate) fn parts_end_in_order(&self, parts: &Parts) -> bool {
-        parts.0.get().is_none_or(|asked| self.end_in_order(None, asked))
+    pub(crate) fn parts_end_in_order(&self, parts: &[Span]) -> bool {
+        let is_in_order = !parts.iter().any(|part| self.is_overtaken(*part));
+        let mut shared = self.shared.borrow_mut();
+        if 1 < shared.reads.len() {
+            parts.iter().for_each(|part| shared.ended.add(*part));
+        }
+        is_in_order
     }
 
     /// Whether it is certain already that this read will not end in order.
-    pub(crate) fn is_overtaken(&self, group: Option<u32>, asked: u64) -> bool {
-        asked < self.shared.borrow().asked_last.of(group) && !planted(Bug::ReadUnsaysRead)
-    }
-
-    fn end_in_order(&self, group: Option<u32>, (first, last): (u64, u64)) -> bool {
-        let is_in_order = !self.is_overtaken(group, first);
-        let mut shared = self.shared.borrow_mut();
-        if 1 < shared.reads.len() {
-            shared.asked_last.note(group, last);
-        }
-        is_in_order
+    pub(crate) fn is_overtaken(&self, span: Span) -> bool {
+        self.shared.borrow().ended.overtake(span) && !planted(Bug::ReadUnsaysRead)
     }
 
     /// Where among those that are running it is.

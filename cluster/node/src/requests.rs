@@ -293,7 +293,7 @@ impl Node {
             while let Some(earlier) = turn.reads_before() {
                 let _ended = earlier.await;
             }
-            let is_in_order = turn.parts_end_in_order(&parts);
+            let is_in_order = turn.parts_end_in_order(&parts.borrow());
             match again.take() {
                 Some(same) if !is_in_order => job = same,
                 _ => return reply, // The second time it was asked when all before it had ended.

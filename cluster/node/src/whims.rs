@@ -34,6 +34,8 @@ pub enum Whim {
     HastyCheckpoint = 1 << 8,
     /// `snapshot`: its sender does not wait to hear what became of it, and sends another one at once.
     SentTwice = 1 << 9,
+    /// `errand`: now and then the answer to a read that was sent on takes its time, and counts as late.
+    AnswerLate = 1 << 10,
 }
 
 impl Whim {
@@ -49,6 +51,7 @@ impl Whim {
         (Whim::KeyByKey, "key-by-key"),
         (Whim::HastyCheckpoint, "hasty-checkpoint"),
         (Whim::SentTwice, "sent-twice"),
+        (Whim::AnswerLate, "answer-late"),
     ];
 }
 

@@ -34,6 +34,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/first-answer-counts", "asked-twice"),
     ("node/ghost-chain-applied", "ghost-chain"),
     ("node/gone-client-awaited", "lonely-start"),
+    ("node/late-taken-for-new", "late-tallies"),
     ("node/lease-by-wall-clock", "set-back-and-cut-off"),
     ("node/mend-not-kept", "rot"),
     ("node/old-map-adopted", "new-addresses"),

@@ -14,6 +14,10 @@ fn later(entry: Entry) -> oneshot::Receiver<Turn> {
     }
 }
 
+fn asked(order: &Order, group: u32) -> Span {
+    Span::at(group, order.now())
+}
+
 /// Goal: SET, GET, SET in one pipeline: the GET sees the first write and not the second.
 #[test]
 fn kinds_take_turns_in_the_order_they_came() {
@@ -39,31 +43,22 @@ fn a_read_ends_after_those_before_it_and_is_asked_again_if_they_were_asked_later
     let order = Order::new();
     let first = now(order.enter(Kind::Read, Slots::None));
     let second = now(order.enter(Kind::Read, Slots::None));
-    let (_, of_second) = (first.ask(), second.ask());
+    let (_, of_second) = (asked(&order, 1), asked(&order, 1));
     assert!(first.reads_before().is_none() && !order.is_free());
     let mut ended = second.reads_before().expect("the first has not ended");
-    let again = first.ask();
-    assert!(first.ends_in_order(1, again) && ended.try_recv().is_err());
+    let again = asked(&order, 1);
+    assert!(first.ends_in_order(again) && ended.try_recv().is_err());
     drop(first);
     assert!(ended.try_recv().is_ok() && !second.has_reads_before());
-    assert!(!second.ends_in_order(1, of_second));
-    assert!(second.ends_in_order(1, second.ask()));
+    assert!(!second.ends_in_order(of_second));
+    assert!(second.ends_in_order(asked(&order, 1)));
     drop(second);
     let (first, second) =
         (now(order.enter(Kind::Read, Slots::None)), now(order.enter(Kind::Read, Slots::None)));
-    let (parts, other) = (Rc::new(Parts::default()), Rc::new(Parts::default()));
-    let part_of = |parts: &Rc<Parts>| Caller {
-        parts: Some(Rc::clone(parts)),
-        order: order.clone(),
-        reads_replicas: false,
-        came_us: 0,
-    };
-    part_of(&parts).ask_part();
-    part_of(&other).ask_part();
-    part_of(&parts).ask_part();
-    assert!(first.parts_end_in_order(&parts), "nobody was before it");
+    let [early, other, late] = [1, 2, 2].map(|group| asked(&order, group));
+    assert!(first.parts_end_in_order(&[early, late]), "nobody was before it");
     drop(first);
-    assert!(!second.parts_end_in_order(&other), "it was asked before the other's last part");
+    assert!(!second.parts_end_in_order(&[other]), "it was asked before the other's last part");
     drop(second);
     assert!(order.shared.borrow().reads.is_empty() && order.is_free());
 }
@@ -166,19 +161,18 @@ fn many_that_are_gone_are_passed_over() {
 fn only_reads_of_the_same_group_are_asked_again_and_all_at_once() {
     let order = Order::new();
     let [first, other, third, fourth] = [0; 4].map(|_| now(order.enter(Kind::Read, Slots::None)));
-    let [of_other, of_third, of_fourth, of_first] =
-        [&other, &third, &fourth, &first].map(Turn::ask);
+    let [of_other, of_third, of_fourth, of_first] = [2, 1, 1, 1].map(|group| asked(&order, group));
     let mut woken = fourth.reads_before().expect("three are before it");
-    assert!(first.ends_in_order(1, of_first));
+    assert!(first.ends_in_order(of_first));
     drop(first);
-    assert!(other.ends_in_order(2, of_other));
+    assert!(other.ends_in_order(of_other));
     drop(other);
-    assert!(woken.try_recv().is_err() && !third.ends_in_order(1, of_third));
-    assert!(woken.try_recv().is_ok() && fourth.is_overtaken(Some(1), of_fourth));
-    let [of_third, of_fourth] = [&third, &fourth].map(Turn::ask);
-    assert!(third.ends_in_order(1, of_third));
+    assert!(woken.try_recv().is_err() && !third.ends_in_order(of_third));
+    assert!(woken.try_recv().is_ok() && fourth.is_overtaken(of_fourth));
+    let [of_third, of_fourth] = [1, 1].map(|group| asked(&order, group));
+    assert!(third.ends_in_order(of_third));
     drop(third);
-    assert!(fourth.ends_in_order(1, of_fourth));
+    assert!(fourth.ends_in_order(of_fourth));
 }
 
 /// Goal: what a write costs its connection's order does not grow with the square of its keys.
