@@ -1,7 +1,8 @@
 //! Nodes that were started on an earlier copy of their folder: a snapshot of a volume, say.
 //!
 //! Such a node has forgotten what it vouched for, and would vote as if it never had. So each node tells the others how
-//! far its log is durable, and who comes back with less is not listened to.
+//! far its log is durable, and who comes back with less is not listened to. Nor is it told anything: its log would grow
+//! until it is long enough.
 //!
 //! **Invariant.** A node that has lost nothing is never refused. The reverse does not hold: a peer knows only what it has
 //! heard since its own start, and up to a second ago.

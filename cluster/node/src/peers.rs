@@ -78,6 +78,8 @@ pub(crate) struct Link {
     /// Some answers have left, or there is less to come.
     room: Notify,
     connected: Cell<bool>,
+    /// It runs on an earlier copy of its folder, and is told nothing: see `copies`.
+    is_shunned: Cell<bool>,
     /// It has called while it was not connected.
     called: Notify,
     /// When it was dialled, on this node's monotonic clock; 0: it is not, or who was dialled is no more.
@@ -137,6 +139,7 @@ impl Link {
             promised: Cell::new(0),
             room: Notify::new(),
             connected: Cell::new(false),
+            is_shunned: Cell::new(false),
             called: Notify::new(),
             dialled_us: Cell::new(0),
             heard_us: Cell::new(0),
@@ -148,6 +151,13 @@ impl Link {
     /// A frame of its has arrived.
     pub(crate) fn heard(&self) {
         self.heard_us.set(runtime::clock::monotonic_us());
+        self.is_shunned.set(false);
+    }
+
+    /// It is not dialled until it is heard again.
+    pub(crate) fn shun(&self) {
+        self.is_shunned.set(true);
+        self.hang_up();
     }
 
     fn is_heard(&self) -> bool {
@@ -404,6 +414,10 @@ async fn beat(peers: Rc<Peers>) {
 
 async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
     while !peers.stopped.get() {
+        if link.is_shunned.get() {
+            runtime::sleep(REDIAL_PAUSE).await;
+            continue;
+        }
         let address = link.addresses.borrow().next();
         let stream = TcpStream::connect(address);
         let called = async {
@@ -413,7 +427,9 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
         let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), called).await;
         let Either::Left(dialled) = dialled else { continue };
         let mut dial = Dial::Failed;
-        if let Ok(Ok(stream)) = dialled {
+        if let Ok(Ok(stream)) = dialled
+            && !link.is_shunned.get()
+        {
             link.connected.set(true);
             tracing::debug!(peer = link.name, "connected");
             let (mut reader, mut writer) = stream.into_split();

@@ -160,6 +160,10 @@ fn an_earlier_copy_of_a_folder_is_refused() {
     with_third(&|| {
         wait_until("it is refused", || said_in(&folder.path.join("node-1/log"), "an earlier copy"));
         assert!(!is_connected());
+        // What it was told it would write down, until its log is long enough.
+        std::thread::sleep(Duration::from_secs(3));
+        let Answer::Bulk(nodes) = cluster.connect(3).ask("CLUSTER NODES") else { panic!() };
+        assert_eq!(String::from_utf8_lossy(&nodes).matches("disconnected").count(), 2);
     });
     fs::rename(&data, &copy).unwrap();
     fs::rename(&aside, &data).unwrap();
