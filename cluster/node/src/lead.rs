@@ -196,7 +196,10 @@ impl Node {
         keys: Vec<Bytes>,
         fetched: &mut Fetched,
     ) -> Result<(), NotHere> {
-        let deposed = Rc::clone(&self.groups[number as usize].borrow().deposed);
+        // It may have been deposed between the first try and the task that goes on from it.
+        let group = &self.groups[number as usize];
+        let deposed = group.borrow().is_leader().then(|| Rc::clone(&group.borrow().deposed));
+        let deposed = deposed.ok_or(NotHere::Leader(None))?;
         match runtime::either(self.fetch(keys, fetched), deposed.notified()).await {
             Either::Left(result) => result,
             Either::Right(()) => Err(NotHere::Leader(None)),
@@ -335,6 +338,7 @@ impl Node {
     fn refused(&self, writes: &[Write]) -> Option<Attempt<Slot>> {
         if writes.is_empty() && self.is_out_of_room() {
             // Only a reply would be written, as large as what was read. Once that is applied it need not be.
+            count(&self.put_off);
             return Some(Attempt::NotHere(NotHere::Busy));
         }
         self.refusal(writes).map(Attempt::Answered)

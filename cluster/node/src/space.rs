@@ -64,6 +64,7 @@ impl Node {
                 }
             };
             let (before, makes_way) = (self.own_room(), self.crowding.is_making_way());
+            let excess = self.engine.borrow().room_granted();
             self.grant(&plan);
             self.note_cycle("begins", &plan.victims);
             for &victim in &plan.victims {
@@ -82,7 +83,8 @@ impl Node {
             let is_short = plan.is_short;
             self.checkpoint(plan).await;
             // Large values leave ends of segments that look like room to be had, and are none.
-            let is_in_vain = self.own_room() <= before;
+            let has_shrunk = self.engine.borrow().room_granted() < excess;
+            let is_in_vain = self.own_room() <= before && !has_shrunk;
             if is_in_vain && makes_way {
                 self.crowding.note_futile();
             }
@@ -92,20 +94,24 @@ impl Node {
         }
     }
 
-    /// Waits for so long; for no more than `PAUSE_MAX` once anything has happened that a cycle might help with.
+    /// Waits for so long; for no more than `PAUSE_MAX` once there is anything that a cycle might help with.
     async fn pause_while_idle(&self, mut pause: Duration) {
-        let state = || {
-            let wishes = (
-                self.scrub.wants_checkpoint.get(),
-                self.crowding.is_making_way(),
-                self.stopping.get(),
-            );
-            (self.engine.borrow().durable(), self.metrics.full_refusals.get(), wishes)
+        let is_wanted = || {
+            self.scrub.wants_checkpoint.get()
+                || self.crowding.is_making_way()
+                || self.stopping.get()
         };
-        let before = state();
-        while !pause.is_zero() && state() == before {
+        let traffic = || {
+            let refusals = self.metrics.full_refusals.get() + self.put_off.get();
+            (self.engine.borrow().durable(), refusals)
+        };
+        let before = traffic();
+        while !pause.is_zero() {
             runtime::sleep(pause.min(PAUSE_MAX)).await;
             pause = pause.saturating_sub(PAUSE_MAX);
+            if is_wanted() || traffic() != before {
+                return;
+            }
         }
     }
 
@@ -324,6 +330,7 @@ impl Node {
         let segment = self.engine.borrow().segment_size();
         let mut room = self.room().to_move;
         if room < compaction::ROOM_DELETE_SEGMENTS * segment {
+            count(&self.put_off);
             if !self.replaces_open(number, ballot, first) {
                 return payloads.clear();
             }

@@ -107,3 +107,63 @@ fn few_keys_that_are_written_often_get_their_checkpoints() {
         runtime::timeout(Duration::from_secs(20), taken).await.expect("a checkpoint is taken");
     });
 }
+
+/// Goal: a log that is far beyond a lowered limit comes down to it cycle upon cycle, though no client asks for anything.
+/// Method: three of four values are deleted, so that no segment is free without being emptied.
+#[test]
+fn a_quiet_log_shrinks_to_a_lowered_limit() {
+    let disk = MemoryDisk::new();
+    let mut config = common::config(&common::cluster(1, 1), 0);
+    (config.engine.segment_size, config.engine.compress) = (SEGMENT_SIZE, false);
+    let disk = runtime::block_on(async {
+        let node = Node::start(config.clone(), Box::new(disk.clone())).await.unwrap();
+        common::serving(&[&node]).await;
+        node.stopping.set(true); // So nothing is compacted.
+        let (keys, value) = (|| (0..2_400).map(|key| key.to_string()), "v".repeat(7 << 10));
+        for key in keys() {
+            assert_eq!(common::run(&node, &["SET", &key, &value]).await, Reply::OK);
+        }
+        for (key, _) in keys().zip(0..).filter(|(_, number)| number % 4 != 0) {
+            assert_eq!(common::run(&node, &["DEL", &key]).await, Reply::Integer(1));
+        }
+        disk.process_killed()
+    });
+    config.engine.log_size_max = 110 * SEGMENT_SIZE;
+    runtime::block_on(async {
+        let node = Node::start(config.clone(), Box::new(disk)).await.unwrap();
+        assert!(2 * config.engine.log_size_max < node.status().log_bytes);
+        let shrunk = async {
+            while config.engine.log_size_max < node.status().log_bytes {
+                runtime::sleep(WAIT).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(30), shrunk).await.expect("the limit holds again");
+    });
+}
+
+/// Goal: compaction that has nothing to gain rests, but not through a wish that was there before, nor while a leader
+/// sends what does not fit.
+#[test]
+fn an_idle_log_rests_until_somebody_needs_it() {
+    runtime::block_on(async {
+        let node = node_with_room(20, 6).await;
+        runtime::sleep(PAUSE_MAX).await; // Its own compaction has ended by then.
+        node.stopping.set(false);
+        let rests = async || {
+            runtime::timeout(3 * PAUSE_MAX, node.pause_while_idle(IDLE_PAUSE_MAX)).await.is_err()
+        };
+        assert!(rests().await);
+        node.scrub.wants_checkpoint.set(true);
+        assert!(!rests().await);
+        node.scrub.wants_checkpoint.set(false);
+
+        node.unapplied_bytes.set(node.room().to_move);
+        let sent = async {
+            loop {
+                assert_eq!(taken(&node, vec![payload(10)]), 0);
+                runtime::sleep(WAIT).await;
+            }
+        };
+        assert!(matches!(runtime::either(rests(), sent).await, runtime::Either::Left(false)));
+    });
+}
