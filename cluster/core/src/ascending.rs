@@ -180,6 +180,8 @@ mod tests {
         for step in 0..5_000 {
             let number = step / 8 + scramble(2 * step) % 24;
             assert_eq!(map.get(number), tree.get(&number));
+            assert_eq!(map.get_mut(number), tree.get_mut(&number));
+            assert_eq!(map.is_empty(), tree.is_empty());
             match scramble(2 * step + 1) % 100 {
                 0 => {
                     map.forget_below(number);

@@ -271,7 +271,8 @@ impl Errand {
         let leader = match self.lead_within(attempt, deadline).await {
             Ok(reply) => {
                 if !self.writes && self.node.is_news(&self.request, &sight) {
-                    self.note_late();
+                    // What has not been through the log was looked up this very moment.
+                    if proposed { self.note_late() } else { self.note_asked() }
                 }
                 return Answer::Reply(reply);
             }
@@ -345,7 +346,10 @@ impl Errand {
     async fn read_here(&mut self, deadline: u64) -> Option<Reply> {
         let caller = self.caller.as_mut()?;
         // Once: if it comes to nothing, the leader is asked from then on.
-        if !std::mem::take(&mut caller.reads_replicas) {
+        // Nor behind reads that a leader has answered: it would have to be asked there all the same.
+        if !std::mem::take(&mut caller.reads_replicas)
+            || caller.order.reads_elsewhere(self.request.group)
+        {
             return None;
         }
         let heard_us = caller.order.heard_us();
@@ -353,7 +357,7 @@ impl Errand {
         let reading = self.node.read_as_replica(&self.request, heard_us, deadline);
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
         if self.node.is_news(&self.request, &sight) {
-            self.note_late();
+            self.note_asked();
         }
         Some(reply)
     }

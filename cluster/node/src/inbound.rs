@@ -120,7 +120,7 @@ impl Door {
             return Err(self.refuse(hello, ANOTHER_FOUNDING));
         }
         if self.lengths.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
-            node.peers.link(&hello.name).inspect(|link| link.shun());
+            node.peers.shun(hello);
             return Err(self.refuse(hello, EARLIER_COPY));
         }
         node.peers.met(hello);

@@ -179,6 +179,11 @@ impl Order {
         self.shared.borrow_mut().now()
     }
 
+    /// Whether another node has answered a read of this group since the last time that none was under way.
+    pub(crate) fn reads_elsewhere(&self, group: u32) -> bool {
+        self.shared.borrow().ended.were_elsewhere(group)
+    }
+
     /// Whether a read that waits for nothing may run between two others.
     pub(crate) fn reads_may_run(&self) -> bool {
         let shared = self.shared.borrow();

@@ -154,12 +154,6 @@ impl Link {
         self.is_shunned.set(false);
     }
 
-    /// It is not dialled until it is heard again.
-    pub(crate) fn shun(&self) {
-        self.is_shunned.set(true);
-        self.hang_up();
-    }
-
     fn is_heard(&self) -> bool {
         let (heard, now) = (self.heard_us.get(), runtime::clock::monotonic_us());
         heard != 0 && now.saturating_sub(heard) < SILENCE_US_MAX
@@ -337,6 +331,17 @@ impl Peers {
         }
         hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_heard());
         Hello { durable: self.durable.get(), ..hello }
+    }
+
+    /// Who greets so is not dialled until it is heard again; unless the link is another's, who has taken its place or
+    /// runs beside it.
+    pub(crate) fn shun(&self, hello: &Hello) {
+        let by_replica = self.by_replica.borrow();
+        let Some(link) = by_replica.get(&ReplicaId(hello.node)) else { return };
+        if link.heard_us.get() <= runtime::clock::monotonic_us().saturating_sub(hello.age_us) {
+            link.is_shunned.set(true);
+            link.hang_up();
+        }
     }
 
     /// A member has introduced itself.

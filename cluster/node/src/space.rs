@@ -330,7 +330,7 @@ impl Node {
         let segment = self.engine.borrow().segment_size();
         let mut room = self.room().to_move;
         if room < compaction::ROOM_DELETE_SEGMENTS * segment {
-            count(&self.put_off);
+            self.put_off.update(|count| count + payloads.len() as u64);
             if !self.replaces_open(number, ballot, first) {
                 return payloads.clear();
             }

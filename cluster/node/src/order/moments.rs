@@ -49,6 +49,11 @@ impl Ended {
         read.first < ended.last.max(elsewhere.map_or(0, |(_, came)| came))
     }
 
+    /// Whether another node has answered one of this group.
+    pub(super) fn were_elsewhere(&self, group: u32) -> bool {
+        self.0.get(&group).is_some_and(|ended| ended.answered.is_some())
+    }
+
     pub(super) fn add(&mut self, read: Span) {
         let ended = self.0.entry(read.group).or_insert(read);
         ended.last = ended.last.max(read.last);
@@ -99,6 +104,7 @@ mod tests {
         assert!(!first.overtake(span(3, 3, Some((7, 8)))));
         assert!(first.overtake(span(5, 5, Some((9, 8)))) && first.overtake(span(5, 5, None)));
         assert!(!first.overtake(span(7, 7, None)));
+        assert!(first.were_elsewhere(1) && !ended(&[span(1, 1, None)]).were_elsewhere(1));
 
         let both = ended(&[span(1, 1, Some((7, 4))), span(2, 2, Some((9, 6)))]);
         assert!(

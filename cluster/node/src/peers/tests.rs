@@ -79,3 +79,23 @@ fn a_slow_peer_is_no_silent_one() {
         reading.abort();
     });
 }
+
+/// Goal: an earlier copy is told nothing, but it does not cost a healthy node of its name the link.
+#[test]
+fn only_the_copy_is_shunned() {
+    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let peers = Rc::new(Peers::new(me, SocketAddr::from(([127, 0, 0, 1], 1)), Vec::new()));
+    peers.update(&PlacementMap::initial(vec![node(1, "me"), node(2, "other")], 1).expect("a map"));
+    let link = peers.link("other").expect("the map has it");
+    let shuns = |node, age_us| {
+        peers.shun(&Hello { node, name: "other".to_owned(), age_us, ..Hello::default() });
+        link.is_shunned.get()
+    };
+    link.heard_us.set(runtime::clock::monotonic_us() + 1);
+    std::thread::sleep(Duration::from_millis(2));
+    assert!(!shuns(3, 1), "another life has taken its place");
+    assert!(!shuns(2, u64::MAX), "the original runs beside it");
+    assert!(shuns(2, 1));
+    link.heard();
+    assert!(!link.is_shunned.get());
+}
