@@ -83,6 +83,17 @@ pub(crate) fn founding_map(cluster: &ClusterConfig) -> Result<PlacementMap, Node
         .map_err(|error| NodeError::Config { problem: error.to_string() })
 }
 
+/// The same members, where a map has them. A founder that comes late and elsewhere sees by that that it has moved.
+fn as_in(cluster: &ClusterConfig, map: &PlacementMap) -> ClusterConfig {
+    let mut cluster = cluster.clone();
+    for member in &mut cluster.members {
+        if let Some(node) = map.node_named(&member.name) {
+            (member.peer_address, member.client_address) = (node.peer_address, node.client_address);
+        }
+    }
+    cluster
+}
+
 /// The voters of the placement group: every node of the map.
 pub(crate) fn placement_voters(map: &PlacementMap) -> Configuration {
     Configuration { voters: map.nodes().iter().map(|node| node.replica).collect() }
@@ -108,7 +119,11 @@ pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
             Verdict::Founder => {
                 let replica = founder_id(cluster.id, &config.name);
                 // All must begin with the same addresses, too; who has moved since says so through the log.
-                let map = theirs.map_or_else(|| founding_map(cluster), Ok)?;
+                let map = match theirs {
+                    Some(first) if first.epoch() == FOUNDING_EPOCH => first,
+                    Some(later) => founding_map(&as_in(cluster, &later))?,
+                    None => founding_map(cluster)?,
+                };
                 let met = vec![birthmarks::draw(&config.name)];
                 return Ok(Birth { replica, founder: true, map, met });
             }
@@ -216,13 +231,13 @@ fn members(map: &PlacementMap) -> (Vec<ReplicaId>, usize) {
     (map.nodes().iter().map(|node| node.replica).collect(), map.shards().len())
 }
 
-/// Who this node is, by what all others say; and the map that some founder has begun with.
+/// Who this node is, by what all others say; and the earliest of their maps.
 async fn ask_all(config: &NodeConfig, others: &[SocketAddr]) -> (Verdict, Option<PlacementMap>) {
     let (mut verdict, mut first) = (Verdict::Founder, None);
     for address in others {
         let said = ask(config, *address, ReplicaId(0)).await;
         let map = said.as_ref().and_then(|reply| PlacementMap::decode(&reply.placement).ok());
-        first = first.or(map.filter(|map| map.epoch() == FOUNDING_EPOCH));
+        first = first.into_iter().chain(map).min_by_key(PlacementMap::epoch);
         match said.map_or(Verdict::Unknown, |reply| judge(config, &reply)) {
             verdict @ (Verdict::Newcomer | Verdict::AtOdds) => return (verdict, None),
             // Whoever does not answer may have met it; a stranger is one in any case.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_engine::disk::memory::MemoryDisk;
+use evenkeel_node::api::Operation;
 use evenkeel_node::config::ClusterConfig;
 use evenkeel_node::node::Node;
 use evenkeel_node::observe::{Fact, set_observer};
@@ -17,6 +18,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply, MapRequest};
 use evenkeel_wire::peer::{self, Message as Frame};
+use evenkeel_wire::reply::Reply;
 
 mod common;
 
@@ -147,20 +149,49 @@ impl Talk {
     }
 }
 
+/// Goal: a founder whose first life nobody has met is found at another address, though the map has changed since
+/// (seed 190007613).
+#[test]
+fn a_late_founder_may_have_moved() {
+    runtime::block_on(async {
+        let mut cluster = common::cluster(3, 1);
+        drop(runtime::spawn(answer_births(cluster.members[2].peer_address)));
+        let start = |cluster: &ClusterConfig, index| {
+            runtime::spawn(Node::start(common::config(cluster, index), Box::new(MemoryDisk::new())))
+        };
+        let [first, second] = [0, 1].map(|index| start(&cluster, index));
+        let (first, second) = (first.await.unwrap().unwrap(), second.await.unwrap().unwrap());
+        common::serving(&[&first, &second]).await;
+        Rc::clone(&first).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
+        while [&first, &second].iter().any(|node| node.placement().0 == 1) {
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+
+        cluster.members[2].peer_address = common::cluster(1, 1).members[0].peer_address;
+        let late = start(&cluster, 2).await.unwrap().unwrap();
+        common::serving(&[&late]).await;
+        assert_eq!(common::run(&late, &["SET", "key", "value"]).await, Reply::OK);
+    });
+}
+
 /// Plays the other member towards a newborn: it has met nobody.
 async fn answer_births(at: SocketAddr) {
     let listener = TcpListener::bind(at).await.unwrap();
     while let Ok((stream, _)) = listener.accept().await {
-        let (mut reader, mut writer) = stream.into_split();
-        let mut buffer = BytesMut::new();
-        while matches!(reader.read(&mut buffer).await, Ok(1..)) {
-            while let Some(frame) = peer::decode(&mut buffer).unwrap() {
-                if let Frame::Join(join) = frame {
-                    let reply = JoinReply { id: join.id, ..JoinReply::default() };
-                    let mut bytes = BytesMut::new();
-                    peer::encode(&Frame::JoinReply(reply), &mut bytes).unwrap();
-                    writer.write_all(&bytes).await.unwrap();
-                }
+        drop(runtime::spawn(answer_joins(stream)));
+    }
+}
+
+async fn answer_joins(stream: TcpStream) {
+    let (mut reader, mut writer) = stream.into_split();
+    let mut buffer = BytesMut::new();
+    while matches!(reader.read(&mut buffer).await, Ok(1..)) {
+        while let Some(frame) = peer::decode(&mut buffer).unwrap() {
+            if let Frame::Join(join) = frame {
+                let reply = JoinReply { id: join.id, ..JoinReply::default() };
+                let mut bytes = BytesMut::new();
+                peer::encode(&Frame::JoinReply(reply), &mut bytes).unwrap();
+                writer.write_all(&bytes).await.unwrap();
             }
         }
     }
