@@ -236,7 +236,9 @@ impl Peers {
         by_replica.retain(|_, link| map.node_named(&link.name).is_none());
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
-            link.addresses.borrow_mut().map(node.peer_address);
+            if link.addresses.borrow_mut().map(node.peer_address) && !link.connected.get() {
+                link.called.notify_one();
+            }
             by_replica.insert(node.replica, link);
         }
         *self.by_replica.borrow_mut() = by_replica;

@@ -19,6 +19,8 @@ use crate::{clients, reader};
 pub(super) const SERVES_WITHIN: Duration = Duration::from_secs(30);
 /// And all replicas have applied the same within this.
 pub(super) const CONVERGES_WITHIN: Duration = Duration::from_secs(30);
+/// Links are whole within this, whatever the heartbeat: a silence, and a dial of two addresses that are none any more.
+const CONNECTS_WITHIN: Duration = Duration::from_secs(4);
 /// Everything that clients who have gone had asked for is over within this; snapshots that nobody
 /// fetches are held for 30 seconds, by the nodes' clocks.
 const NOTICES_WITHIN: Duration = Duration::from_secs(40);
@@ -121,7 +123,8 @@ pub(super) async fn visit(node: usize, number: u32) {
 async fn rejoin_quietly(world: &Rc<World>) {
     evenkeel_node::whims::lose_nothing_more();
     let beats = |count: u64| Duration::from_micros(world.plan.knobs.heartbeat_us * count);
-    simulated::sleep_true(beats(30)).await;
+    // It says nothing of pre-votes unless the others have each other.
+    simulated::sleep_true(beats(30).max(CONNECTS_WITHIN)).await;
     if world.is_order_in_doubt.get() {
         // Leadership may have been asked to move. A node's clock may run at half speed.
         simulated::sleep_true(2 * world.plan.knobs.request_timeout).await;

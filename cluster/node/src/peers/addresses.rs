@@ -36,9 +36,14 @@ impl Addresses {
         Addresses { configured, ..Addresses::default() }
     }
 
-    /// The map has this one.
-    pub(super) fn map(&mut self, address: SocketAddr) {
-        self.mapped = Some(address);
+    /// The map has this one. Whether it had another: then the member is dialled there next, and what it has said
+    /// before is over, or it would say so again.
+    pub(super) fn map(&mut self, address: SocketAddr) -> bool {
+        let has_moved = self.mapped.replace(address).is_some_and(|before| before != address);
+        if has_moved {
+            (self.told, self.chosen, self.is_doubted) = (None, Some(address), false);
+        }
+        has_moved
     }
 
     /// The member says where it is: if that is news, it is dialled there next.
@@ -103,9 +108,11 @@ mod tests {
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 3]), [1, 2, 1]);
         addresses.tell(address(3));
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 4]), [3, 1, 2, 3]);
-        addresses.map(address(3));
         addresses.tell(address(3)); // That is no news.
-        assert_eq!(dialled(&mut addresses, [Dial::Brief; 5]), [1, 1, 3, 3, 1]);
+        assert_eq!(dialled(&mut addresses, [Dial::Brief; 5]), [1, 1, 2, 2, 3]);
+        // It has moved again, and the map was the first to hear (seed 190007761).
+        assert!(addresses.map(address(4)) && !addresses.map(address(4)));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed; 3]), [4, 1, 4]);
     }
 
     /// Goal: a connection that breaks does not send the link to where its member was before (seed 180004770).
