@@ -139,7 +139,7 @@ impl Node {
         let mut hold = Hold::new(&self, number);
         // Where it began to ask, and where it will go on if all that was read arrives.
         let (mut start, mut end) = (None, None);
-        let mut pause = Duration::ZERO;
+        let (mut pause, mut is_retry) = (Duration::ZERO, false);
         while let Some(first) = laggard.next(&self, || self.awaits(number, to, end)).await {
             let needed = first.min(self.vouched(number, to).unwrap_or_default().next());
             laggard.held.set(Some(needed));
@@ -173,7 +173,8 @@ impl Node {
             let turn = self.snapshot_turns.acquire().await;
             hold = Hold::new(&self, number);
             let is_installed =
-                !planted(Bug::StateNeverSent) && self.hand_over_state(number, to).await;
+                !planted(Bug::StateNeverSent) && self.hand_over_state(number, to, is_retry).await;
+            is_retry = !is_installed;
             drop(turn);
             if !is_installed {
                 drop(hold);

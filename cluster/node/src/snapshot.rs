@@ -105,14 +105,19 @@ struct Stream<'a> {
 impl Node {
     /// Sends a group's state to a replica that lags, unless that is another's task by now, or it has gone.
     /// Whether it is installed there. To be called with a pin: what the keys are now must stay readable
-    /// until all of it has been sent.
-    pub(crate) async fn hand_over_state(self: &Rc<Node>, number: u32, to: ReplicaId) -> bool {
+    /// until all of it has been sent. `is_retry`: the last one was not installed, for all that is known here.
+    pub(crate) async fn hand_over_state(
+        self: &Rc<Node>,
+        number: u32,
+        to: ReplicaId,
+        is_retry: bool,
+    ) -> bool {
         let leads = self.groups[number as usize].borrow().is_leader();
         if !leads || !self.peers.is_heard(to) {
             return false;
         }
         count(&self.metrics.snapshots_sent);
-        if whim(Whim::SentTwice) {
+        if !is_retry && whim(Whim::SentTwice) {
             drop(self.send_snapshot(number, to).await);
         }
         let installed = match self.send_snapshot(number, to).await {

@@ -32,7 +32,8 @@ pub enum Whim {
     /// `checkpoint`: it waits for others for a fifth of a second, not for ten. (Not at all would be
     /// against the rules: large snapshots would begin anew for ever.)
     HastyCheckpoint = 1 << 8,
-    /// `snapshot`: its sender does not wait to hear what became of it, and sends another one at once.
+    /// `snapshot`: its sender does not wait to hear what became of it, and sends another one at once. (Not when it
+    /// tries again: what was written behind a state is kept only for one that the sender hears of.)
     SentTwice = 1 << 9,
     /// `errand`: now and then the answer to a read that was sent on takes its time, and counts as late.
     AnswerLate = 1 << 10,
