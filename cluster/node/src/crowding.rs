@@ -37,6 +37,8 @@ pub(crate) struct Crowding {
     futile: Cell<u32>,
     /// Less was made than was wanted, the last time.
     is_exhausted: Cell<bool>,
+    /// How often anything else had to wait for room in the log, without a client being refused.
+    pub(crate) put_off: Cell<u64>,
 }
 
 impl Crowding {

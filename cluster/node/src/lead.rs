@@ -338,7 +338,7 @@ impl Node {
     fn refused(&self, writes: &[Write]) -> Option<Attempt<Slot>> {
         if writes.is_empty() && self.is_out_of_room() {
             // Only a reply would be written, as large as what was read. Once that is applied it need not be.
-            count(&self.put_off);
+            count(&self.crowding.put_off);
             return Some(Attempt::NotHere(NotHere::Busy));
         }
         self.refusal(writes).map(Attempt::Answered)

@@ -108,8 +108,6 @@ pub struct Node {
     /// A checkpoint waits for those that arrive: no more may begin.
     pub(crate) awaits_snapshots: Cell<bool>,
     pub(crate) crowding: Crowding,
-    /// How often something had to wait for room in the log, without a client being refused.
-    pub(crate) put_off: Cell<u64>,
     /// Snapshots of shards that clients fetch from this replica, by their numbers.
     pub(crate) backups: RefCell<BTreeMap<u64, Rc<Backup>>>,
     pub(crate) scans: RefCell<BTreeMap<ScanTicket, oneshot::Sender<Piece>>>,
@@ -469,7 +467,6 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         recall_turns: Semaphore::new(RECALL_COUNT_MAX),
         inbound: RefCell::default(),
         crowding: Crowding::default(),
-        put_off: Cell::new(0),
         awaits_snapshots: Cell::new(false),
         backups: RefCell::default(),
         scans: RefCell::default(),

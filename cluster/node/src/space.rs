@@ -102,7 +102,7 @@ impl Node {
                 || self.stopping.get()
         };
         let traffic = || {
-            let refusals = self.metrics.full_refusals.get() + self.put_off.get();
+            let refusals = self.metrics.full_refusals.get() + self.crowding.put_off.get();
             (self.engine.borrow().durable(), refusals)
         };
         let before = traffic();
@@ -330,7 +330,7 @@ impl Node {
         let segment = self.engine.borrow().segment_size();
         let mut room = self.room().to_move;
         if room < compaction::ROOM_DELETE_SEGMENTS * segment {
-            self.put_off.update(|count| count + payloads.len() as u64);
+            self.crowding.put_off.update(|count| count + payloads.len() as u64);
             if !self.replaces_open(number, ballot, first) {
                 return payloads.clear();
             }

@@ -92,7 +92,7 @@ fn only_the_copy_is_shunned() {
         link.is_shunned.get()
     };
     link.heard_us.set(runtime::clock::monotonic_us() + 1);
-    std::thread::sleep(Duration::from_millis(2));
+    runtime::block_on(async { runtime::sleep(Duration::from_millis(2)).await });
     assert!(!shuns(3, 1), "another life has taken its place");
     assert!(!shuns(2, u64::MAX), "the original runs beside it");
     assert!(shuns(2, 1));
