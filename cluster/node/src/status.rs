@@ -68,7 +68,8 @@ impl Node {
         let mut status = NodeStatus {
             name: self.config.name.clone(),
             id: self.member_id(&self.config.name),
-            uptime_us: runtime::clock::monotonic_us() - self.started_us,
+            // The simulator's oracles ask by a clock of their own, which may be behind this node's.
+            uptime_us: runtime::clock::monotonic_us().saturating_sub(self.started_us),
             shard_count: self.groups.len() - 1,
             shards_loading: self.sleepers.count(),
             leader_changes: self.metrics.leader_changes.get(),
