@@ -55,10 +55,11 @@ fn only_the_victim_loses_what_it_had_flushed() {
     }
 }
 
-/// The kept seeds that found their bug before worlds had pipelines, ranges and trouble of machines.
-fn kept() -> String {
+/// The kept seeds that found their bug before worlds had `novelty`, which a line of the file names.
+fn kept_before(novelty: &str) -> String {
     let all = std::fs::read_to_string("testdata/seeds.txt").unwrap();
-    all.split_once("# Found since").expect("a line parts the old ones from the new ones").0.into()
+    let line = format!("# Found since worlds have {novelty}");
+    all.split_once(&line).expect("a line parts the old ones from the new ones").0.into()
 }
 
 /// Goal: compression and encryption are met in every kind of weather, together and alone, and most worlds
@@ -89,7 +90,7 @@ fn some_clients_read_from_replicas() {
         }
         assert!(counts.len() == 5 && counts.values().all(|&count| count > 32), "{counts:?}");
     }
-    let kept = kept();
+    let kept = kept_before("pipelines");
     let lines = kept.lines().filter(|line| !line.starts_with('#'));
     let found = lines.filter(|line| line.split(' ').count() > 2);
     let seeds: Vec<u64> =
@@ -108,7 +109,7 @@ fn some_clients_page_through_ranges() {
         let count = plans(scenario).filter(|plan| plan.knobs.ranges).count();
         assert!((5..100).contains(&count), "{count} worlds of {scenario:?}");
     }
-    let kept = kept();
+    let kept = kept_before("pipelines");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         for scenario in Scenario::ALL {
@@ -117,15 +118,15 @@ fn some_clients_page_through_ranges() {
     }
 }
 
-/// Goal: counters are read in pipelines in some worlds, and locks are taken, and in none that is kept, but for one that
-/// found its bug there. Method: count over 512 seeds, and look at the kept ones.
+/// Goal: counters are read in pipelines in some worlds, and locks are taken, and in none that was kept before, but for one
+/// that found its bug there. Method: count over 512 seeds, and look at the kept ones.
 #[test]
 fn some_clients_read_tallies_and_take_locks() {
     let has_lock = |plan: &Plan| plan.objects.contains(&ObjectKind::Lock);
     let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.tallies).count();
     let lock_count = plans(Scenario::Swarm).filter(has_lock).count();
     assert!((8..40).contains(&count) && (60..180).contains(&lock_count), "{count} {lock_count}");
-    let kept = std::fs::read_to_string("testdata/seeds.txt").unwrap();
+    let kept = kept_before("tallies");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let mut words = line.split(' ');
         let (seed, name) = (words.next().unwrap().parse().unwrap(), words.next());
@@ -138,13 +139,13 @@ fn some_clients_read_tallies_and_take_locks() {
     }
 }
 
-/// Goal: keys are renewed in some worlds, and in none that is kept, but for one that found its bug there. Method: count
+/// Goal: keys are renewed in some worlds, and in none that was kept before, but for one that found its bug there. Method: count
 /// over 512 seeds, and look at the kept ones.
 #[test]
 fn some_clients_renew_keys() {
     let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.renewals).count();
     assert!((30..100).contains(&count), "{count}");
-    let kept = std::fs::read_to_string("testdata/seeds.txt").unwrap();
+    let kept = kept_before("tallies");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         let is_at_home = line.starts_with("10018569 ");
@@ -152,7 +153,7 @@ fn some_clients_renew_keys() {
     }
 }
 
-/// Goal: keys are flushed in some worlds, where nobody else needs his, and in none that is kept. Method: count over 512
+/// Goal: keys are flushed in some worlds, where nobody else needs his, and in none that was kept before. Method: count over 512
 /// seeds, and look at the kept ones.
 #[test]
 fn some_clients_flush() {
@@ -162,7 +163,7 @@ fn some_clients_flush() {
         assert!(!(knobs.ranges || knobs.pipelines || knobs.tallies || knobs.renewals));
         assert!(knobs.timed_keys == 0 && !knobs.redirect);
     }
-    let kept = std::fs::read_to_string("testdata/seeds.txt").unwrap();
+    let kept = kept_before("tallies");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         assert!(line.contains("flush") || !plan(seed, Scenario::Swarm).knobs.flushes, "{line}");
@@ -179,7 +180,7 @@ fn every_size_is_met_and_kept_seeds_stay_what_they_were() {
         counts.len() == 7 && [2, 6, 7].iter().map(|size| counts[size]).sum::<i32>() < 32,
         "{counts:?}"
     );
-    let kept = kept();
+    let kept = kept_before("pipelines");
     let swarm = kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm"));
     for line in swarm.filter(|line| !line.starts_with('#')) {
         let plan = plan(line.split(' ').next().unwrap().parse().unwrap(), Scenario::Swarm);
