@@ -7,6 +7,9 @@
 //!
 //! Any other file is somebody else's and is left alone. The lock is on the directory itself, so there
 //! is no lock file to be left behind.
+//!
+//! **Invariant.** Nobody takes a directory while a write of an earlier process may still arrive. The kernel ends what
+//! io_uring has taken even after SIGKILL, and keeps the file open for that: so each open file has a lock too.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -23,7 +26,7 @@ use crate::error::{AreaName, EngineError};
 const CREATING: &str = ".creating";
 /// Zeros are written in pieces, so that a commit in between does not wait for all of them.
 const ZEROS_SIZE: usize = 1024 * 1024;
-/// A process that was killed has the lock until its last write has ended: it is asked for this often,
+/// A process that was killed has a lock until its last write has ended: it is asked for this often,
 const LOCK_TRIES: u32 = 1_000;
 /// and so long is waited in between.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
@@ -101,29 +104,26 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    #[expect(clippy::disallowed_methods, reason = "nothing runs yet that could be held up")]
     pub(super) fn open(path: &Path) -> Result<Directory, EngineError> {
         let refused = |source| EngineError::Folder { path: path.to_owned(), source };
+        let lock = |file: &File| {
+            lock_patiently(file).map_err(|error| match error {
+                TryLockError::WouldBlock => EngineError::Locked { path: path.to_owned() },
+                TryLockError::Error(error) => refused(error),
+            })
+        };
         make_folder(path).map_err(refused)?;
         let handle = File::open(path).map_err(refused)?;
-        let mut tries_left = LOCK_TRIES;
-        while let Err(error) = handle.try_lock() {
-            match error {
-                TryLockError::WouldBlock if 0 < tries_left => tries_left -= 1,
-                TryLockError::WouldBlock => {
-                    return Err(EngineError::Locked { path: path.to_owned() });
-                }
-                TryLockError::Error(error) => return Err(refused(error)),
+        lock(&handle)?;
+        for (path, _) in areas_in(path).map_err(refused)?.into_values() {
+            // Of one that cannot be opened, `areas` tells.
+            if let Ok(file) = OpenOptions::new().read(true).write(true).open(path) {
+                lock(&file)?;
+                file.unlock().map_err(refused)?;
             }
-            thread::sleep(LOCK_PAUSE);
         }
         let path = path.to_owned();
         Ok(Directory { path, handle, files: Mutex::new(BTreeMap::new()) })
-    }
-
-    /// What holds the lock, for as long as it is open anywhere.
-    pub(super) fn lock(&self) -> &File {
-        &self.handle
     }
 
     /// Removes what an earlier process had half made, and lists the rest.
@@ -160,6 +160,7 @@ impl Directory {
             Area::Notes(_) => options.open(&path)?,
             Area::Super | Area::Segment(_) => open_file(&path, &mut options)?,
         };
+        file.try_lock_shared()?; // Two threads may be here at once.
         let file = Arc::new(file);
         self.files().insert(area, file.clone());
         Ok(file)
@@ -206,6 +207,17 @@ impl Directory {
     fn files(&self) -> MutexGuard<'_, BTreeMap<Area, Arc<File>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "nothing runs yet that could be held up")]
+fn lock_patiently(file: &File) -> Result<(), TryLockError> {
+    for _ in 0..LOCK_TRIES {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) => thread::sleep(LOCK_PAUSE),
+            result => return result,
+        }
+    }
+    file.try_lock()
 }
 
 /// What is flushed in a new folder is lost with the folder's own name, or with that of one above it.

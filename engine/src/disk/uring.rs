@@ -81,9 +81,6 @@ struct Inbox {
 
 impl UringDisk {
     pub(super) fn start(directory: Directory, ring: IoUring) -> io::Result<UringDisk> {
-        // A process may be killed with writes under way, which the kernel ends after it: until then the ring keeps
-        // the lock, so that nobody writes where they may still arrive.
-        ring.submitter().register_files(&[directory.lock().as_raw_fd()])?;
         // SAFETY: eventfd takes no pointer.
         let wake = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
         if wake < 0 {
@@ -289,8 +286,6 @@ impl Reactor {
                 count += 1;
             }
             if self.stop && self.turns.is_idle() && !self.armed {
-                // Nothing is under way: whoever opens the folder next need not wait for the end of the ring.
-                let _ended_with_it = self.ring.submitter().unregister_files();
                 return;
             }
             let may_sleep = count < SUBMITTED_COUNT_MAX;

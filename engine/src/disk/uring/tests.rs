@@ -1,10 +1,9 @@
-//! What follows from what a kernel says, without one.
+//! What follows from what a kernel says, without one; and what is expected of one.
 
-use std::fs::File;
-use std::io;
-use std::sync::Arc;
+use std::io::Write;
 
-use super::{BLOCK_SIZE, Buffer, Class, Flight, Step, Ticket};
+use super::*;
+use crate::error::{AreaName, EngineError};
 
 const BLOCKS: usize = 4;
 
@@ -51,4 +50,30 @@ fn a_flush_moves_no_bytes() {
 #[test]
 fn a_commit_is_a_durable_write() {
     assert_eq!([Step::Commit, Step::Write].map(Step::write_flags), [libc::RWF_DSYNC, 0]);
+}
+
+/// Goal: a folder stays taken for as long as the kernel works on one of its files, and no longer: a ring outlives its
+/// process by tens of milliseconds. Method: a segment that is a pipe, so that an operation ends when the test says so.
+#[test]
+fn an_operation_under_way_keeps_the_folder() {
+    use rustix::fs::{CWD, Mode, mkfifoat};
+    let Ok(mut ring) = probe() else {
+        return writeln!(io::stderr(), "skipped: io_uring cannot be used here").unwrap();
+    };
+    let folder = std::env::temp_dir().join(format!("evenkeel-under-way-{}", std::process::id()));
+    let (directory, area) = (Directory::open(&folder).unwrap(), Area::Segment(1));
+    let pipe = folder.join(AreaName(area).to_string());
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+    let file = directory.file(area).unwrap();
+    let entry = opcode::PollAdd::new(types::Fd(file.as_raw_fd()), libc::POLLIN as u32).build();
+    // SAFETY: a poll refers to no memory.
+    unsafe { ring.submission().push(&entry) }.unwrap();
+    ring.submit().unwrap();
+    drop((file, directory)); // Now all is closed that the process had.
+
+    assert!(matches!(Directory::open(&folder), Err(EngineError::Locked { .. })));
+    std::fs::write(&pipe, "ends it").unwrap();
+    ring.submit_and_wait(1).unwrap();
+    assert!(Directory::open(&folder).is_ok());
+    std::fs::remove_dir_all(&folder).unwrap();
 }
