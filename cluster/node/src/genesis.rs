@@ -231,13 +231,17 @@ fn members(map: &PlacementMap) -> (Vec<ReplicaId>, usize) {
     (map.nodes().iter().map(|node| node.replica).collect(), map.shards().len())
 }
 
-/// Who this node is, by what all others say; and the earliest of their maps.
+/// Who this node is, by what all others say; and the earliest map of those who run, if anybody does. Who is not born
+/// yet has epoch 0, and tells only what its configuration says.
 async fn ask_all(config: &NodeConfig, others: &[SocketAddr]) -> (Verdict, Option<PlacementMap>) {
     let (mut verdict, mut first) = (Verdict::Founder, None);
     for address in others {
         let said = ask(config, *address, ReplicaId(0)).await;
-        let map = said.as_ref().and_then(|reply| PlacementMap::decode(&reply.placement).ok());
-        first = first.into_iter().chain(map).min_by_key(PlacementMap::epoch);
+        let map = said.as_ref().and_then(|reply| {
+            Some((reply.epoch == 0, PlacementMap::decode(&reply.placement).ok()?))
+        });
+        first =
+            first.into_iter().chain(map).min_by_key(|(is_unborn, map)| (*is_unborn, map.epoch()));
         match said.map_or(Verdict::Unknown, |reply| judge(config, &reply)) {
             verdict @ (Verdict::Newcomer | Verdict::AtOdds) => return (verdict, None),
             // Whoever does not answer may have met it; a stranger is one in any case.
@@ -246,7 +250,7 @@ async fn ask_all(config: &NodeConfig, others: &[SocketAddr]) -> (Verdict, Option
             Verdict::Unknown | Verdict::Founder => (),
         }
     }
-    (verdict, first)
+    (verdict, first.map(|(_, map)| map))
 }
 
 /// What one member's answer means. Without a map it has just been set up itself, by an earlier release.

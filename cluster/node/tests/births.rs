@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -153,25 +154,47 @@ impl Talk {
 /// (seed 190007613).
 #[test]
 fn a_late_founder_may_have_moved() {
-    runtime::block_on(async {
-        let mut cluster = common::cluster(3, 1);
-        drop(runtime::spawn(answer_births(cluster.members[2].peer_address)));
-        let start = |cluster: &ClusterConfig, index| {
-            runtime::spawn(Node::start(common::config(cluster, index), Box::new(MemoryDisk::new())))
-        };
-        let [first, second] = [0, 1].map(|index| start(&cluster, index));
-        let (first, second) = (first.await.unwrap().unwrap(), second.await.unwrap().unwrap());
-        common::serving(&[&first, &second]).await;
-        Rc::clone(&first).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
-        while [&first, &second].iter().any(|node| node.placement().0 == 1) {
-            runtime::sleep(Duration::from_millis(5)).await;
-        }
+    runtime::block_on(found_late(2, 1));
+}
 
-        cluster.members[2].peer_address = common::cluster(1, 1).members[0].peer_address;
-        let late = start(&cluster, 2).await.unwrap().unwrap();
-        common::serving(&[&late]).await;
-        assert_eq!(common::run(&late, &["SET", "key", "value"]).await, Reply::OK);
-    });
+/// Goal: the same for two of them, each of which hears from the other what nobody else knows yet.
+#[test]
+fn two_late_founders_may_have_moved() {
+    runtime::block_on(found_late(3, 2));
+}
+
+async fn found_late(early_count: usize, late_count: usize) {
+    let mut cluster = common::cluster(early_count + late_count, 1);
+    for member in &cluster.members[early_count..] {
+        drop(runtime::spawn(answer_births(member.peer_address)));
+    }
+    let early = start_all(&cluster, 0..early_count).await;
+    Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
+    while early.iter().any(|node| node.placement().0 == 1) {
+        runtime::sleep(Duration::from_millis(5)).await;
+    }
+
+    let elsewhere = common::cluster(late_count, 1).members;
+    for (member, moved) in cluster.members[early_count..].iter_mut().zip(elsewhere) {
+        member.peer_address = moved.peer_address;
+    }
+    for late in start_all(&cluster, early_count..cluster.members.len()).await {
+        let served =
+            async { while common::run(&late, &["SET", "key", "value"]).await != Reply::OK {} };
+        runtime::timeout(Duration::from_secs(20), served).await.expect("the others find it");
+    }
+}
+
+/// These members, side by side.
+async fn start_all(cluster: &ClusterConfig, indexes: Range<usize>) -> Vec<Rc<Node>> {
+    let start = |index| {
+        runtime::spawn(Node::start(common::config(cluster, index), Box::new(MemoryDisk::new())))
+    };
+    let mut nodes = Vec::new();
+    for node in indexes.map(start).collect::<Vec<_>>() {
+        nodes.push(node.await.unwrap().unwrap());
+    }
+    nodes
 }
 
 /// Plays the other member towards a newborn: it has met nobody.
