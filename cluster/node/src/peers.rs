@@ -340,7 +340,9 @@ impl Peers {
     pub(crate) fn shun(&self, hello: &Hello) {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&ReplicaId(hello.node)) else { return };
-        if link.heard_us.get() <= runtime::clock::monotonic_us().saturating_sub(hello.age_us) {
+        let begun_us = runtime::clock::monotonic_us().saturating_sub(hello.age_us);
+        // The copy of a whole machine has the original's age.
+        if link.heard_us.get() <= begun_us || !link.is_heard() {
             link.is_shunned.set(true);
             link.hang_up();
         }
@@ -351,6 +353,7 @@ impl Peers {
         let Some(link) = self.link(&hello.name) else { return };
         link.heard();
         if !link.connected.get() {
+            link.addresses.borrow_mut().hear_call();
             link.called.notify_one();
         }
         let lasts_us = runtime::clock::monotonic_us().saturating_sub(link.dialled_us.get());

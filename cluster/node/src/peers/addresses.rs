@@ -29,6 +29,8 @@ pub(super) struct Addresses {
     chosen: Option<SocketAddr>,
     /// The last connection to that one was brief.
     is_doubted: bool,
+    /// Where it last was, unless it has moved since.
+    proven: Option<SocketAddr>,
 }
 
 impl Addresses {
@@ -41,7 +43,8 @@ impl Addresses {
     pub(super) fn map(&mut self, address: SocketAddr) -> bool {
         let has_moved = self.mapped.replace(address).is_some_and(|before| before != address);
         if has_moved {
-            (self.told, self.chosen, self.is_doubted) = (None, Some(address), false);
+            self.told = None;
+            self.choose(address);
         }
         has_moved
     }
@@ -49,8 +52,20 @@ impl Addresses {
     /// The member says where it is: if that is news, it is dialled there next.
     pub(super) fn tell(&mut self, address: SocketAddr) {
         if self.told.replace(address) != Some(address) {
-            (self.chosen, self.is_doubted) = (Some(address), false);
+            self.choose(address);
         }
+    }
+
+    /// The member is back: it is dialled where it last was, wherever it was looked for meanwhile. Once: it may be
+    /// elsewhere, and call again and again.
+    pub(super) fn hear_call(&mut self) {
+        if let Some(address) = self.proven {
+            self.choose(address);
+        }
+    }
+
+    fn choose(&mut self, address: SocketAddr) {
+        (self.chosen, self.is_doubted, self.proven) = (Some(address), false, None);
     }
 
     /// The one to dial.
@@ -63,6 +78,9 @@ impl Addresses {
     pub(super) fn note(&mut self, address: SocketAddr, dial: Dial) {
         if address != self.next() {
             return; // Something newer is known.
+        }
+        if dial == Dial::Proven {
+            self.proven = Some(address);
         }
         let stays = dial == Dial::Proven || dial == Dial::Brief && !self.is_doubted;
         let all = self.all();
@@ -125,5 +143,16 @@ mod tests {
         addresses.tell(address(3));
         addresses.note(address(2), Dial::Brief); // The connection to its earlier process.
         assert_eq!(addresses.next(), address(3));
+    }
+
+    #[test]
+    fn who_calls_is_dialled_where_it_last_was_once() {
+        let mut addresses = Addresses::new(Some(address(1)));
+        addresses.map(address(2));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed, Dial::Proven, Dial::Failed]), [1, 2, 2]);
+        addresses.hear_call();
+        assert_eq!(dialled(&mut addresses, [Dial::Failed]), [2]);
+        addresses.hear_call();
+        assert_eq!(addresses.next(), address(1));
     }
 }

@@ -98,4 +98,9 @@ fn only_the_copy_is_shunned() {
     assert!(shuns(2, 1));
     link.heard();
     assert!(!link.is_shunned.get());
+    runtime::block_on(async { runtime::sleep(Duration::from_micros(SILENCE_US_MAX)).await });
+    assert!(
+        shuns(2, u64::MAX),
+        "a copy of a whole machine is as old as the original, which is gone"
+    );
 }
