@@ -128,6 +128,7 @@ impl Node {
         if role == Role::Leader {
             let status = group.core.status();
             group.leading = Leading { ballot: status.promised, opening: status.last.0 };
+            self.sleepers.elected.notify_waiters();
         }
         count(&self.metrics.role_changes);
         match role {

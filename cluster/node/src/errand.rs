@@ -239,7 +239,10 @@ impl Errand {
                     self.answered();
                 }
                 self.note_place(false);
-                runtime::sleep(RETRY_PAUSE).await;
+                match self.node.sleepers.count() {
+                    0 => runtime::sleep(RETRY_PAUSE).await,
+                    _ => Box::pin(self.node.sleepers.pause(RETRY_PAUSE)).await,
+                }
             };
             self.answered();
             reply

@@ -2,18 +2,22 @@
 //!
 //! After a restart the log has been read, and all of it that an index is made of is in memory, checked: see
 //! `recovery`. A shard needs no more than its own part to serve. So the node serves at once, and its shards
-//! wake one after the other, those first that somebody waits for.
+//! wake one after the other; one that somebody waits for goes before all others, also before one that is half awake.
 //!
 //! **Invariant.** A shard that sleeps hears nothing, as if the network had lost it. And as long as one does, the
 //! index does not say what of the log is needed: nothing is given back, emptied, or held against the index.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_core::consensus::{Configuration, Input, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
+use tokio::sync::Notify;
 
 use crate::error::NodeError;
 use crate::genesis::placement_voters;
@@ -30,6 +34,8 @@ pub(crate) struct Sleepers {
     /// Until all shards are awake, the segments with the checkpoint's pages, and with the values of each shard as it
     /// woke: the next restart comes to the same, whatever makes them superfluous meanwhile.
     needed: RefCell<Option<BTreeSet<u32>>>,
+    /// Another group is led by this node.
+    pub(crate) elected: Notify,
 }
 
 impl Sleepers {
@@ -38,10 +44,10 @@ impl Sleepers {
         page_segments: BTreeSet<u32>,
     ) -> Sleepers {
         let needed = RefCell::new(Some(page_segments));
-        Sleepers { groups: RefCell::new(groups), wanted: RefCell::default(), needed }
+        Sleepers { groups: RefCell::new(groups), needed, ..Sleepers::default() }
     }
 
-    /// How many shards have not had their turn.
+    /// How many shards are not awake.
     pub(crate) fn count(&self) -> usize {
         self.groups.borrow().len()
     }
@@ -55,14 +61,33 @@ impl Sleepers {
         sleeps
     }
 
+    /// Waits for so long, or until a shard that has woken is led here: that takes less than a request's usual pause.
+    pub(crate) async fn pause(&self, time: Duration) {
+        let _either = runtime::timeout(time, pin!(self.elected.notified())).await;
+    }
+
     /// Whose turn it is.
-    fn next(&self) -> Option<(u32, RecoveredGroup)> {
-        let wanted = self.wanted.borrow_mut().pop_first();
+    fn next(&self) -> Option<u32> {
+        let wanted = self.wanted.borrow().first().copied();
+        wanted.or_else(|| self.groups.borrow().keys().next().copied())
+    }
+
+    /// Brings a group a step closer to being awake; with the last one it leaves.
+    fn step(&self, number: u32, store: &mut Store, history_count: usize) -> Option<RecoveredGroup> {
         let mut groups = self.groups.borrow_mut();
-        match wanted {
-            Some(number) => groups.remove_entry(&number),
-            None => groups.pop_first(),
+        let has_more =
+            groups.get_mut(&number)?.wake(store, history_count).unwrap_or_else(|place| {
+                let (segment, offset) = (place.segment, place.offset);
+                runtime::process::give_up(NodeError::Foreign { segment, offset }.to_string())
+            });
+        if has_more {
+            return None;
         }
+        self.wanted.borrow_mut().remove(&number);
+        if let Some(needed) = &mut *self.needed.borrow_mut() {
+            needed.extend(store.live().keys());
+        }
+        groups.remove(&number)
     }
 }
 
@@ -70,8 +95,14 @@ impl Node {
     /// Wakes all shards, in small steps, with requests in between. Then it is known what of the log is needed.
     pub(crate) async fn wake_all(self: &Rc<Node>) {
         let (count, begun_us) = (self.sleepers.count(), runtime::clock::monotonic_us());
-        while let Some((number, sleeper)) = self.sleepers.next() {
-            if self.wake(number, sleeper).await.is_none() {
+        while let Some(number) = self.sleepers.next() {
+            let awake =
+                self.sleepers.step(number, &mut self.store.borrow_mut(), self.history_max());
+            match awake {
+                Some(awake) => self.take_part(number, awake),
+                None => runtime::yield_now().await,
+            }
+            if self.closing.get() {
                 return;
             }
         }
@@ -88,41 +119,18 @@ impl Node {
         self.grant_room();
     }
 
-    /// `None`: the node is stopping.
-    async fn wake(self: &Rc<Node>, number: u32, mut sleeper: RecoveredGroup) -> Option<()> {
-        let history_count = self.history_max();
-        while step(&mut sleeper, &mut self.store.borrow_mut(), history_count) {
-            runtime::yield_now().await;
-            if self.closing.get() {
-                return None;
-            }
-        }
-        if let Some(needed) = &mut *self.sleepers.needed.borrow_mut() {
-            needed.extend(self.store.borrow().live().keys());
-        }
+    /// All that the log says of this group is in the index.
+    fn take_part(self: &Rc<Node>, number: u32, awake: RecoveredGroup) {
         let voters = first_voters(&self.genesis, self.founder, self.replica, number);
         let total = Rc::clone(&self.unapplied_bytes);
-        let group = revive(number, self.replica, voters, &self.config, Some(sleeper), total);
+        let group = revive(number, self.replica, voters, &self.config, Some(awake), total);
         *self.groups[number as usize].borrow_mut() = group;
         // Whoever is alone leads at once, and writes that down. Where room is short, there may be none before it is
         // known what of the log is needed; nobody is served until then.
         if self.engine.borrow().room() == u64::MAX {
             self.step(number, Input::Tick);
         }
-        Some(())
     }
-}
-
-/// `false`: the group is awake.
-fn step(
-    sleeper: &mut RecoveredGroup,
-    store: &mut evenkeel_engine::store::Store,
-    history_count: usize,
-) -> bool {
-    sleeper.wake(store, history_count).unwrap_or_else(|place| {
-        let (segment, offset) = (place.segment, place.offset);
-        runtime::process::give_up(NodeError::Foreign { segment, offset }.to_string())
-    })
 }
 
 /// Who votes in a group until its log says otherwise, as far as this node may know.

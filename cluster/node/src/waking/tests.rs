@@ -5,6 +5,7 @@ use std::time::Duration;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::disk::Area;
 use evenkeel_engine::disk::memory::MemoryDisk;
+use evenkeel_engine::store::{StoreOptions, Tier};
 use evenkeel_wire::reply::Reply;
 
 use super::*;
@@ -126,12 +127,49 @@ fn what_changes_while_shards_wake_gives_no_segment_back() {
     });
 }
 
+/// Goal: a request waits neither for a shard that is half awake, nor for the end of its pause. Method: the first shard
+/// has many steps to go when the last one is asked for.
+#[test]
+fn who_is_waited_for_overtakes_and_is_told() {
+    let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
+    runtime::block_on(async {
+        let node = start(&cluster, &disk).await;
+        common::serving(&[&node]).await;
+        node.stopping.set(true); // So there is no checkpoint.
+        let keys = (0..).map(|key| format!("{key}"));
+        for key in keys.filter(|key| node.group_of(slots::slot(key.as_bytes())) == 1).take(2_000) {
+            assert_eq!(common::run(&node, &["SET", &key, "v"]).await, Reply::OK);
+        }
+    });
+    let disk = disk.process_killed();
+    runtime::block_on(async {
+        let node = start(&cluster, &disk).await;
+        while node.store.borrow().is_empty() {
+            runtime::yield_now().await;
+        }
+        assert!(node.sleepers.want(SHARD_COUNT));
+        let paused = pin!(node.sleepers.pause(Duration::from_secs(3_600)));
+        runtime::timeout(Duration::from_secs(20), paused).await.expect("an election ends it");
+        assert!(node.groups[SHARD_COUNT as usize].borrow().is_leader());
+        assert!(node.groups[1].borrow().installing, "it has waited for the first one");
+    });
+}
+
 #[test]
 fn who_is_waited_for_wakes_first() {
     let groups = (1..=4).map(|number| (number, RecoveredGroup::default()));
     let sleepers = Sleepers::new(groups.collect(), BTreeSet::new());
+    let mut store = Store::new(StoreOptions {
+        tier: Tier::BackedByLog,
+        memory_bytes_max: 1 << 20,
+        eviction: Default::default(),
+        slot_of: slots::slot,
+    });
+    assert_eq!(sleepers.next(), Some(1));
     assert!(sleepers.want(3) && !sleepers.want(9));
-    let order = std::iter::from_fn(|| sleepers.next()).map(|(number, _)| number);
+    let order = std::iter::from_fn(|| {
+        sleepers.next().filter(|number| sleepers.step(*number, &mut store, 0).is_some())
+    });
     assert_eq!(order.collect::<Vec<_>>(), [3, 1, 2, 4]);
     assert!(!sleepers.want(3), "it is awake");
 }
