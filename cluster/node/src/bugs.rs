@@ -127,6 +127,8 @@ pub enum Bug {
     LeaseByWallClock,
     /// `errand`: a read whose answer comes late counts as asked when it comes.
     LateTakenForNew,
+    /// `errand`: a replica's answer counts as of now, though a leader has told its client of more meanwhile.
+    CaughtUpTakenForNew,
 }
 
 impl Bug {
@@ -191,6 +193,7 @@ impl Bug {
         Bug::OldMapAdopted,
         Bug::LeaseByWallClock,
         Bug::LateTakenForNew,
+        Bug::CaughtUpTakenForNew,
     ];
 
     /// As people type it.
@@ -255,6 +258,7 @@ impl Bug {
             Bug::OldMapAdopted => "old-map-adopted",
             Bug::LeaseByWallClock => "lease-by-wall-clock",
             Bug::LateTakenForNew => "late-taken-for-new",
+            Bug::CaughtUpTakenForNew => "caught-up-taken-for-new",
         }
     }
 }

@@ -355,12 +355,14 @@ impl Errand {
         {
             return None;
         }
-        let heard_us = caller.order.heard_us();
+        let (order, heard_us) = (caller.order.clone(), caller.order.heard_us());
         let sight = self.node.look(&self.request);
         let reading = self.node.read_as_replica(&self.request, heard_us, deadline);
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
         if self.node.is_news(&self.request, &sight) {
-            self.note_asked();
+            // It is behind all that this replica has told, but may be older than what a leader has told meanwhile.
+            let has_heard = order.heard_us() != heard_us && !planted(Bug::CaughtUpTakenForNew);
+            if has_heard { self.note_late() } else { self.note_asked() }
         }
         Some(reply)
     }

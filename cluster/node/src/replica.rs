@@ -32,6 +32,7 @@ use crate::node::Node;
 use crate::order::Order;
 use crate::request::{Request, Task};
 use crate::views::Fetched;
+use crate::whims::{Whim, whim};
 
 /// A read that could not be answered here within this asks the leader.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -242,7 +243,7 @@ impl Node {
     /// One question after the other, for as long as there are reads that wait for one.
     async fn ask_while_wanted(self: Rc<Node>, number: u32) {
         loop {
-            let (leader, readers) = {
+            let (leader, mut readers) = {
                 let mut group = self.groups[number as usize].borrow_mut();
                 let mut readers = std::mem::take(&mut group.following.waiting);
                 readers.retain(|reader| !reader.is_closed());
@@ -254,7 +255,14 @@ impl Node {
                     }
                 }
             };
+            let asked_us = runtime::clock::monotonic_us();
             if let Some(time_ms) = self.catch_up(number, leader).await {
+                if 1 < readers.len() && whim(Whim::FirstGivesUp) {
+                    readers.remove(0);
+                    // Until it has heard from the leader, about.
+                    let took_us = runtime::clock::monotonic_us() - asked_us;
+                    runtime::sleep(Duration::from_micros(took_us + took_us / 8)).await;
+                }
                 for reader in readers {
                     let _gone = reader.send(time_ms);
                 }

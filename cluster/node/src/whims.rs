@@ -37,6 +37,8 @@ pub enum Whim {
     SentTwice = 1 << 9,
     /// `errand`: now and then the answer to a read that was sent on takes its time, and counts as late.
     AnswerLate = 1 << 10,
+    /// `replica`: of reads that have waited together the first gives up, and the others take their time.
+    FirstGivesUp = 1 << 11,
 }
 
 impl Whim {
@@ -53,6 +55,7 @@ impl Whim {
         (Whim::HastyCheckpoint, "hasty-checkpoint"),
         (Whim::SentTwice, "sent-twice"),
         (Whim::AnswerLate, "answer-late"),
+        (Whim::FirstGivesUp, "first-gives-up"),
     ];
 }
 

@@ -27,6 +27,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/arrivals-interleave", "sent-twice"),
     ("node/backup-not-pinned", "stale-backup"),
     ("node/cached-read-overtakes", "cache-on-disk"),
+    ("node/caught-up-taken-for-new", "replica-tallies"),
     ("node/conditions-ignored", "late-copies"),
     ("node/end-not-kept", "clocks-set-right"),
     ("node/evaluated-too-early", "impatient-pipelines"),

@@ -1,13 +1,12 @@
 //! Counters that some clients count up, and a reader at each node that asks for each several times in one pipeline.
 //!
 //! **The claim.** Whatever has to be asked again, and whoever leads: no answer tells of an older state of a counter
-//! than one before it.
+//! than one before it. Where clients read from replicas, as many of these readers do.
 //!
 //! (Of two counters whose shards are led by different nodes it may: both are asked at once.)
 
 use std::time::Duration;
 
-use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
 use super::company::{self, Companion};
@@ -29,36 +28,14 @@ const THINK_US: u64 = 10_000;
 /// Reads of one pipeline, at most.
 const READ_COUNT_MAX: u64 = 12;
 
-/// What is known of a counter's past, by true time.
-#[derive(Debug, Default)]
-pub(crate) struct Tally {
-    /// When each try to count it up began.
-    tried_ns: Vec<u64>,
-    /// Somebody was told by then that it is 1, 2, .. or more.
-    told_ns: Vec<u64>,
-}
-
-impl Tally {
-    /// It cannot have been so much before this: each try counts once at most.
-    fn not_before(&self, value: usize) -> u64 {
-        value.checked_sub(1).map_or(0, |last| self.tried_ns[last])
-    }
-
-    /// From then on it was more than this, if anybody knows.
-    fn over_by(&self, value: usize) -> Option<u64> {
-        self.told_ns.get(value).copied()
-    }
-
-    fn told(&mut self, value: usize, now_ns: u64) {
-        self.told_ns.resize(self.told_ns.len().max(value), now_ns);
-    }
-}
+/// How often somebody has begun to count a counter up: each try counts once at most.
+pub(crate) type Tally = usize;
 
 pub(super) fn start_all(world: &World) {
     if !world.plan.knobs.tallies {
         return;
     }
-    world.tallies.borrow_mut().resize_with(COUNT, Tally::default);
+    world.tallies.borrow_mut().resize(COUNT, 0);
     company::start::<Teller>(TELLER_COUNT);
     company::start::<Reader>(world.hosts.len());
 }
@@ -92,19 +69,17 @@ impl Companion for Teller {
     async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
         let Deed::Count { key } = *deed else { unreachable!("a deed is of its role") };
         let index = key % COUNT;
-        world.tallies.borrow_mut()[index].tried_ns.push(simulated::now_ns());
+        world.tallies.borrow_mut()[index] += 1;
         let replies = session.exchange(&[vec![b"INCR".to_vec(), name(index)]]).await.ok()?;
         // Else another node may lead, or be there.
-        let [Reply::Integer(value)] = replies[..] else { return None };
-        world.tallies.borrow_mut()[index].told(value as usize, simulated::now_ns());
-        Some(session)
+        matches!(replies[..], [Reply::Integer(_)]).then_some(session)
     }
 }
 
 struct Reader {
     node: NodeIndex,
-    /// What it was told last of each was not so before then.
-    latest_ns: [u64; COUNT],
+    /// What it was told last of each.
+    latest: [usize; COUNT],
     answer_count: usize,
 }
 
@@ -113,7 +88,7 @@ impl Companion for Reader {
     type Session = Session;
 
     fn new(_: &World, node: usize) -> Reader {
-        Reader { node, latest_ns: [0; COUNT], answer_count: 0 }
+        Reader { node, latest: [0; COUNT], answer_count: 0 }
     }
 
     fn rest_us(&mut self, random: &mut Random) -> u64 {
@@ -125,7 +100,11 @@ impl Companion for Reader {
     }
 
     async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
-        company::connect(world, node).await
+        let (session, knobs) = (company::connect(world, node).await?, &world.plan.knobs);
+        match node < knobs.replica_readers {
+            true => session.reading_replicas(knobs.replica_staleness).await,
+            false => Some(session),
+        }
     }
 
     fn draw(&mut self, world: &World, random: &mut Random) -> Deed {
@@ -144,6 +123,10 @@ impl Companion for Reader {
         let Deed::ReadTallies { keys, pause_ms } = deed else {
             unreachable!("a deed is of its role")
         };
+        let knobs = &world.plan.knobs;
+        if self.node < knobs.replica_readers && !knobs.replica_staleness.is_zero() {
+            self.latest = [0; COUNT]; // This may be a new connection, which may be told of what is older.
+        }
         let commands: Vec<_> = keys.iter().map(|keys| question(keys)).collect();
         let pause = Duration::from_millis(*pause_ms);
         let replies = session.exchange_slowly(&commands, pause).await.ok()?;
@@ -171,13 +154,10 @@ impl Reader {
             _ => return,
         };
         self.answer_count += 1;
-        let latest_ns = &mut self.latest_ns[index];
-        match judge(&world.tallies.borrow()[index], value, *latest_ns) {
-            Ok(not_before_ns) => *latest_ns = not_before_ns.max(*latest_ns),
-            Err(wrong) => {
-                let claim = format!("{PREFIX}{index}, says {}, {wrong}", host_name(self.node));
-                world.fail("tallies", claim, Vec::new());
-            }
+        let latest = std::mem::replace(&mut self.latest[index], value);
+        if let Err(wrong) = judge(world.tallies.borrow()[index], value, latest) {
+            let claim = format!("{PREFIX}{index}, says {}, {wrong}", host_name(self.node));
+            world.fail("tallies", claim, Vec::new());
         }
     }
 }
@@ -192,20 +172,12 @@ fn name(index: usize) -> Vec<u8> {
     format!("{PREFIX}{index}").into_bytes()
 }
 
-/// Holds an answer against an earlier one, which tells of a state at `latest_ns` or later. Since when this one may be
-/// true.
-fn judge(tally: &Tally, value: usize, latest_ns: u64) -> Result<u64, String> {
-    if tally.tried_ns.len() < value {
-        return Err(format!("is {value}, and was counted up {} times", tally.tried_ns.len()));
-    }
-    match tally.over_by(value).filter(|over_ns| *over_ns < latest_ns) {
-        Some(over_ns) => {
-            let late = Duration::from_nanos(latest_ns - over_ns);
-            Err(format!(
-                "is {value}, which was over {late:?} before what an earlier answer tells of"
-            ))
-        }
-        None => Ok(tally.not_before(value)),
+/// Holds an answer against the one before it, and against how often it was tried to count.
+fn judge(tally: Tally, value: usize, latest: usize) -> Result<(), String> {
+    match value {
+        _ if tally < value => Err(format!("is {value}, and was counted up {tally} times")),
+        _ if value < latest => Err(format!("is {value}, and an earlier answer said {latest}")),
+        _ => Ok(()),
     }
 }
 
@@ -213,19 +185,9 @@ fn judge(tally: &Tally, value: usize, latest_ns: u64) -> Result<u64, String> {
 mod tests {
     use super::*;
 
-    /// Goal: an answer is wrong if, and only if, it was over before what an earlier one tells of. Method: a counter
-    /// that is counted up at 10, at 20 without an answer, and at 30, told at 15 and 35.
     #[test]
-    fn an_older_state_is_noticed() {
-        let mut tally = Tally { tried_ns: vec![10, 20, 30], told_ns: Vec::new() };
-        tally.told(1, 15);
-        tally.told(3, 35);
-        assert_eq!(tally.told_ns, [15, 35, 35]);
-        assert_eq!(judge(&tally, 0, 15), Ok(0)); // It was 0 until 15, as far as anybody knows.
-        assert!(judge(&tally, 0, 16).is_err());
-        assert_eq!(judge(&tally, 1, 35), Ok(10));
-        assert!(judge(&tally, 2, 36).is_err());
-        assert_eq!(judge(&tally, 3, 1_000), Ok(30));
-        assert!(judge(&tally, 4, 0).is_err(), "it was never counted up that often");
+    fn one_step_back_is_noticed_and_so_is_one_too_many() {
+        let is_right = |value| judge(3, value, 2).is_ok();
+        assert_eq!([1, 2, 3, 4].map(is_right), [false, true, true, false]);
     }
 }

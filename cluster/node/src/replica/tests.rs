@@ -1,4 +1,8 @@
+use evenkeel_engine::disk::memory::MemoryDisk;
+
 use super::*;
+use crate::api::KEYSPACE_DEFAULT;
+use crate::common;
 
 fn at(monotonic_us: u64, wall_ms: u64) -> Moment {
     Moment { monotonic_us, wall_ms }
@@ -58,4 +62,51 @@ fn what_a_leader_tells_survives_the_way() {
     assert_eq!(Told::read(&told.reply()), Some(told));
     assert_eq!(Told::read(&Reply::Array(vec![Reply::Integer(1)])), None);
     assert_eq!(Told::read(&Reply::error("ERR a request for no shard")), None, "an older release");
+}
+
+/// Goal: a replica's answer is as old as its question, though the key has changed since. Method: of two reads that wait
+/// at a follower, the first gives up and hears the third value from the leader; then the other may go on, with the second.
+#[test]
+fn what_a_replica_has_caught_up_with_may_be_old_by_then() {
+    runtime::block_on(async {
+        let cluster = common::cluster(3, 1);
+        let starting = [0, 1, 2].map(|index| {
+            runtime::spawn(Node::start(
+                common::config(&cluster, index),
+                Box::new(MemoryDisk::new()),
+            ))
+        });
+        let mut nodes = Vec::new();
+        for node in starting {
+            nodes.push(node.await.unwrap().unwrap());
+        }
+        common::serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
+        nodes.sort_by_key(|node| node.groups[1].borrow().is_leader());
+        let (follower, leader) = (&nodes[0], &nodes[2]);
+        let group = &follower.groups[1];
+        let set =
+            async |value| assert_eq!(common::run(leader, &["SET", "key", value]).await, Reply::OK);
+        set("1").await;
+
+        group.borrow_mut().following.asking = QUESTION_COUNT_MAX; // So the test answers.
+        let order = Order::new();
+        order.set_reads_replicas(true);
+        let get =
+            || runtime::spawn(common::begin(follower, KEYSPACE_DEFAULT, &["GET", "key"], &order));
+        let reads = [get(), get()];
+        set("2").await;
+        let told = Told::read(&leader.told(&leader.groups[1].borrow())).unwrap();
+        follower.step(1, Input::Chosen { ballot: told.ballot, upto: told.chosen });
+        follower.applied(1, told.chosen).await;
+        group.borrow_mut().installing = true; // It hears no more.
+        set("3").await;
+
+        let mut waiting = std::mem::take(&mut group.borrow_mut().following.waiting).into_iter();
+        drop(waiting.next());
+        let [first, second] = reads;
+        assert_eq!(first.await, Some(Reply::bulk("3")));
+        group.borrow_mut().installing = false;
+        let _has_given_up = waiting.next().map(|second| second.send(told.time_ms));
+        assert_eq!(second.await, Some(Reply::bulk("3")));
+    });
 }
