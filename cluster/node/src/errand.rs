@@ -356,6 +356,7 @@ impl Errand {
             return None;
         }
         let (order, heard_us) = (caller.order.clone(), caller.order.heard_us());
+        self.note_asked(); // This node may have led until now, and have taken its time.
         let sight = self.node.look(&self.request);
         let reading = self.node.read_as_replica(&self.request, heard_us, deadline);
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.

@@ -64,24 +64,27 @@ fn what_a_leader_tells_survives_the_way() {
     assert_eq!(Told::read(&Reply::error("ERR a request for no shard")), None, "an older release");
 }
 
+/// Three nodes with one shard.
+async fn leader_last() -> Vec<Rc<Node>> {
+    let cluster = common::cluster(3, 1);
+    let starting = [0, 1, 2].map(|index| {
+        runtime::spawn(Node::start(common::config(&cluster, index), Box::new(MemoryDisk::new())))
+    });
+    let mut nodes = Vec::new();
+    for node in starting {
+        nodes.push(node.await.unwrap().unwrap());
+    }
+    common::serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
+    nodes.sort_by_key(|node| node.groups[1].borrow().is_leader());
+    nodes
+}
+
 /// Goal: a replica's answer is as old as its question, though the key has changed since. Method: of two reads that wait
 /// at a follower, the first gives up and hears the third value from the leader; then the other may go on, with the second.
 #[test]
 fn what_a_replica_has_caught_up_with_may_be_old_by_then() {
     runtime::block_on(async {
-        let cluster = common::cluster(3, 1);
-        let starting = [0, 1, 2].map(|index| {
-            runtime::spawn(Node::start(
-                common::config(&cluster, index),
-                Box::new(MemoryDisk::new()),
-            ))
-        });
-        let mut nodes = Vec::new();
-        for node in starting {
-            nodes.push(node.await.unwrap().unwrap());
-        }
-        common::serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
-        nodes.sort_by_key(|node| node.groups[1].borrow().is_leader());
+        let nodes = leader_last().await;
         let (follower, leader) = (&nodes[0], &nodes[2]);
         let group = &follower.groups[1];
         let set =
@@ -108,5 +111,34 @@ fn what_a_replica_has_caught_up_with_may_be_old_by_then() {
         group.borrow_mut().installing = false;
         let _has_given_up = waiting.next().map(|second| second.send(told.time_ms));
         assert_eq!(second.await, Some(Reply::bulk("3")));
+    });
+}
+
+/// Goal: a read that its node began as the leader and answers as a replica counts from then. Method: it needs the disk,
+/// the one behind it is answered at once, and before the first goes on the key changes and another node leads.
+#[test]
+fn a_read_that_outlasts_its_leader_is_asked_anew() {
+    runtime::block_on(async {
+        let nodes = leader_last().await;
+        let node = &nodes[2];
+        let set =
+            async |key, value| assert_eq!(common::run(node, &["SET", key, value]).await, Reply::OK);
+        set("cold", "value").await;
+        for bytes in [1, 1 << 20] {
+            node.store.borrow_mut().set_memory_bytes_max(bytes);
+        }
+        set("hot", "1").await;
+
+        let order = Order::new();
+        order.set_reads_replicas(true);
+        let first = common::begin(node, KEYSPACE_DEFAULT, &["MGET", "cold", "hot"], &order);
+        let second = common::begin(node, KEYSPACE_DEFAULT, &["GET", "hot"], &order);
+        set("hot", "2").await;
+        while node.leader_of(1).is_none_or(|leader| node.is_self(leader)) {
+            node.step(1, Input::Transfer(None));
+            runtime::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(first.await, Reply::Array(vec![Reply::bulk("value"), Reply::bulk("2")]));
+        assert_eq!(second.await, Reply::bulk("2"));
     });
 }
