@@ -115,12 +115,11 @@ impl Directory {
         make_folder(path).map_err(refused)?;
         let handle = File::open(path).map_err(refused)?;
         lock(&handle)?;
-        for (path, _) in areas_in(path).map_err(refused)?.into_values() {
-            // Of one that cannot be opened, `areas` tells.
-            if let Ok(file) = OpenOptions::new().read(true).write(true).open(path) {
-                lock(&file)?;
-                file.unlock().map_err(refused)?;
-            }
+        for (area, (path, _)) in areas_in(path).map_err(refused)? {
+            let file = OpenOptions::new().read(true).write(true).open(path);
+            let file = file.map_err(|error| refused(named(area, &error)))?;
+            lock(&file)?;
+            file.unlock().map_err(refused)?;
         }
         let path = path.to_owned();
         Ok(Directory { path, handle, files: Mutex::new(BTreeMap::new()) })
@@ -140,10 +139,7 @@ impl Directory {
         let areas = areas_in(&self.path)?;
         for &area in areas.keys() {
             // What cannot be opened, for want of a right for instance, is not damaged: nothing may be made of it.
-            let named = |error: io::Error| {
-                io::Error::new(error.kind(), format!("{}: {error}", AreaName(area)))
-            };
-            self.file(area).map_err(named)?;
+            self.file(area).map_err(|error| named(area, &error))?;
         }
         Ok(areas.into_iter().map(|(area, (_, size))| (area, size)).collect())
     }
@@ -207,6 +203,10 @@ impl Directory {
     fn files(&self) -> MutexGuard<'_, BTreeMap<Area, Arc<File>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn named(area: Area, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", AreaName(area)))
 }
 
 #[expect(clippy::disallowed_methods, reason = "nothing runs yet that could be held up")]

@@ -85,7 +85,8 @@ struct Reader {
 
 impl Companion for Reader {
     const ROLE: Role = Role::TallyReader;
-    type Session = Session;
+    /// And whether it is new.
+    type Session = (Session, bool);
 
     fn new(_: &World, node: usize) -> Reader {
         Reader { node, latest: [0; COUNT], answer_count: 0 }
@@ -99,11 +100,11 @@ impl Companion for Reader {
         Some(self.node)
     }
 
-    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Session> {
+    async fn connect(world: &World, _: usize, node: NodeIndex) -> Option<Self::Session> {
         let (session, knobs) = (company::connect(world, node).await?, &world.plan.knobs);
         match node < knobs.replica_readers {
-            true => session.reading_replicas(knobs.replica_staleness).await,
-            false => Some(session),
+            true => Some((session.reading_replicas(knobs.replica_staleness).await?, true)),
+            false => Some((session, true)),
         }
     }
 
@@ -119,13 +120,18 @@ impl Companion for Reader {
         Deed::ReadTallies { keys, pause_ms: *random.pick(&[0, 1, 3, 40]) }
     }
 
-    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
+    async fn act(
+        &mut self,
+        world: &World,
+        (mut session, is_new): Self::Session,
+        deed: &Deed,
+    ) -> Option<Self::Session> {
         let Deed::ReadTallies { keys, pause_ms } = deed else {
             unreachable!("a deed is of its role")
         };
         let knobs = &world.plan.knobs;
-        if self.node < knobs.replica_readers && !knobs.replica_staleness.is_zero() {
-            self.latest = [0; COUNT]; // This may be a new connection, which may be told of what is older.
+        if is_new && self.node < knobs.replica_readers && !knobs.replica_staleness.is_zero() {
+            self.latest = [0; COUNT]; // It may be told of what is older than the last one was.
         }
         let commands: Vec<_> = keys.iter().map(|keys| question(keys)).collect();
         let pause = Duration::from_millis(*pause_ms);
@@ -137,7 +143,7 @@ impl Companion for Reader {
             let values = if let Reply::Array(values) = reply { values } else { vec![reply] };
             keys.iter().zip(&values).for_each(|(key, value)| self.hear(world, key % COUNT, value));
         }
-        Some(session)
+        Some((session, false))
     }
 
     fn leave(&self, world: &World) {
