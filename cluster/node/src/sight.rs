@@ -8,7 +8,7 @@ use evenkeel_wire::command::parse;
 use crate::command;
 use crate::driver::now;
 use crate::lead::Attempt;
-use crate::machine::version_of;
+use crate::machine::token_of;
 use crate::node::Node;
 use crate::request::{Request, Task};
 
@@ -19,7 +19,7 @@ pub(crate) enum Sight {
     Enough,
     /// Somebody else may have led by then, or nobody knows what it is about: only its last look counts.
     Unsure,
-    /// The versions of its keys; 0 for none.
+    /// The versions of its keys, as `WATCH` has them: one that came and went is not as it was.
     Versions(Box<[u64]>),
 }
 
@@ -44,9 +44,8 @@ impl Node {
         let Task::Command(owned) = &request.task else { return Sight::Unsure };
         let arguments = owned.arguments();
         let Ok(command) = parse(&arguments) else { return Sight::Unsure };
-        let said_ms = self.groups[request.group as usize].borrow().machine.time_ms;
-        let store = self.store.borrow();
-        let version = |key| version_of(&store, key, said_ms);
+        let (group, store) = (self.groups[request.group as usize].borrow(), self.store.borrow());
+        let version = |key| token_of(&store, &group.machine.vanished, key, group.machine.time_ms);
         let versions: Box<[u64]> = command::keys(&command).map(version).collect();
         // Whoever asks for all keys names none.
         if versions.is_empty() { Sight::Unsure } else { Sight::Versions(versions) }
@@ -99,6 +98,12 @@ mod tests {
             assert!(!node.is_news(&both, &seen));
             while common::run(&node, &["GET", "b"]).await != Reply::Null {}
             assert!(node.is_news(&both, &seen), "it need not be deleted yet");
+
+            let absent = read(&["GET", "c"]);
+            let seen = node.look(&absent);
+            common::run(&node, &["SET", "c", "1"]).await;
+            common::run(&node, &["DEL", "c"]).await;
+            assert!(node.is_news(&absent, &seen), "a read behind it may have seen it in between");
         });
     }
 }
