@@ -73,6 +73,8 @@ pub enum Deed {
     Count { key: usize },
     /// One pipeline with pauses: a `GET` or `MGET` for each list of counters.
     ReadTallies { keys: Vec<Vec<usize>>, pause_ms: u64 },
+    /// Two transactions in one pipeline read a counter; the first one also writes another key of its slot.
+    TransactTally { key: usize },
     /// A key is set to end, and after a while taken away, set and read.
     RenewLate { by: Removal, ttl_ms: u64, wait_us: u64 },
     /// A key is taken away, set and read while another is deleted and a transaction called off: each after its wait.
@@ -164,7 +166,7 @@ impl Deed {
             Deed::Page(_) => Role::Pager,
             Deed::Pipe(_) => Role::Pipeliner,
             Deed::Count { .. } => Role::Teller,
-            Deed::ReadTallies { .. } => Role::TallyReader,
+            Deed::ReadTallies { .. } | Deed::TransactTally { .. } => Role::TallyReader,
             Deed::RenewLate { .. } | Deed::RenewBeside { .. } => Role::Renewer,
             Deed::Mark { .. } | Deed::ReadMarks { .. } | Deed::List { .. } | Deed::Flush => {
                 Role::Scribe
@@ -178,6 +180,7 @@ impl Deed {
             Deed::Connect(_) => 0,
             Deed::Pipe(commands) => commands.len(),
             Deed::ReadTallies { keys, .. } => keys.len(),
+            Deed::TransactTally { .. } => 2,
             Deed::Cache { wish: CacheWish::Race { .. }, .. } => 3,
             Deed::RenewLate { .. } => 4,
             Deed::RenewBeside { .. } => 7,

@@ -129,6 +129,8 @@ pub enum Bug {
     LateTakenForNew,
     /// `errand`: a replica's answer counts as of now, though a leader has told its client of more meanwhile.
     CaughtUpTakenForNew,
+    /// `lead`: a write that has nothing to do is answered at once, though one before it has only its place in the log.
+    NoOpOvertakes,
 }
 
 impl Bug {
@@ -194,6 +196,7 @@ impl Bug {
         Bug::LeaseByWallClock,
         Bug::LateTakenForNew,
         Bug::CaughtUpTakenForNew,
+        Bug::NoOpOvertakes,
     ];
 
     /// As people type it.
@@ -259,6 +262,7 @@ impl Bug {
             Bug::LeaseByWallClock => "lease-by-wall-clock",
             Bug::LateTakenForNew => "late-taken-for-new",
             Bug::CaughtUpTakenForNew => "caught-up-taken-for-new",
+            Bug::NoOpOvertakes => "no-op-overtakes",
         }
     }
 }

@@ -103,8 +103,7 @@ impl Errand {
         if self.writes && self.request.stamp.is_none() {
             return None;
         }
-        self.note_asked();
-        match self.node.attempt(&self.request) {
+        match self.attempt() {
             Attempt::Answered(reply) if self.writes || !self.has_reads_before() => {
                 self.answered();
                 Some(reply)
@@ -116,6 +115,13 @@ impl Errand {
                 None
             }
         }
+    }
+
+    /// One try at this node.
+    fn attempt(&mut self) -> Attempt {
+        self.note_asked();
+        self.request.is_behind = self.writes && self.is_behind();
+        self.node.attempt(&self.request)
     }
 
     /// Whether the log of this node has it now: those behind it on its connection want to know.
@@ -261,8 +267,7 @@ impl Errand {
         self.tries += 1;
         self.request.is_copy = self.writes && self.tried;
         let (attempt, sight) = self.first.take().unwrap_or_else(|| {
-            self.note_asked();
-            let attempt = self.node.attempt(&self.request);
+            let attempt = self.attempt();
             let sight = self.node.sight(&self.request, &attempt);
             (attempt, sight)
         });

@@ -406,5 +406,5 @@ fn from_wire(forward: Forward) -> Option<Request> {
     } else {
         return None;
     };
-    Some(Request { group: forward.shard, task, stamp, is_copy: forward.is_copy })
+    Some(Request { stamp, is_copy: forward.is_copy, ..Request::new(forward.shard, task) })
 }

@@ -320,6 +320,8 @@ impl Node {
                 }
                 attempt
             }
+            // Once those before it have ended, it may need no entry.
+            Err(_) if request.is_behind => Attempt::NotHere(NotHere::Busy),
             Err(refusal) => Attempt::Answered(refusal),
         }
     }
@@ -330,7 +332,8 @@ impl Node {
         let tells_an_end = request.stamp.is_some()
             && !self.may_tell(evaluated)
             && !planted(Bug::UnsurePlaceCounts);
-        let needs_log = evaluated.speculative || request.is_copy || tells_an_end;
+        let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
+        let needs_log = evaluated.speculative || request.is_copy || is_behind || tells_an_end;
         needs_log && !planted(Bug::SpeculativeReply)
     }
 

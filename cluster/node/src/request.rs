@@ -16,12 +16,15 @@ pub(crate) struct Request {
     /// Somebody may have this write already. So its answer must be in the log, even if nothing is written: else the
     /// other copy finds other keys there, and does what its client was told had not been done.
     pub(crate) is_copy: bool,
+    /// An earlier write of its connection and slot has a place in this node's log, and may yet lose it. So its answer
+    /// must have one too: else that one might be evaluated again, and tell of what is newer.
+    pub(crate) is_behind: bool,
 }
 
 impl Request {
     /// Without a number.
     pub(crate) fn new(group: u32, task: Task) -> Request {
-        Request { group, task, stamp: None, is_copy: false }
+        Request { group, task, stamp: None, is_copy: false, is_behind: false }
     }
 }
 

@@ -117,7 +117,11 @@ impl Companion for Reader {
         };
         let keys = (0..count).map(read).collect();
         // Whoever takes his time may still wait for an answer when he asks again.
-        Deed::ReadTallies { keys, pause_ms: *random.pick(&[0, 1, 3, 40]) }
+        let pause_ms = *random.pick(&[0, 1, 3, 40]);
+        match random.below(4) {
+            0 => Deed::TransactTally { key: random.below(COUNT as u64) as usize },
+            _ => Deed::ReadTallies { keys, pause_ms },
+        }
     }
 
     async fn act(
@@ -126,16 +130,20 @@ impl Companion for Reader {
         (mut session, is_new): Self::Session,
         deed: &Deed,
     ) -> Option<Self::Session> {
-        let Deed::ReadTallies { keys, pause_ms } = deed else {
-            unreachable!("a deed is of its role")
-        };
         let knobs = &world.plan.knobs;
         if is_new && self.node < knobs.replica_readers && !knobs.replica_staleness.is_zero() {
             self.latest = [0; COUNT]; // It may be told of what is older than the last one was.
         }
-        let commands: Vec<_> = keys.iter().map(|keys| question(keys)).collect();
-        let pause = Duration::from_millis(*pause_ms);
-        let replies = session.exchange_slowly(&commands, pause).await.ok()?;
+        let (questions, pause_ms) = match deed {
+            Deed::ReadTallies { keys, pause_ms } => {
+                (keys.iter().map(|keys| read(keys)).collect(), *pause_ms)
+            }
+            Deed::TransactTally { key } => (transactions(*key), 0),
+            _ => unreachable!("a deed is of its role"),
+        };
+        let (commands, keys): (Vec<_>, Vec<_>) = questions.into_iter().unzip();
+        let replies =
+            session.exchange_slowly(&commands, Duration::from_millis(pause_ms)).await.ok()?;
         if let Err(strange) = workload::check_errors(&replies) {
             world.fail("tallies", format!("{}: {strange}", host_name(self.node)), Vec::new());
         }
@@ -168,10 +176,24 @@ impl Reader {
     }
 }
 
-fn question(indices: &[usize]) -> Vec<Vec<u8>> {
+/// A command, and the counters that its reply begins with.
+type Question = (Vec<Vec<u8>>, Vec<usize>);
+
+fn read(indices: &[usize]) -> Question {
     let command = if indices.len() == 1 { "GET" } else { "MGET" };
     let names = indices.iter().map(|index| name(index % COUNT));
-    std::iter::once(command.as_bytes().to_vec()).chain(names).collect()
+    (std::iter::once(command.as_bytes().to_vec()).chain(names).collect(), indices.to_vec())
+}
+
+fn transactions(index: usize) -> Vec<Question> {
+    let name = format!("{PREFIX}{}", index % COUNT);
+    let script =
+        format!("MULTI, GET {name}, SET {PREFIX}{{{name}}} read, EXEC, MULTI, GET {name}, EXEC");
+    let question = |line: &str| {
+        let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        (words, if line == "EXEC" { vec![index] } else { Vec::new() })
+    };
+    script.split(", ").map(question).collect()
 }
 
 fn name(index: usize) -> Vec<u8> {
