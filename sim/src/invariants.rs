@@ -139,8 +139,8 @@ impl Invariants {
             Fact::PartTaken { is_durable: false } => {
                 broken("disks-keep-up", "a part was taken that the disk has not got".to_owned())
             }
-            // Whether damage is fair, the world knows.
-            Fact::PartTaken { .. } | Fact::ValueDamaged => Ok(()),
+            // Whether damage is fair, and which keys end, the world knows.
+            Fact::PartTaken { .. } | Fact::ValueDamaged | Fact::EndUnwritten => Ok(()),
         };
         result.map_err(|broken| Broken {
             claim: format!("shard {}: {}", Name(observation.shard), broken.claim),

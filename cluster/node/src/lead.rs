@@ -296,7 +296,7 @@ impl Node {
             Err(keys) => return Attempt::Fetch(keys),
         };
         if evaluated.writes.is_empty() && !self.needs_log(request, &evaluated) {
-            if !self.may_tell(&evaluated) {
+            if !self.may_tell(request, &evaluated) {
                 return self.say_time(group, now_ms);
             }
             let attempt = self.answer_read(group, evaluated.reply, confirmed);
@@ -330,7 +330,7 @@ impl Node {
     fn needs_log(&self, request: &Request, evaluated: &Evaluated) -> bool {
         // What a key's end has made of a write keeps its place: others are behind it on its connection.
         let tells_an_end = request.stamp.is_some()
-            && !self.may_tell(evaluated)
+            && !self.may_tell(request, evaluated)
             && !planted(Bug::UnsurePlaceCounts);
         let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
         let needs_log = evaluated.speculative || request.is_copy || is_behind || tells_an_end;
@@ -368,8 +368,12 @@ impl Node {
     }
 
     /// Whether a reply holds whoever leads next. Where nothing can be written, this leader's clock must do.
-    fn may_tell(&self, evaluated: &Evaluated) -> bool {
-        !evaluated.sees_an_end || self.is_out_of_room() || planted(Bug::EndNotKept)
+    fn may_tell(&self, request: &Request, evaluated: &Evaluated) -> bool {
+        if evaluated.sees_an_end && self.is_out_of_room() {
+            observe(self.replica, request.group, || Fact::EndUnwritten);
+            return true;
+        }
+        !evaluated.sees_an_end || planted(Bug::EndNotKept)
     }
 
     /// Puts into the log how late it is; then the request is tried again.
@@ -444,7 +448,7 @@ impl Node {
     ) -> Result<Option<Reply>, Vec<Bytes>> {
         assert!(request.stamp.is_none(), "what is numbered may write");
         let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
-        Ok(self.may_tell(&evaluated).then_some(evaluated.reply))
+        Ok(self.may_tell(request, &evaluated).then_some(evaluated.reply))
     }
 
     /// A read has been answered: what it asked for had better stay in memory.

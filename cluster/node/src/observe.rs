@@ -97,6 +97,8 @@ pub enum Fact {
     },
     /// The bytes of a value are not where this replica's index says.
     ValueDamaged,
+    /// A key is said to be over by this replica's clock alone: its log has no room to say how late it is.
+    EndUnwritten,
     /// The replica remembers durably that it has met this life of another member: from now on, what
     /// that life says counts.
     Met(ReplicaId),

@@ -2,7 +2,8 @@
 //! nodes, every other one of them after `READONLY`.
 //!
 //! **The claims.** A key is not gone before its time. Once anybody was told that it is gone, nobody is told of
-//! its value any more, whoever leads and whatever clocks do. And it is gone when its time is over.
+//! its value any more, whoever leads and whatever clocks do; unless a log was too full to say so. And it is gone when its
+//! time is over.
 //!
 //! By true time that is known to a millisecond or two, and to the length of the request that set it, while the
 //! world's clocks agree. Where they do not, a key may be gone so much earlier as they are apart, and
@@ -45,6 +46,8 @@ pub(crate) struct Key {
     ends_ns: Option<(u64, u64)>,
     /// Somebody was told by then that it is gone.
     gone_ns: Option<u64>,
+    /// Since it was set, a log has been too full to keep an end.
+    is_excused: bool,
     /// When a leader last answered for it, and the longest time that none did since it was set.
     heard_ns: u64,
     silence_ns: u64,
@@ -61,6 +64,11 @@ pub(super) fn start_all(world: &World) {
     *world.timed.borrow_mut() = (0..count).map(|_| Key::default()).collect();
     company::start::<Timer>(count);
     company::start::<Watcher>(2 * world.hosts.len());
+}
+
+/// A node tells of an end that it cannot write down (0027). What was said before still holds.
+pub(super) fn excuse(world: &World) {
+    world.timed.borrow_mut().iter_mut().for_each(|key| key.is_excused = true);
 }
 
 /// The writer of one key.
@@ -165,7 +173,7 @@ async fn change(
     };
     if let Some((value, ends_ns)) = lives {
         (key.value, key.ends_ns, key.gone_ns) = (Some(value), ends_ns, None);
-        key.silence_ns = 0;
+        (key.silence_ns, key.is_excused) = (0, false);
     }
     protest(world, &name, told);
     replies.is_ok()
@@ -278,7 +286,9 @@ impl Key {
         let Some((earliest_ns, _)) = self.ends_ns else {
             return Err("is gone, and was to stay".to_owned());
         };
-        self.gone_ns.get_or_insert(now_ns);
+        if !self.is_excused {
+            self.gone_ns.get_or_insert(now_ns);
+        }
         match earliest_ns.saturating_sub(now_ns + ROUNDING.as_nanos() as u64 + apart_ns) {
             0 => Ok(()),
             _ => Err(format!("is gone {:?} before its time", span(now_ns, earliest_ns))),

@@ -7,7 +7,7 @@ use evenkeel_node::observe::{Fact, Observation};
 use evenkeel_runtime::simulated::record::{Brief, record, record_brief};
 use evenkeel_runtime::simulated::{self, NodeId};
 
-use super::{host_name, world};
+use super::{deadlines, host_name, world};
 
 /// Every fact goes into the record of the run and past the invariants.
 pub(super) fn observe(observation: Observation) {
@@ -29,6 +29,9 @@ pub(super) fn observe(observation: Observation) {
             observation.shard
         );
         world.fail("damage", claim, Vec::new());
+    }
+    if observation.fact == Fact::EndUnwritten {
+        deadlines::excuse(&world);
     }
     let result = world.invariants.borrow_mut().note(node, &observation);
     if let Err(broken) = result {
