@@ -430,5 +430,14 @@ fn is_passing(error: &io::Error) -> bool {
     }
 }
 
+/// An operation that lasts until there is something to read in `file`.
+#[cfg(test)]
+fn begin_poll(ring: &mut IoUring, file: &File) -> io::Result<()> {
+    let entry = opcode::PollAdd::new(types::Fd(file.as_raw_fd()), libc::POLLIN as u32).build();
+    // SAFETY: a poll refers to no memory.
+    unsafe { ring.submission().push(&entry) }.map_err(io::Error::other)?;
+    ring.submit().map(drop)
+}
+
 #[cfg(test)]
 mod tests;

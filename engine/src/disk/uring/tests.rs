@@ -65,10 +65,7 @@ fn an_operation_under_way_keeps_the_folder() {
     let pipe = folder.join(AreaName(area).to_string());
     mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let file = directory.file(area).unwrap();
-    let entry = opcode::PollAdd::new(types::Fd(file.as_raw_fd()), libc::POLLIN as u32).build();
-    // SAFETY: a poll refers to no memory.
-    unsafe { ring.submission().push(&entry) }.unwrap();
-    ring.submit().unwrap();
+    begin_poll(&mut ring, &file).unwrap();
     drop((file, directory)); // Now all is closed that the process had.
 
     assert!(matches!(Directory::open(&folder), Err(EngineError::Locked { .. })));
