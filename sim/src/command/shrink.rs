@@ -14,14 +14,16 @@ use evenkeel_sim::shrink::{Try, ending, endings, minimise, sweep};
 use self::edits::{
     casts, forgetful, parts, promised_only_in, request_count, seeds, send_idlers_home,
     shorter_pipelines, smaller_cluster, sooner, thinned, until, with_fair_promises,
-    with_small_values,
+    with_small_values, without_promises,
 };
 use self::leaps::leap;
+use self::nudges::nudge;
 use self::trials::{Good, Scratch, Trials, now};
 use super::Options;
 
 mod edits;
 mod leaps;
+mod nudges;
 mod trials;
 
 /// How often the result must fail in the same way, with the same events.
@@ -31,6 +33,8 @@ const GRACE: Duration = Duration::from_millis(1_500);
 /// What is small enough.
 const FAULT_COUNT_AIM: usize = 10;
 const REQUEST_COUNT_AIM: usize = 20;
+/// A world of so many requests takes so little time that it can be nudged a thousand times.
+const REQUEST_COUNT_NEAR: usize = 10 * REQUEST_COUNT_AIM;
 /// Where nodes keep so few entries, few requests make a snapshot necessary.
 const RETAINED_FEW: u64 = 2;
 /// A world's end is looked for among so many parts of it, and once more among those of what is left.
@@ -116,6 +120,10 @@ fn is_small(capsule: &Capsule) -> bool {
     faults <= FAULT_COUNT_AIM && requests <= REQUEST_COUNT_AIM
 }
 
+fn is_near(capsule: &Capsule) -> bool {
+    capsule.requests.is_some() && size(capsule).1 <= REQUEST_COUNT_NEAR
+}
+
 fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {
     line.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
@@ -176,14 +184,15 @@ impl Shrinker {
         }
     }
 
-    /// A silence means nothing unless clients ask all the time. If it lasts when all is healed, the finale notices the
-    /// same, whatever they have asked.
+    /// A silence, or a broken promise, means nothing unless clients ask all the time. If it lasts when all is healed, the
+    /// finale notices the same, whatever they have asked.
     fn hand_to_finale(&mut self, found: Capsule, line: String) -> (Capsule, String) {
-        let is_silence = found.oracle.as_deref() == Some("silence");
+        let is_silence = matches!(found.oracle.as_deref(), Some("silence" | "promises"));
+        let ended = || without_promises(until(&found, broke_at(&line)));
         let is_noticed =
             |line: &str| matches!(value(line, "oracle"), Some("service" | "convergence"));
         self.allow(10);
-        match self.trials.first(is_silence.then(|| until(&found, broke_at(&line))), is_noticed) {
+        match self.trials.first(is_silence.then(ended), is_noticed) {
             Ok(Some(Good { capsule, line, .. })) => {
                 self.class = class(&line);
                 (Capsule { oracle: self.class.clone(), ..capsule }, line)
@@ -217,6 +226,9 @@ impl Shrinker {
                 let candidates = seeds(&forgetful(&small, RETAINED_FEW), 3);
                 small = self.prefer(small, candidates);
                 spared = spared.filter(|_| RETAINED_FEW < small.plan.knobs.retained);
+            }
+            if is_near(&small) && self.allow(20) {
+                small = self.nudge(small, &mut random);
             }
             // The same steps would come to the same.
             if spared != Some(size(&small)) && self.allow(15) {
@@ -448,6 +460,17 @@ impl Shrinker {
             small = self.cut(small);
             self.tell("leapt", &small);
         }
+        small
+    }
+
+    /// From one neighbour that fails to the next: see `nudges`.
+    fn nudge(&mut self, mut small: Capsule, random: &mut Random) -> Capsule {
+        while !is_small(&small)
+            && let Some(good) = self.first_good(iter::repeat_with(|| nudge(&small, random)))
+        {
+            small = self.cut(good.capsule);
+        }
+        self.tell("nudged", &small);
         small
     }
 

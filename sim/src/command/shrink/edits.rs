@@ -84,6 +84,12 @@ pub(super) fn with_fair_promises(mut capsule: Capsule) -> Capsule {
     capsule
 }
 
+/// The same world, in which only the oracles of every world judge.
+pub(super) fn without_promises(mut capsule: Capsule) -> Capsule {
+    capsule.plan.written.iter_mut().for_each(|written| written.promises = Promises::default());
+    capsule
+}
+
 /// Leaders are promised in one cluster and its weather, however early that ends: in another there may be no quorum.
 pub(super) fn promised_only_in(found: &Plan, mut capsule: Capsule) -> Capsule {
     let plan = &mut capsule.plan;

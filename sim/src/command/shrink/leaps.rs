@@ -139,7 +139,7 @@ fn few<T: Clone>(all: &[T], count: usize, random: &mut Random) -> Vec<T> {
 }
 
 /// They are about one object of each kind: they meet there, and what they write takes the place of each other.
-fn focus(requests: &mut [Asked], plan: &Plan) {
+pub(super) fn focus(requests: &mut [Asked], plan: &Plan) {
     for asked in requests.iter_mut().filter(|asked| asked.role().is_none()) {
         let kind = plan.objects.get(asked.object);
         asked.object = plan.objects.iter().position(|other| Some(other) == kind).unwrap_or(0);
@@ -182,7 +182,7 @@ fn cramp(plan: &mut Plan, requests: &[Asked], random: &mut Random) -> usize {
     }
 }
 
-fn make_rare_moments_common(knobs: &mut Knobs, random: &mut Random) {
+pub(super) fn make_rare_moments_common(knobs: &mut Knobs, random: &mut Random) {
     knobs.disk_slowness = knobs.disk_slowness.max(*random.pick(&[1, 1, 40]));
     knobs.link.latency_us = knobs.link.latency_us.max(*random.pick(&[0, 0, 0, 5_000]));
     if random.coin() {
