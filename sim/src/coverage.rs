@@ -85,6 +85,9 @@ kinds! {
     ShortWrite "short-write" "a write was taken in part"
     Bandwidth "bandwidth" "a write waited behind others"
     HalfOpen "half-open" "a peer died without a word at the other end of an open connection"
+    NamesStale "names-stale" "a name was given an address that it had no more"
+    NamesUnknown "names-unknown" "a name server did not know a node's name"
+    NamesSilent "names-silent" "a question to a name server was not answered"
     // Clocks.
     ClockOffset "clock-offset" "a wall clock that is off from the start was read"
     ClockForward "clock-forward" "a wall clock was read after it had jumped ahead"

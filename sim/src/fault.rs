@@ -24,6 +24,28 @@ pub enum Death {
     Power(Tearing),
 }
 
+/// What is wrong with a name server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Answers {
+    /// They are what was true when the trouble began.
+    Stale,
+    /// There is no such name.
+    Unknown,
+    /// There are none.
+    Silent,
+}
+
+impl Answers {
+    pub fn kind(self) -> Kind {
+        match self {
+            Answers::Stale => Kind::NamesStale,
+            Answers::Unknown => Kind::NamesUnknown,
+            Answers::Silent => Kind::NamesSilent,
+        }
+    }
+}
+
 /// What a link does, beyond an ordinary local network; chances are per write, out of a million.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -186,6 +208,8 @@ pub enum Fault {
     NewAddress { node: NodeIndex, down: Duration },
     /// All are back at others, and every configuration says so; if shuffled, each at that of the next.
     NewAddresses { down: Duration, shuffled: bool },
+    /// The name server of this node, or everybody's; only those feel it who go by names (`Knobs::names`).
+    Names { node: Option<NodeIndex>, answers: Answers, lasts: Duration },
     /// Two nodes start with each other's disks, until somebody puts that right.
     SwapDisks { left: NodeIndex, right: NodeIndex, lasts: Duration },
     /// Each turn of one of the node's tasks takes so long: it is late, not dead.
@@ -228,6 +252,7 @@ impl Fault {
             Fault::Backup => vec![Kind::Backup],
             Fault::NewAddress { .. } => vec![Kind::NewAddress],
             Fault::NewAddresses { .. } => vec![Kind::NewAddresses],
+            Fault::Names { answers, .. } => vec![answers.kind()],
             Fault::SwapDisks { .. } => vec![Kind::SwapDisks],
             Fault::SlowProcessor { .. } => vec![Kind::SlowProcessor],
             Fault::Suspend { .. } => vec![Kind::Suspend],
@@ -308,6 +333,7 @@ impl Fault {
             Fault::Rot { .. } => "rot",
             Fault::NewAddress { .. } => "new-address",
             Fault::NewAddresses { .. } => "new-addresses",
+            Fault::Names { .. } => "names",
             Fault::SwapDisks { .. } => "swap-disks",
             Fault::SlowProcessor { .. } => "slow-processor",
             Fault::Suspend { .. } => "suspend",
@@ -469,6 +495,15 @@ impl Fault {
             Fault::NewAddresses { down, shuffled } => {
                 let whose = if *shuffled { "each other's" } else { "other" };
                 write!(formatter, "all nodes get {whose} addresses, down for {down:?}")
+            }
+            Fault::Names { node, answers, lasts } => {
+                let whom = node.map_or("everybody".to_owned(), node_name);
+                let what = match answers {
+                    Answers::Stale => "tell old addresses to",
+                    Answers::Unknown => "know no name for",
+                    Answers::Silent => "do not answer",
+                };
+                write!(formatter, "name servers {what} {whom}, for {lasts:?}")
             }
             Fault::SwapDisks { left, right, lasts } => {
                 let (left, right) = (node_name(*left), node_name(*right));

@@ -125,6 +125,7 @@ fn origin(fault: &Fault) -> Origin {
         | Fault::IsolateLeader { .. }
         | Fault::Network { .. }
         | Fault::Reset { .. }
+        | Fault::Names { .. }
         | Fault::NewAddress { .. }
         | Fault::NewAddresses { .. } => Origin::Network,
         Fault::ClockJump { .. } | Fault::ClockDrift { .. } | Fault::ClockFreeze { .. } => {

@@ -131,6 +131,8 @@ pub enum Bug {
     CaughtUpTakenForNew,
     /// `lead`: a write that has nothing to do is answered at once, though one before it has only its place in the log.
     NoOpOvertakes,
+    /// `peers`: a name server's first answer holds for as long as the process lives.
+    NameResolvedOnce,
 }
 
 impl Bug {
@@ -197,6 +199,7 @@ impl Bug {
         Bug::LateTakenForNew,
         Bug::CaughtUpTakenForNew,
         Bug::NoOpOvertakes,
+        Bug::NameResolvedOnce,
     ];
 
     /// As people type it.
@@ -263,6 +266,7 @@ impl Bug {
             Bug::LateTakenForNew => "late-taken-for-new",
             Bug::CaughtUpTakenForNew => "caught-up-taken-for-new",
             Bug::NoOpOvertakes => "no-op-overtakes",
+            Bug::NameResolvedOnce => "name-resolved-once",
         }
     }
 }

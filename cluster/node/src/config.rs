@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use evenkeel_engine::store::Eviction;
 
+pub use crate::endpoint::Endpoint;
+
 /// How many shards a cluster has unless told otherwise.
 pub const SHARD_COUNT_DEFAULT: u32 = 64;
 /// The most shards a cluster may have: each owns at least one hash slot.
@@ -27,6 +29,8 @@ pub struct NodeConfig {
     pub cluster: ClusterConfig,
     /// Where peers connect to this node.
     pub listen_peer: SocketAddr,
+    /// Where its clients do: of a host name's addresses it tells them one that goes with this.
+    pub listen_client: SocketAddr,
     /// What a node does with a key that another node leads.
     pub mode: ClusterMode,
     /// Memory for the `default` keyspace's values and index, in bytes.
@@ -88,9 +92,9 @@ pub struct Member {
     /// Its name.
     pub name: String,
     /// Where its peers reach it.
-    pub peer_address: SocketAddr,
+    pub peer: Endpoint,
     /// Where its clients reach it.
-    pub client_address: SocketAddr,
+    pub client: Endpoint,
 }
 
 /// What a node does with a key that another node leads.

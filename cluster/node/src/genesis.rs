@@ -20,7 +20,8 @@ use evenkeel_wire::peer::messages::{Join, JoinReply, MetLife};
 
 use crate::birthmarks;
 use crate::bugs::{Bug, planted};
-use crate::config::{ClusterConfig, NodeConfig};
+use crate::config::{ClusterConfig, Endpoint, Member, NodeConfig};
+use crate::endpoint::Lookup;
 use crate::error::NodeError;
 use crate::inbound::next_frame;
 use crate::peers::{Introduction, encode};
@@ -41,6 +42,21 @@ pub(crate) struct Birth {
     pub(crate) map: PlacementMap,
     /// Lives that others have met, and told of: who comes later must not know less than who goes.
     pub(crate) met: Vec<(String, ReplicaId)>,
+}
+
+/// Where a node says that it is.
+#[derive(Clone, Copy)]
+struct Here {
+    peer: SocketAddr,
+    client: SocketAddr,
+}
+
+/// A member that is asked.
+struct Other {
+    /// Who has to answer, if any is found by a host name: that may lead to another member for a while, whose "never met"
+    /// would count twice. Else empty.
+    name: String,
+    lookup: Lookup,
 }
 
 /// What the others said.
@@ -73,8 +89,8 @@ pub(crate) fn founding_map(cluster: &ClusterConfig) -> Result<PlacementMap, Node
     let nodes = cluster.members.iter().map(|member| NodeInfo {
         replica: founder_id(cluster.id, &member.name),
         name: member.name.clone(),
-        peer_address: member.peer_address,
-        client_address: member.client_address,
+        peer_address: member.peer.at_first(),
+        client_address: member.client.at_first(),
     });
     let shard_count = u16::try_from(cluster.shard_count).map_err(|_| NodeError::Config {
         problem: format!("{} shards are more than there are hash slots", cluster.shard_count),
@@ -88,7 +104,8 @@ fn as_in(cluster: &ClusterConfig, map: &PlacementMap) -> ClusterConfig {
     let mut cluster = cluster.clone();
     for member in &mut cluster.members {
         if let Some(node) = map.node_named(&member.name) {
-            (member.peer_address, member.client_address) = (node.peer_address, node.client_address);
+            member.peer = Endpoint::Address(node.peer_address);
+            member.client = Endpoint::Address(node.client_address);
         }
     }
     cluster
@@ -102,15 +119,16 @@ pub(crate) fn placement_voters(map: &PlacementMap) -> Configuration {
 /// Finds out, by asking the others, who this empty node is. Takes as long as it takes.
 pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
     let cluster = &config.cluster;
-    let others: Vec<SocketAddr> = cluster
-        .members
-        .iter()
-        .filter(|member| member.name != config.name)
-        .map(|member| member.peer_address)
-        .collect();
+    let others = cluster.members.iter().filter(|member| member.name != config.name);
+    let has_names = others.clone().any(|member| member.peer.address().is_none());
+    let other = |member: &Member| Other {
+        name: if has_names { member.name.clone() } else { String::new() },
+        lookup: Lookup::new(&member.peer),
+    };
+    let mut others: Vec<Other> = others.map(other).collect();
     let mut told = None;
     loop {
-        let (verdict, theirs) = ask_all(config, &others).await;
+        let (verdict, theirs) = ask_all(config, &mut others).await;
         let verdict = match verdict {
             Verdict::Newcomer if planted(Bug::OldIdentityReused) => Verdict::Founder,
             verdict => verdict,
@@ -141,20 +159,36 @@ pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
             }
         }
     }
-    check_name(config).await?;
-    join(config, &others).await
+    let here = locate(config).await;
+    check_name(config, here).await?;
+    join(config, here, &mut others).await
+}
+
+/// A newcomer may be in nobody's configuration: it does not ask to be let in before it can say where it is.
+async fn locate(config: &NodeConfig) -> Here {
+    let first = async |endpoint, listen| {
+        let mut lookup = Lookup::own(endpoint, listen);
+        loop {
+            match lookup.addresses().await.first() {
+                Some(address) => return *address,
+                None => runtime::sleep(ASK_PAUSE).await,
+            }
+        }
+    };
+    let own = own(config);
+    let peer = first(&own.peer, config.listen_peer).await;
+    Here { peer, client: first(&own.client, config.listen_client).await }
 }
 
 /// A configuration that was copied from another node may still have its name. To take that node's place would end it.
-async fn check_name(config: &NodeConfig) -> Result<(), NodeError> {
+async fn check_name(config: &NodeConfig, here: Here) -> Result<(), NodeError> {
     let name = &config.name;
-    let Some(own) = config.cluster.member(name) else { return Ok(()) };
-    let answer = ask(config, own.peer_address, ReplicaId(0)).await;
+    let answer = ask(config, ("", here.peer), question(config, ReplicaId(0), here)).await;
     // Who answers names itself last; this node, which has no life yet, names nobody.
     if answer.is_some_and(|answer| answer.met.last().is_some_and(|life| life.name == *name)) {
         let problem = format!(
             "another process runs as `{name}` at {}: give this one a `node.name` of its own, or stop that one",
-            own.peer_address
+            here.peer
         );
         return Err(NodeError::Config { problem });
     }
@@ -162,13 +196,15 @@ async fn check_name(config: &NodeConfig) -> Result<(), NodeError> {
 }
 
 /// Becomes a node of a cluster that runs, as a replica that never was.
-async fn join(config: &NodeConfig, others: &[SocketAddr]) -> Result<Birth, NodeError> {
+async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<Birth, NodeError> {
     let replica = ReplicaId(runtime::random_u64().max(1));
     tracing::info!(replica = replica.0, "this disk is empty: joining the cluster as a new node");
     let (mut told, mut met) = (None, Vec::new());
     loop {
-        for address in others {
-            let Some(reply) = ask(config, *address, replica).await else { continue };
+        for other in &mut *others {
+            let Some(reply) = other.ask(config, question(config, replica, here)).await else {
+                continue;
+            };
             // Who answers may be of another founding: birthmarks count only from who lets this node in.
             let lives =
                 reply.met.into_iter().map(|MetLife { name, replica }| (name, ReplicaId(replica)));
@@ -226,22 +262,21 @@ fn is_strange(map: &PlacementMap, name: &str) -> bool {
     map.node_named(name).is_none() && !map.expects(name)
 }
 
-/// Who a map is about.
-fn members(map: &PlacementMap) -> (Vec<ReplicaId>, usize) {
-    (map.nodes().iter().map(|node| node.replica).collect(), map.shards().len())
-}
-
-/// Who this node is, by what all others say; and the earliest map of those who run, if anybody does. Who is not born
-/// yet has epoch 0, and tells only what its configuration says.
-async fn ask_all(config: &NodeConfig, others: &[SocketAddr]) -> (Verdict, Option<PlacementMap>) {
-    let (mut verdict, mut first) = (Verdict::Founder, None);
-    for address in others {
-        let said = ask(config, *address, ReplicaId(0)).await;
+/// Who this node is, by what all others say; and the earliest map of those who run. Who is not born yet has epoch 0, and
+/// tells only what its configuration says: if nobody runs, all take the same of those.
+async fn ask_all(config: &NodeConfig, others: &mut [Other]) -> (Verdict, Option<PlacementMap>) {
+    let mut verdict = Verdict::Founder;
+    let mut first = founding_map(&config.cluster).ok().map(|own| (true, own));
+    let here = Here { peer: own(config).peer.at_first(), client: own(config).client.at_first() };
+    for other in others {
+        let said = other.ask(config, question(config, ReplicaId(0), here)).await;
         let map = said.as_ref().and_then(|reply| {
             Some((reply.epoch == 0, PlacementMap::decode(&reply.placement).ok()?))
         });
-        first =
-            first.into_iter().chain(map).min_by_key(|(is_unborn, map)| (*is_unborn, map.epoch()));
+        first = first
+            .into_iter()
+            .chain(map)
+            .min_by_key(|(is_unborn, map)| (*is_unborn, map.epoch(), map.encode()));
         match said.map_or(Verdict::Unknown, |reply| judge(config, &reply)) {
             verdict @ (Verdict::Newcomer | Verdict::AtOdds) => return (verdict, None),
             // Whoever does not answer may have met it; a stranger is one in any case.
@@ -265,10 +300,15 @@ fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
     match map.node_named(&config.name) {
         Some(node) if node.replica == founder_id(config.cluster.id, &config.name) => {
             let ours = founding_map(&config.cluster).ok();
-            let is_first = map.epoch() == FOUNDING_EPOCH;
-            // Addresses may differ: only who is meant counts, and how many shards.
-            let agrees = ours.is_none_or(|ours| members(&ours) == members(&map));
-            if is_first && !agrees { Verdict::AtOdds } else { Verdict::Founder }
+            // Addresses may differ, and change as soon as there is a map: only who is meant counts, and how many shards.
+            let is_founder =
+                |node: &NodeInfo| node.replica == founder_id(config.cluster.id, &node.name);
+            let is_as_founded = map.nodes().iter().all(is_founder);
+            let agrees = ours.is_none_or(|ours| {
+                ours.shards().len() == map.shards().len()
+                    && (!is_as_founded || placement_voters(&ours) == placement_voters(&map))
+            });
+            if agrees { Verdict::Founder } else { Verdict::AtOdds }
         }
         // It was admitted, and never got so far as to write that down.
         Some(_) => Verdict::Newcomer,
@@ -277,8 +317,38 @@ fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
     }
 }
 
-/// Asks one member. `replica` zero: only what it knows; else to be put into the map.
-async fn ask(config: &NodeConfig, address: SocketAddr, replica: ReplicaId) -> Option<JoinReply> {
+fn own(config: &NodeConfig) -> &Member {
+    config.cluster.member(&config.name).expect("a node that is no member does not start")
+}
+
+/// `replica` zero: only what a member knows; else to be put into the map.
+fn question(config: &NodeConfig, replica: ReplicaId, here: Here) -> Join {
+    Join {
+        id: 1,
+        node: replica.0,
+        name: config.name.clone(),
+        peer_address: here.peer.to_string(),
+        client_address: here.client.to_string(),
+    }
+}
+
+impl Other {
+    async fn ask(&mut self, config: &NodeConfig, join: Join) -> Option<JoinReply> {
+        for address in self.lookup.addresses().await {
+            if let Some(reply) = ask(config, (&self.name, address), join.clone()).await {
+                return Some(reply);
+            }
+        }
+        None
+    }
+}
+
+/// Asks the member of this name at this address; without a name, whoever is there.
+async fn ask(
+    config: &NodeConfig,
+    (name, address): (&str, SocketAddr),
+    join: Join,
+) -> Option<JoinReply> {
     let conversation = async {
         let stream = TcpStream::connect(address).await.ok()?;
         let (mut reader, mut writer) = stream.into_split();
@@ -287,16 +357,8 @@ async fn ask(config: &NodeConfig, address: SocketAddr, replica: ReplicaId) -> Op
             replica: ReplicaId(0),
             name: config.name.clone(),
         };
-        let own = config.cluster.member(&config.name)?;
-        let join = Join {
-            id: 1,
-            node: replica.0,
-            name: config.name.clone(),
-            peer_address: own.peer_address.to_string(),
-            client_address: own.client_address.to_string(),
-        };
         let mut bytes = BytesMut::new();
-        encode(&Frame::Hello(me.hello("", 0)), &mut bytes);
+        encode(&Frame::Hello(me.hello(name, 0)), &mut bytes);
         encode(&Frame::Join(join), &mut bytes);
         writer.write_all(&bytes).await.ok()?;
         let mut buffer = BytesMut::new();

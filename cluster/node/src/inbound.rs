@@ -365,7 +365,10 @@ impl Node {
             Frame::SnapshotAck(ack) => self.snapshot_acknowledged(ack),
             Frame::MapRequest(request) => self.map_requested(from, request),
             Frame::MapReply(reply) => self.map_received(&reply),
-            Frame::Hello(hello) => self.compare_maps(from, name, hello.map_epoch),
+            Frame::Hello(hello) => {
+                self.peers.hear_of_move(name, &hello);
+                self.compare_maps(from, name, hello.map_epoch);
+            }
             Frame::Join(_)
             | Frame::JoinReply(_)
             | Frame::StatusRequest(_)

@@ -20,6 +20,7 @@ mod copies;
 mod crowding;
 mod cut;
 mod driver;
+mod endpoint;
 mod entry;
 mod errand;
 pub mod error;

@@ -21,12 +21,13 @@ use evenkeel_wire::peer::messages::{Join, JoinReply, MapReply, MetLife};
 
 use crate::api::{NodePlace, NodeState};
 use crate::bugs::{Bug, planted};
-use crate::config::{Member, NODE_COUNT_MAX};
+use crate::config::NODE_COUNT_MAX;
 use crate::errand::Errand;
 use crate::genesis::MET;
 use crate::group::PLACEMENT_GROUP;
 use crate::node::Node;
 use crate::operate::{PATIENCE, Placed};
+use crate::peers::Whereabouts;
 use crate::request::{Request, Task};
 
 /// A node that is in the map no more goes on for so long: others may still count on its vote.
@@ -89,9 +90,9 @@ impl Node {
     /// Has the map say where this node is, if its configuration says that it has moved: it is by the map
     /// that clients are sent to it. Where others are is theirs to say.
     pub(crate) fn note_moves(self: &Rc<Node>) {
-        let own = self.config.cluster.member(&self.config.name);
-        let command = own.and_then(|own| moved(&self.map.borrow(), self.replica, own));
-        let Some(command) = command else { return };
+        let Some(command) = moved(&self.map.borrow(), self.replica, &self.peers.here) else {
+            return;
+        };
         if self.admits.replace(true) {
             return;
         }
@@ -311,9 +312,10 @@ fn admission(map: &PlacementMap, join: &Join) -> Option<MapCommand> {
 }
 
 /// What tells the map where this replica is now, if that is elsewhere than the map says.
-fn moved(map: &PlacementMap, replica: ReplicaId, own: &Member) -> Option<MapCommand> {
+fn moved(map: &PlacementMap, replica: ReplicaId, here: &Whereabouts) -> Option<MapCommand> {
     let node = map.node(replica)?;
-    let Member { peer_address, client_address, .. } = *own;
+    let peer_address = here.peer.get().unwrap_or(node.peer_address);
+    let client_address = here.client.get().unwrap_or(node.client_address);
     let moved = (node.peer_address, node.client_address) != (peer_address, client_address);
     let (at_epoch, node) = (map.epoch(), replica);
     moved.then_some(MapCommand::SetAddresses { at_epoch, node, peer_address, client_address })

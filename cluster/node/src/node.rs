@@ -223,6 +223,7 @@ impl Node {
 
     fn run(self: &Rc<Node>) {
         self.peers.start();
+        self.peers.follow_names(&self.config);
         drop(runtime::spawn(Rc::clone(self).run_engine()));
         drop(runtime::spawn(Rc::clone(self).run_ticks()));
         drop(runtime::spawn(Rc::clone(self).run_chores()));
@@ -404,12 +405,8 @@ fn cache(config: &NodeConfig) -> Store {
 }
 
 fn peers(config: &NodeConfig, replica: ReplicaId, map: &PlacementMap) -> Rc<Peers> {
-    let member = config.cluster.member(&config.name);
-    let address = member.map_or(config.listen_peer, |own| own.peer_address);
-    let others = config.cluster.members.iter().filter(|member| member.name != config.name);
-    let others = others.map(|member| (member.name.clone(), member.peer_address)).collect();
     let me = Introduction { cluster: config.cluster.id, replica, name: config.name.clone() };
-    let peers = Rc::new(Peers::new(me, address, others));
+    let peers = Rc::new(Peers::new(me, &config.cluster.members));
     peers.update(map);
     peers
 }

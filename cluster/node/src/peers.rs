@@ -28,11 +28,15 @@ use tokio::sync::Notify;
 use self::addresses::{Addresses, Dial};
 use self::bell::Bell;
 use crate::codec;
+use crate::config::Member;
 use crate::outbox::{Outbox, Outgoing};
 use crate::pace::{Pace, Reading, TELLS_EVERY_US};
 
+pub(crate) use self::names::Whereabouts;
+
 mod addresses;
 mod bell;
+mod names;
 
 /// How long a dial may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -107,10 +111,10 @@ impl Drop for Promise {
 /// The ways to all other members.
 pub(crate) struct Peers {
     me: Introduction,
-    /// Where this node is, by its own configuration.
-    address: SocketAddr,
-    /// The map has it elsewhere.
-    has_moved: Cell<bool>,
+    /// Where this node is, by its own configuration,
+    pub(crate) here: Whereabouts,
+    /// and by the map.
+    mapped: Cell<Option<SocketAddr>>,
     /// They stay as long as the node runs: who was removed must be told.
     links: RefCell<Vec<Rc<Link>>>,
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
@@ -206,17 +210,15 @@ impl Introduction {
 }
 
 impl Peers {
-    /// `address`: where they reach this node.
-    pub(crate) fn new(
-        me: Introduction,
-        address: SocketAddr,
-        others: Vec<(String, SocketAddr)>,
-    ) -> Peers {
-        let links = others.into_iter().map(|(name, address)| Link::new(name, Some(address)));
+    /// `members`: this node among them.
+    pub(crate) fn new(me: Introduction, members: &[Member]) -> Peers {
+        let own = members.iter().find(|member| member.name == me.name);
+        let others = members.iter().filter(|member| member.name != me.name);
+        let links = others.map(|member| Link::new(member.name.clone(), member.peer.address()));
         Peers {
-            me,
-            address,
-            has_moved: Cell::new(false),
+            me: me.clone(),
+            here: own.map(Whereabouts::of).unwrap_or_default(),
+            mapped: Cell::new(None),
             links: RefCell::new(links.collect()),
             by_replica: RefCell::default(),
             map_epoch: Cell::new(0),
@@ -242,8 +244,7 @@ impl Peers {
             by_replica.insert(node.replica, link);
         }
         *self.by_replica.borrow_mut() = by_replica;
-        let own = map.node(self.me.replica);
-        self.has_moved.set(own.is_some_and(|own| own.peer_address != self.address));
+        self.mapped.set(map.node(self.me.replica).map(|own| own.peer_address));
         *self.map.borrow_mut() = map.encode().into();
         self.map_epoch.set(map.epoch());
     }
@@ -328,8 +329,10 @@ impl Peers {
     /// What a connection to this member says first.
     fn hello(&self, to: &str) -> Hello {
         let mut hello = self.me.hello(to, self.map_epoch.get());
-        if self.has_moved.get() {
-            hello.peer_address = self.address.to_string();
+        if let (Some(here), Some(mapped)) = (self.here.peer.get(), self.mapped.get())
+            && here != mapped
+        {
+            hello.peer_address = here.to_string();
         }
         hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_heard());
         Hello { durable: self.durable.get(), ..hello }
@@ -362,10 +365,7 @@ impl Peers {
             // by another connection, so nothing else would tell.
             link.hang_up();
         }
-        if let Ok(address) = hello.peer_address.parse() {
-            tracing::info!(peer = hello.name, %address, "it has moved, and is there now");
-            link.addresses.borrow_mut().tell(address);
-        }
+        self.hear_of_move(&hello.name, hello);
         // Where an earlier process of it was, nobody may be left who would say that it is gone.
         let age_us = hello.age_us.saturating_add(hello.age_us / CLOCK_PARTS);
         let begun_us = runtime::clock::monotonic_us().saturating_sub(age_us);
@@ -424,11 +424,11 @@ async fn beat(peers: Rc<Peers>) {
 
 async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
     while !peers.stopped.get() {
-        if link.is_shunned.get() {
+        let address = link.addresses.borrow().next();
+        let Some(address) = address.filter(|_| !link.is_shunned.get()) else {
             runtime::sleep(REDIAL_PAUSE).await;
             continue;
-        }
-        let address = link.addresses.borrow().next();
+        };
         let stream = TcpStream::connect(address);
         let called = async {
             runtime::sleep(DIAL_PATIENCE).await;

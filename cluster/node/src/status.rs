@@ -156,9 +156,10 @@ impl Node {
         if group.is_leader() { Some(self.replica) } else { group.leader() }
     }
 
-    /// Where clients reach a member.
+    /// Where clients reach a member, once it has said so.
     pub(crate) fn client_address(&self, replica: ReplicaId) -> Option<SocketAddr> {
-        self.map.borrow().node(replica).map(|node| node.client_address)
+        let address = self.map.borrow().node(replica)?.client_address;
+        (!address.ip().is_unspecified()).then_some(address)
     }
 
     /// Whether this node has a vote in a group.

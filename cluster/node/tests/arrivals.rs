@@ -88,7 +88,7 @@ struct Sender {
 impl Sender {
     async fn begin(disk: Box<dyn Disk>) -> Sender {
         let cluster = common::cluster(2, 1);
-        let listener = TcpListener::bind(cluster.members[1].peer_address).await.unwrap();
+        let listener = TcpListener::bind(common::peer(&cluster.members[1])).await.unwrap();
         let config = common::config(&cluster, 0);
         let node = runtime::spawn(async move { Node::start(config, disk).await.unwrap() });
         // It asks whether it may begin; then it says who it is.
@@ -102,7 +102,7 @@ impl Sender {
         let node = node.await.unwrap();
         let (_, voters) = node.placement();
         let from = voters[1].voters.iter().find(|voter| voter.0 != to).unwrap().0;
-        let stream = TcpStream::connect(cluster.members[0].peer_address).await.unwrap();
+        let stream = TcpStream::connect(common::peer(&cluster.members[0])).await.unwrap();
         let (reader, writer) = stream.into_split();
         let mut sender = Sender { writer, _reader: reader, told, _node: node };
         let version = u32::from(peer::VERSION);

@@ -34,7 +34,7 @@ const PLAYED: &str = "played";
 fn a_past_life_that_was_never_met_is_not_heard_any_more() {
     runtime::block_on(async {
         let cluster = cluster();
-        drop(runtime::spawn(answer_births(cluster.members[1].peer_address)));
+        drop(runtime::spawn(answer_births(common::peer(&cluster.members[1]))));
         let node =
             Node::start(common::config(&cluster, 0), Box::new(MemoryDisk::new())).await.unwrap();
         let met = Rc::new(RefCell::new(Vec::new()));
@@ -44,7 +44,7 @@ fn a_past_life_that_was_never_met_is_not_heard_any_more() {
                 seen.borrow_mut().push(replica);
             }
         })));
-        let to = cluster.members[0].peer_address;
+        let to = common::peer(&cluster.members[0]);
 
         let mut past = Talk::begin(to, LIFE).await;
         past.nothing_comes().await;
@@ -68,10 +68,10 @@ fn a_past_life_that_was_never_met_is_not_heard_any_more() {
 fn a_greeting_for_somebody_else_is_not_heard() {
     runtime::block_on(async {
         let cluster = cluster();
-        drop(runtime::spawn(answer_births(cluster.members[1].peer_address)));
+        drop(runtime::spawn(answer_births(common::peer(&cluster.members[1]))));
         let node =
             Node::start(common::config(&cluster, 0), Box::new(MemoryDisk::new())).await.unwrap();
-        let to = cluster.members[0].peer_address;
+        let to = common::peer(&cluster.members[0]);
         let mut meant = Talk::begin(to, 0).await;
         assert_eq!(meant.asks().await.id, 1);
         let mut not_meant = Talk::begin_for(to, 0, "somebody").await;
@@ -163,10 +163,68 @@ fn two_late_founders_may_have_moved() {
     runtime::block_on(found_late(3, 2));
 }
 
+/// Goal: where two host names lead to one node, its "never met" does not count for the other one, who may know
+/// better. Method: the third member's name points at the second.
+#[test]
+fn nobody_answers_for_another_ones_name() {
+    runtime::block_on(async {
+        let mut cluster = common::cluster(3, 1);
+        let second =
+            runtime::spawn(Node::start(common::config(&cluster, 1), Box::new(MemoryDisk::new())));
+        let port = common::peer(&cluster.members[1]).port();
+        for member in &mut cluster.members[1..] {
+            member.peer = format!("localhost:{port}").parse().unwrap();
+        }
+        let first = Node::start(common::config(&cluster, 0), Box::new(MemoryDisk::new()));
+        assert!(runtime::timeout(Duration::from_secs(1), first).await.is_err(), "it was born");
+        second.abort();
+    });
+}
+
+/// Goal: a founder that comes late with another number of shards is refused, though the map has changed since, as it
+/// does at once where there are host names.
+#[test]
+fn a_late_founder_must_agree() {
+    runtime::block_on(async {
+        let mut cluster = common::cluster(3, 1);
+        drop(runtime::spawn(answer_births(common::peer(&cluster.members[2]))));
+        let early = start_all(&cluster, 0..2).await;
+        Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
+        while early.iter().any(|node| node.placement().0 == 1) {
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+        (cluster.members[2].peer, cluster.shard_count) =
+            (common::cluster(1, 1).members.remove(0).peer, 2);
+        let late = Node::start(common::config(&cluster, 2), Box::new(MemoryDisk::new())).await;
+        assert!(late.err().unwrap().to_string().contains("another number of shards"));
+    });
+}
+
+/// Goal: members that know each other by host names found a cluster, and its map learns their addresses.
+#[test]
+fn founders_may_have_host_names() {
+    runtime::block_on(async {
+        let mut cluster = common::cluster(3, 1);
+        let addresses: Vec<_> = cluster.members.iter().map(common::peer).collect();
+        for (member, address) in cluster.members.iter_mut().zip(&addresses) {
+            member.peer = format!("localhost:{}", address.port()).parse().unwrap();
+        }
+        let nodes = start_all(&cluster, 0..3).await;
+        let mapped = || nodes[0].topology().members.into_iter().map(|member| member.peer_address);
+        let learned = async {
+            while !mapped().all(|address| addresses.contains(&address)) {
+                runtime::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(20), learned).await.expect("each says where it is");
+        assert_eq!(common::run(&nodes[2], &["SET", "key", "value"]).await, Reply::OK);
+    });
+}
+
 async fn found_late(early_count: usize, late_count: usize) {
     let mut cluster = common::cluster(early_count + late_count, 1);
     for member in &cluster.members[early_count..] {
-        drop(runtime::spawn(answer_births(member.peer_address)));
+        drop(runtime::spawn(answer_births(common::peer(member))));
     }
     let early = start_all(&cluster, 0..early_count).await;
     Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
@@ -176,7 +234,7 @@ async fn found_late(early_count: usize, late_count: usize) {
 
     let elsewhere = common::cluster(late_count, 1).members;
     for (member, moved) in cluster.members[early_count..].iter_mut().zip(elsewhere) {
-        member.peer_address = moved.peer_address;
+        member.peer = moved.peer;
     }
     for late in start_all(&cluster, early_count..cluster.members.len()).await {
         let served =

@@ -72,7 +72,7 @@ fn two_foundings_do_not_mix() {
 fn the_name_of_a_node_that_runs_is_not_taken() {
     runtime::block_on(async {
         let mut cluster = cluster(4, 2);
-        let listen_peer = cluster.members.pop().unwrap().peer_address;
+        let listen_peer = common::peer(&cluster.members.pop().unwrap());
         let nodes = start_all(&cluster, &[(); 3].map(|()| MemoryDisk::new())).await;
         serving(&nodes.iter().collect::<Vec<_>>()).await;
         let copied = NodeConfig { listen_peer, ..config(&cluster, 0) };

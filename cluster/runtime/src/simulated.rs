@@ -8,7 +8,7 @@
 //! streams   separate random streams of the seed      record    every event, hashed; the last ones kept
 //! nodes     create, kill, restart, pause, fail       clocks    offset, drift, jumps, frozen
 //! network   links, partitions, resets, duplicates    timers    one queue of everything that happens later
-//! executor  whose turn it is, and what time
+//! executor  whose turn it is, and what time          names     what name servers say
 //! ```
 //!
 //! **Invariant.** Whatever happens is a function of the seed: every choice is drawn from a stream,
@@ -26,6 +26,7 @@ pub mod bugs;
 pub mod clocks;
 mod executor;
 pub(crate) mod ground;
+pub mod names;
 pub mod network;
 mod nodes;
 pub mod record;

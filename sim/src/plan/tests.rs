@@ -203,3 +203,16 @@ fn every_size_is_met_and_kept_seeds_stay_what_they_were() {
 fn quiet_is_quiet() {
     assert!(plans(Scenario::Quiet).all(|plan| plan.faults.is_empty()));
 }
+
+/// Goal: some worlds go by host names, and none that was kept before. Method: count over 512 seeds, and look at the kept
+/// ones.
+#[test]
+fn some_worlds_go_by_names() {
+    let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.names).count();
+    assert!((20..100).contains(&count), "{count}");
+    let kept = kept_before("names");
+    for line in kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm")) {
+        let seed = line.split(' ').next().unwrap().parse().unwrap();
+        assert!(!plan(seed, Scenario::Swarm).knobs.names, "{line}");
+    }
+}

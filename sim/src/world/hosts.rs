@@ -12,7 +12,7 @@ use evenkeel_engine::disk::Area;
 use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 use evenkeel_engine::store::Eviction;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
-use evenkeel_node::config::{ClusterConfig, ClusterMode, Member, NodeConfig};
+use evenkeel_node::config::{ClusterConfig, ClusterMode, Endpoint, Member, NodeConfig};
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -172,10 +172,12 @@ fn reconfigured(world: &World, index: NodeIndex) -> NodeConfig {
 fn config(world: &World, index: NodeIndex) -> NodeConfig {
     let knobs = &world.plan.knobs;
     let configured = world.hosts[index].configured.borrow();
-    let members = (0..).zip(configured.iter()).map(|(member, address)| Member {
-        name: node_name(member),
-        peer_address: SocketAddr::new(*address, PEER_PORT),
-        client_address: SocketAddr::new(*address, CLIENT_PORT),
+    let members = (0..).zip(configured.iter()).map(|(member, address)| {
+        let at = |port| match knobs.names {
+            true => Endpoint::Name { host: node_name(member), port },
+            false => Endpoint::Address(SocketAddr::new(*address, port)),
+        };
+        Member { name: node_name(member), peer: at(PEER_PORT), client: at(CLIENT_PORT) }
     });
     let heartbeat = knobs.heartbeat_us;
     // From the seed itself: another draw would change the weather of every seed that is kept.
@@ -188,6 +190,7 @@ fn config(world: &World, index: NodeIndex) -> NodeConfig {
             shard_count: knobs.shard_count,
         },
         listen_peer: World::peer_address(index),
+        listen_client: World::client_address(index),
         mode: if knobs.redirect { ClusterMode::Redirect } else { ClusterMode::Proxy },
         default_memory_bytes: knobs.memory_bytes,
         default_eviction: eviction,

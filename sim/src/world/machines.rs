@@ -1,4 +1,4 @@
-//! What becomes of machines: other addresses, disks in the wrong place, slow processors, closed lids.
+//! What becomes of machines: other addresses, names that do not follow, disks in the wrong place, slow processors, closed lids.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -7,11 +7,12 @@ use std::time::Duration;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
+use evenkeel_runtime::simulated::names::{self, Trouble};
 
 use super::injector::{hold_still, kill, wait};
 use super::{World, host_name};
 use crate::coverage::Kind;
-use crate::fault::{Death, Fault, NodeIndex, node_name};
+use crate::fault::{Answers, Death, Fault, NodeIndex, node_name};
 
 /// Disks are carried from one machine to another within this.
 const CARRIED_WITHIN: Duration = Duration::from_millis(100);
@@ -31,6 +32,16 @@ pub(super) async fn strike(world: &Rc<World>, fault: Fault) {
             };
             let moves: Vec<_> = (0..count).map(|node| (node, address(node))).collect();
             readdress(world, &moves, down, Kind::NewAddresses).await;
+        }
+        Fault::Names { node, answers, lasts } => {
+            let trouble = match answers {
+                Answers::Stale => Trouble::Stale,
+                Answers::Unknown => Trouble::Unknown,
+                Answers::Silent => Trouble::Silent,
+            };
+            let episode = names::begin(trouble, node.map(|node| world.id(node)));
+            wait(world, lasts).await;
+            world.feel(answers.kind(), names::end(episode));
         }
         Fault::SwapDisks { left, right, lasts } => swap_disks(world, left, right, lasts).await,
         Fault::SlowProcessor { node, turn, lasts } => {

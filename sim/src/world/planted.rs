@@ -38,6 +38,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/late-taken-for-new", "late-tallies"),
     ("node/lease-by-wall-clock", "set-back-and-cut-off"),
     ("node/mend-not-kept", "rot"),
+    ("node/name-resolved-once", "stale-names"),
     ("node/no-op-overtakes", "transacted-tallies"),
     ("node/old-map-adopted", "new-addresses"),
     ("node/own-time-unheard", "twitching-clock"),

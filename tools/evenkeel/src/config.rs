@@ -10,7 +10,7 @@ use evenkeel_engine::disk::Backend;
 use evenkeel_engine::store;
 use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN};
 use evenkeel_node::command::REPLY_SIZE_MAX;
-use evenkeel_node::config::{NODE_COUNT_MAX, SHARD_COUNT_MAX};
+use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, SHARD_COUNT_MAX};
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 
@@ -101,8 +101,14 @@ pub(crate) struct Cluster {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Member {
     pub name: String,
-    pub peer: SocketAddr,
-    pub client: SocketAddr,
+    #[serde(deserialize_with = "endpoint")]
+    pub peer: Endpoint,
+    #[serde(deserialize_with = "endpoint")]
+    pub client: Endpoint,
+}
+
+fn endpoint<'de, D: serde::Deserializer<'de>>(text: D) -> Result<Endpoint, D::Error> {
+    String::deserialize(text)?.parse().map_err(serde::de::Error::custom)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
@@ -280,7 +286,8 @@ impl Config {
     }
 
     fn alone(&self) -> Member {
-        Member { name: self.node.name.clone(), peer: self.listen.peer, client: self.listen.resp }
+        let [peer, client] = [self.listen.peer, self.listen.resp].map(Endpoint::Address);
+        Member { name: self.node.name.clone(), peer, client }
     }
 
     fn check(&self) -> Result<(), ConfigError> {
@@ -398,13 +405,16 @@ impl Config {
     fn check_that_others_can_dial(&self) -> Result<(), ConfigError> {
         for Member { name, peer, client } in &self.cluster.nodes {
             for (whose, address) in [("peer", peer), ("client", client)] {
-                ensure(!address.ip().is_unspecified(), || {
-                    format!(
-                        "the {whose} address of `{name}` in `cluster.nodes` is {address}, which nobody can \
+                ensure(
+                    address.address().is_none_or(|address| !address.ip().is_unspecified()),
+                    || {
+                        format!(
+                            "the {whose} address of `{name}` in `cluster.nodes` is {address}, which nobody can \
                          dial: name the one under which others reach it (`listen` may have 0.0.0.0 all the \
                          same)"
-                    )
-                })?;
+                        )
+                    },
+                )?;
             }
         }
         Ok(())
@@ -423,10 +433,10 @@ impl Config {
             ensure(nodes[..index].iter().all(|other| other.name != *name), || {
                 format!("`cluster.nodes` names `{name}` twice")
             })?;
-            let taken = |address| {
-                nodes[..index].iter().any(|other| other.peer == address || other.client == address)
+            let taken = |at: &Endpoint| {
+                nodes[..index].iter().any(|other| other.peer == *at || other.client == *at)
             };
-            ensure(peer != client && !taken(*peer) && !taken(*client), || {
+            ensure(peer != client && !taken(peer) && !taken(client), || {
                 format!("an address of `{name}` in `cluster.nodes` is used twice")
             })?;
         }

@@ -344,8 +344,8 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
     let ByteSize(cache_memory_bytes) = config.keyspaces.cache.memory_max;
     let members = config.cluster.nodes.iter().map(|member| Member {
         name: member.name.clone(),
-        peer_address: member.peer,
-        client_address: member.client,
+        peer: member.peer.clone(),
+        client: member.client.clone(),
     });
     NodeConfig {
         name: config.node.name.clone(),
@@ -355,6 +355,7 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
             shard_count: config.cluster.shards,
         },
         listen_peer: config.listen.peer,
+        listen_client: config.listen.resp,
         mode: match config.cluster.mode {
             Mode::Proxy => ClusterMode::Proxy,
             Mode::Redirect => ClusterMode::Redirect,

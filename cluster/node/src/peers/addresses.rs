@@ -21,8 +21,8 @@ pub(super) enum Dial {
 pub(super) struct Addresses {
     /// Where the member says itself that it is, since it has moved.
     told: Option<SocketAddr>,
-    /// Where the configuration says that it is.
-    configured: Option<SocketAddr>,
+    /// Where the configuration says that it is, or a name server of the name that is there.
+    configured: Vec<SocketAddr>,
     /// Where the map says that it is.
     mapped: Option<SocketAddr>,
     /// The one to dial, for as long as anybody names it.
@@ -35,7 +35,24 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn new(configured: Option<SocketAddr>) -> Addresses {
-        Addresses { configured, ..Addresses::default() }
+        Addresses { configured: Vec::from_iter(configured), ..Addresses::default() }
+    }
+
+    /// Its name has these now. Whether one is news: then the member is dialled there next.
+    pub(super) fn resolve(&mut self, found: Vec<SocketAddr>) -> bool {
+        let known = self.all();
+        let news = found.iter().copied().find(|address| !known.contains(address));
+        // Beside one that is known, another is no sign that the member has moved.
+        let news = news.filter(|_| !self.next().is_some_and(|next| found.contains(&next)));
+        // Name servers of two minds answer in turns, and would have news each time: the latest that has gone stays.
+        let gone = self.configured.iter().rfind(|address| !found.contains(address)).copied();
+        self.configured.retain(|address| found.contains(address) || Some(*address) == gone);
+        for address in found {
+            if !self.configured.contains(&address) {
+                self.configured.push(address);
+            }
+        }
+        news.inspect(|address| self.choose(*address)).is_some()
     }
 
     /// The map has this one. Whether it had another: then the member is dialled there next, and what it has said
@@ -49,11 +66,13 @@ impl Addresses {
         has_moved
     }
 
-    /// The member says where it is: if that is news, it is dialled there next.
-    pub(super) fn tell(&mut self, address: SocketAddr) {
-        if self.told.replace(address) != Some(address) {
+    /// The member says where it is. Whether that is news: then it is dialled there next.
+    pub(super) fn tell(&mut self, address: SocketAddr) -> bool {
+        let is_news = self.told.replace(address) != Some(address);
+        if is_news {
             self.choose(address);
         }
+        is_news
     }
 
     /// The member is back: it is dialled where it last was, wherever it was looked for meanwhile. Once: it may be
@@ -68,15 +87,15 @@ impl Addresses {
         (self.chosen, self.is_doubted, self.proven) = (Some(address), false, None);
     }
 
-    /// The one to dial.
-    pub(super) fn next(&self) -> SocketAddr {
+    /// The one to dial, if there is any yet.
+    pub(super) fn next(&self) -> Option<SocketAddr> {
         let all = self.all();
-        self.chosen.filter(|chosen| all.contains(chosen)).unwrap_or(all[0])
+        self.chosen.filter(|chosen| all.contains(chosen)).or(all.first().copied())
     }
 
     /// A dial of `address` is over, and so is the connection that came of it.
     pub(super) fn note(&mut self, address: SocketAddr, dial: Dial) {
-        if address != self.next() {
+        if Some(address) != self.next() {
             return; // Something newer is known.
         }
         if dial == Dial::Proven {
@@ -89,11 +108,11 @@ impl Addresses {
         self.is_doubted = stays && dial == Dial::Brief;
     }
 
-    /// Each once, by trust; never none.
+    /// Each once, by trust.
     fn all(&self) -> Vec<SocketAddr> {
         let mut all = Vec::new();
-        for address in [self.told, self.configured, self.mapped].into_iter().flatten() {
-            if !all.contains(&address) {
+        for &address in self.told.iter().chain(&self.configured).chain(&self.mapped) {
+            if !all.contains(&address) && !address.ip().is_unspecified() {
                 all.push(address);
             }
         }
@@ -112,7 +131,7 @@ mod tests {
     /// The ports that are dialled, if this becomes of each dial.
     fn dialled<const N: usize>(addresses: &mut Addresses, dials: [Dial; N]) -> [u16; N] {
         dials.map(|dial| {
-            let next = addresses.next();
+            let next = addresses.next().expect("one is known");
             addresses.note(next, dial);
             next.port()
         })
@@ -142,7 +161,7 @@ mod tests {
         assert_eq!(dialled(&mut addresses, dials), [1, 2, 2, 2, 2]);
         addresses.tell(address(3));
         addresses.note(address(2), Dial::Brief); // The connection to its earlier process.
-        assert_eq!(addresses.next(), address(3));
+        assert_eq!(addresses.next(), Some(address(3)));
     }
 
     #[test]
@@ -153,6 +172,32 @@ mod tests {
         addresses.hear_call();
         assert_eq!(dialled(&mut addresses, [Dial::Failed]), [2]);
         addresses.hear_call();
-        assert_eq!(addresses.next(), address(1));
+        assert_eq!(addresses.next(), Some(address(1)));
+    }
+
+    /// Goal: a name's new address is tried first, and a wrong one does not hide what the map knows.
+    #[test]
+    fn what_a_name_server_says_is_one_more_place_to_look() {
+        let mut addresses = Addresses::new(None);
+        addresses.map(SocketAddr::from(([0, 0, 0, 0], 9)));
+        assert_eq!(addresses.next(), None, "the first map knows nothing of a name");
+        assert!(addresses.resolve(vec![address(1), address(2)]));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed, Dial::Proven]), [1, 2]);
+        assert!(!addresses.resolve(vec![address(3), address(2)]));
+        addresses.map(address(2));
+        assert!(addresses.resolve(vec![address(4)]) && !addresses.resolve(vec![address(4)]));
+        assert_eq!(dialled(&mut addresses, [Dial::Failed; 4]), [4, 2, 3, 4]);
+    }
+
+    /// Goal: two wrong answers in turns, one for each dial, do not keep the right address from its turn.
+    #[test]
+    fn name_servers_of_two_minds_hide_nothing() {
+        let mut addresses = Addresses::new(None);
+        addresses.map(address(9));
+        let ports = [1, 2, 1, 2, 1, 2].map(|port| {
+            addresses.resolve(vec![address(port)]);
+            dialled(&mut addresses, [Dial::Failed])[0]
+        });
+        assert_eq!(ports, [1, 2, 9, 1, 2, 9]);
     }
 }

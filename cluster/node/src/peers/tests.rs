@@ -1,11 +1,17 @@
 use evenkeel_core::placement::MapCommand;
 
 use super::*;
+use crate::config::Endpoint;
 
 fn node(replica: u64, name: &str) -> NodeInfo {
     let address = "127.0.0.1:1".parse().expect("an address");
     let (replica, name) = (ReplicaId(replica), name.to_owned());
     NodeInfo { replica, name, peer_address: address, client_address: address }
+}
+
+fn alone(address: SocketAddr) -> [Member; 1] {
+    let at = Endpoint::Address(address);
+    [Member { name: "me".to_owned(), peer: at.clone(), client: at }]
 }
 
 /// Goal: the vote of a removed node counts until the voters have changed, so it is still sent to; but
@@ -14,7 +20,7 @@ fn node(replica: u64, name: &str) -> NodeInfo {
 fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
     let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let peers = Rc::new(Peers::new(me, address, Vec::new()));
+    let peers = Rc::new(Peers::new(me, &alone(address)));
     let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
     let mut change = |command: MapCommand| {
         map.apply(&command).expect("it may be changed so");
@@ -42,7 +48,7 @@ fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
 fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
     let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 2));
-    let peers = Rc::new(Peers::new(me, address, Vec::new()));
+    let peers = Rc::new(Peers::new(me, &alone(address)));
     let said = || peers.hello("other").peer_address;
     let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
     peers.update(&map);
@@ -84,7 +90,7 @@ fn a_slow_peer_is_no_silent_one() {
 #[test]
 fn only_the_copy_is_shunned() {
     let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
-    let peers = Rc::new(Peers::new(me, SocketAddr::from(([127, 0, 0, 1], 1)), Vec::new()));
+    let peers = Rc::new(Peers::new(me, &[]));
     peers.update(&PlacementMap::initial(vec![node(1, "me"), node(2, "other")], 1).expect("a map"));
     let link = peers.link("other").expect("the map has it");
     let shuns = |node, age_us| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, Order};
 use evenkeel_node::config::{
-    ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
+    ClusterConfig, ClusterMode, Endpoint, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
 };
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -19,20 +19,29 @@ pub(crate) mod slow;
 pub(crate) fn cluster(members: usize, shard_count: u32) -> ClusterConfig {
     let free = || TcpListener::bind("127.0.0.1:0").unwrap();
     let listeners: Vec<TcpListener> = (0..members * 2).map(|_| free()).collect();
-    let address = |index: usize| -> SocketAddr { listeners[index].local_addr().unwrap() };
+    let address = |index: usize| Endpoint::Address(listeners[index].local_addr().unwrap());
     let member = |index: usize| Member {
         name: format!("node-{index}"),
-        peer_address: address(index * 2),
-        client_address: address(index * 2 + 1),
+        peer: address(index * 2),
+        client: address(index * 2 + 1),
     };
     ClusterConfig { id: 7, members: (0..members).map(member).collect(), shard_count }
+}
+
+/// Where a member listens for peers.
+pub(crate) fn peer(member: &Member) -> SocketAddr {
+    match member.peer {
+        Endpoint::Address(address) => address,
+        Endpoint::Name { port, .. } => SocketAddr::from(([127, 0, 0, 1], port)),
+    }
 }
 
 pub(crate) fn config(cluster: &ClusterConfig, index: usize) -> NodeConfig {
     NodeConfig {
         name: cluster.members[index].name.clone(),
         cluster: cluster.clone(),
-        listen_peer: cluster.members[index].peer_address,
+        listen_peer: peer(&cluster.members[index]),
+        listen_client: SocketAddr::from(([127, 0, 0, 1], 0)),
         mode: ClusterMode::Proxy,
         default_memory_bytes: 64 << 20,
         default_eviction: Default::default(),

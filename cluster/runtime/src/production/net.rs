@@ -1,7 +1,7 @@
 //! TCP, with small segments sent at once (`TCP_NODELAY`) on every stream.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::BytesMut;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
@@ -15,6 +15,15 @@ const BACKLOG_COUNT: i32 = 1024;
 
 /// What `TcpReader::read` makes room for when a buffer has none.
 const READ_SIZE_MIN: usize = 4096;
+
+/// The addresses of a host, by the system's resolver (`getaddrinfo`), which is asked on another thread. May take as
+/// long as that has patience; the thread goes on when this is dropped, so do not ask again meanwhile.
+///
+/// # Errors
+/// The resolver's: there is no such name, or nobody answers.
+pub async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+    Ok(tokio::net::lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
+}
 
 /// A bound address that accepts connections. Dropping it refuses the ones not yet accepted.
 #[derive(Debug)]

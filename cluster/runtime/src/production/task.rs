@@ -16,7 +16,9 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
         .enable_all()
         .build_local(LocalOptions::default())
         .expect("a process may open an epoll instance");
-    runtime.block_on(future)
+    let output = runtime.block_on(future);
+    runtime.shutdown_background(); // Nobody waits for a name server that does not answer.
+    output
 }
 
 /// Starts `future` on this thread. It runs until it is done, whether or not its `Task` is kept.

@@ -236,7 +236,7 @@ enum State {
 /// What the world knows of one node.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
-    name: String,
+    pub(crate) name: String,
     pub(crate) address: Cell<IpAddr>,
     pub(crate) incarnation: Cell<u64>,
     pub(crate) clock: RefCell<Clock>,

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use super::NodeId;
 use super::clocks::Clock;
 use super::executor::{Executor, Work, now_ns, this_node};
+use super::names::Names;
 use super::network::Network;
 use super::nodes::{Failures, Node};
 use super::record::{Brief, Place, Recorder};
@@ -33,6 +34,7 @@ pub(crate) struct World {
     /// By their numbers.
     pub(crate) nodes: RefCell<Vec<&'static Node>>,
     pub(crate) network: RefCell<Network>,
+    pub(crate) names: RefCell<Names>,
     pub(crate) recorder: RefCell<Recorder>,
     pub(crate) failures: RefCell<Failures>,
 }
@@ -87,6 +89,7 @@ pub(crate) fn begin(seed: u64) -> &'static World {
         executor: Executor::new(seed),
         nodes: RefCell::new(vec![node]),
         network: RefCell::new(Network::new(seed)),
+        names: RefCell::default(),
         recorder: RefCell::default(),
         failures: RefCell::default(),
     }));

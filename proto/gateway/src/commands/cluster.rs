@@ -254,10 +254,7 @@ impl Cache {
         }
         let (view, protocol, reached) = question;
         let mut topology = topology();
-        // A node that is alone may listen on every address, and know of none that others can dial.
-        let members = topology.members.iter_mut().map(|member| &mut member.client_address);
-        let vague = members.filter(|address| address.ip().is_unspecified());
-        vague.for_each(|address| address.set_ip(reached));
+        make_dialable(&mut topology, reached);
         let reply = match view {
             View::Slots => slots(&topology),
             View::Shards => shards(&topology),
@@ -269,6 +266,22 @@ impl Cache {
         let encoded = encoded.freeze();
         self.entries.push((question, encoded.clone()));
         encoded
+    }
+}
+
+/// A node that is alone may listen on every address, and one with a host name may not have said yet where that is. This
+/// node is where the client has `reached` it, and stands in for the others: it asks them on the client's behalf.
+fn make_dialable(topology: &mut Topology, reached: IpAddr) {
+    let Topology { members, shards, me, .. } = topology;
+    if let Some(own) = members.get_mut(*me).filter(|own| own.client_address.ip().is_unspecified()) {
+        own.client_address.set_ip(reached);
+    }
+    let is_vague = |place: &usize| members[*place].client_address.ip().is_unspecified();
+    for shard in shards {
+        shard.voters.retain(|place| !is_vague(place));
+        if shard.leader.map_or(shard.voters.is_empty(), |place| is_vague(&place)) {
+            shard.leader = Some(*me);
+        }
     }
 }
 

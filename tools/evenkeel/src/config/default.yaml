@@ -28,8 +28,10 @@ cluster:
   # What a node does with a key that another node leads: proxy (asks it) or redirect (MOVED, for cluster clients).
   mode: proxy
   # Every node that the cluster begins with, the same on each; empty means that this node is alone. A node that
-  # joins later has itself in it, and others that it can ask. Addresses are those that others dial, not 0.0.0.0:
-  #   - { name: node-1, peer: "127.0.0.1:17001", client: "127.0.0.1:7001" }
+  # joins later has itself in it, and others that it can ask. Addresses, or host names, are those that others dial,
+  # not 0.0.0.0:
+  #   - { name: node-1, peer: "10.0.0.1:17001", client: "10.0.0.1:7001" }
+  #   - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
   nodes: []
   # How long a request may take before its client hears that the outcome is unknown.
   request_timeout_ms: 5000

@@ -23,7 +23,7 @@ fn from_environment(name: &str, value: &str) -> Result<Config, String> {
 /// Where clients reach the configured node itself.
 fn client_of(config: &Config) -> SocketAddr {
     let nodes = &config.cluster.nodes;
-    nodes.iter().find(|member| member.name == config.node.name).unwrap().client
+    nodes.iter().find(|member| member.name == config.node.name).unwrap().client.address().unwrap()
 }
 
 fn check_refused(text: &str, flags: &[&str], expected: &str) {
@@ -199,6 +199,18 @@ fn an_address_that_others_can_reach_must_be_asked_for() {
     assert!(error.contains("other machines can reach"), "{error}");
     let config = load("listen: { resp: \"0.0.0.0:7001\", exposed: true }", &[]).unwrap();
     assert_eq!(config.cluster.mode, Mode::Proxy);
+}
+
+#[test]
+fn members_may_have_host_names() {
+    let node = r#"cluster: { nodes: [{ name: node-1, peer: "db-1:1", client: "DB-1:2" }] }"#;
+    assert_eq!(load(node, &[]).unwrap().cluster.nodes[0].client.to_string(), "db-1:2");
+    assert!(load(&node.replace(":2", ":1"), &[]).unwrap_err().contains("is used twice"));
+    let problem = load(&node.replace("db-1:1", "db-1"), &[]).unwrap_err();
+    assert!(
+        problem.contains("`db-1` is neither an address nor a host name with a port"),
+        "{problem}"
+    );
 }
 
 #[test]

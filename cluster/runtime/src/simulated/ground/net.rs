@@ -3,16 +3,16 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::simulated::NodeId;
 use crate::simulated::network::{End, Request};
 use crate::simulated::nodes::Node;
 use crate::simulated::timers::sleep_true;
 use crate::simulated::world::{try_world, world};
+use crate::simulated::{NodeId, names};
 
 /// What `TcpReader::read` makes room for when a buffer has none.
 const READ_SIZE_MIN: usize = 4096;
@@ -22,6 +22,14 @@ const CONNECT_RETRY: Duration = Duration::from_secs(1);
 
 /// Linux' `tcp_syn_retries`: with the doubling, a connect gives up after 127 s.
 const CONNECT_RETRY_COUNT_MAX: u32 = 6;
+
+/// The address of the node that has this name, as far as this node's name server knows: see `names`.
+///
+/// # Errors
+/// `NotFound`, or `TimedOut` after ten seconds.
+pub async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+    names::look_up(host).await.map(|address| vec![address])
+}
 
 /// A bound address that accepts connections. Dropping it resets the ones not yet accepted.
 #[derive(Debug)]

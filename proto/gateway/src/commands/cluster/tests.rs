@@ -40,6 +40,18 @@ fn slots_merge_neighbours_and_name_the_primary_only() {
     assert_eq!(text, expected);
 }
 
+/// Goal: no client is sent to an address that nobody has said.
+#[test]
+fn a_node_stands_in_for_who_has_no_address_yet() {
+    let mut topology = topology();
+    for member in &mut topology.members[..2] {
+        member.client_address.set_ip([0, 0, 0, 0].into());
+    }
+    make_dialable(&mut topology, [10, 0, 0, 2].into());
+    assert_eq!(topology.members[1].client_address.to_string(), "10.0.0.2:7002");
+    assert_eq!(owned(&topology), [Owned { slots: 0..16384, primary: 1, replicas: vec![2] }]);
+}
+
 #[test]
 fn shards_have_the_fields_that_clients_read() {
     let Reply::Array(shards) = shards(&topology()) else { panic!("an array") };
@@ -124,6 +136,7 @@ fn a_node_that_listens_everywhere_is_where_its_client_has_found_it() {
     for reached in ["10.0.0.1", "2001:db8::1"] {
         let topology = || {
             let mut topology = topology();
+            topology.me = 0;
             topology.members[0].client_address = "0.0.0.0:7001".parse().expect("an address");
             topology
         };
