@@ -375,6 +375,7 @@ impl Store {
             let header = Header::new(key, value_size, version, expires_at_ms, home);
             self.insert(slot, hash, header, key, None);
         }
+        self.evict(); // Shards that woke earlier may have filled the budget with values.
         while self.tidy() {}
         Some(())
     }

@@ -289,6 +289,26 @@ fn a_large_slot_is_cleared_in_steps() {
     assert_eq!((lens, store.change_count()), (vec![11_808, 3_616, 0, 0], 0));
 }
 
+/// Goal: the keys of a shard that wakes late push out values of those that woke before (seed 23 of `rot`).
+#[test]
+fn restored_keys_are_within_the_budget() {
+    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    for number in 0..30 {
+        store.put(0, &[0, number], b"", 1, 0, Some(place(1)));
+    }
+    assert!(pages.write(&mut store, 10, 0));
+    let mut restored = new(u64::MAX);
+    let wanted = restored.adopt_pages(&SHARDS[0], &store.page_list(&SHARDS[0])).unwrap();
+    for number in 0..30 {
+        restored.put(100, &[4, number], &[0; 100], 1, 0, Some(place(2)));
+    }
+    for at in wanted {
+        restored.restore_page(&pages.0[&(at.segment, at.offset)]).unwrap();
+    }
+    assert_eq!(restored.len(), 60);
+    assert!(restored.bytes_used() <= restored.memory_bytes_max());
+}
+
 #[test]
 fn a_list_or_a_page_that_is_none_is_refused() {
     let (mut store, mut pages) = (new(u64::MAX), Pages::default());
