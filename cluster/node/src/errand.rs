@@ -279,8 +279,9 @@ impl Errand {
         let leader = match self.lead_within(attempt, deadline).await {
             Ok(reply) => {
                 if !self.writes && self.node.is_news(&self.request, &sight) {
-                    // What has not been through the log was looked up this very moment.
-                    if proposed { self.note_late() } else { self.note_asked() }
+                    // What has not been through the log was looked up this very moment. But a quorum vouches for when it
+                    // was asked: the next leader may have told this connection more since.
+                    if proposed || self.has_heard() { self.note_late() } else { self.note_asked() }
                 }
                 return Answer::Reply(reply);
             }
@@ -360,17 +361,22 @@ impl Errand {
         {
             return None;
         }
-        let (order, heard_us) = (caller.order.clone(), caller.order.heard_us());
+        let heard_us = caller.order.heard_us();
         self.note_asked(); // This node may have led until now, and have taken its time.
         let sight = self.node.look(&self.request);
         let reading = self.node.read_as_replica(&self.request, heard_us, deadline);
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
         if self.node.is_news(&self.request, &sight) {
             // It is behind all that this replica has told, but may be older than what a leader has told meanwhile.
-            let has_heard = order.heard_us() != heard_us && !planted(Bug::CaughtUpTakenForNew);
+            let has_heard = self.has_heard() && !planted(Bug::CaughtUpTakenForNew);
             if has_heard { self.note_late() } else { self.note_asked() }
         }
         Some(reply)
+    }
+
+    /// Whether a leader elsewhere has answered this connection since this was asked.
+    fn has_heard(&self) -> bool {
+        self.caller.as_ref().is_some_and(|caller| caller.order.has_heard_since(self.span.first))
     }
 
     /// Whoever is said to lead; if nobody is, somebody who should know.
@@ -476,9 +482,12 @@ mod tests {
     use evenkeel_core::consensus::Configuration;
     use evenkeel_core::placement::MapCommand;
     use evenkeel_engine::disk::memory::MemoryDisk;
+    use evenkeel_wire::command::OwnedCommand;
 
     use super::*;
     use crate::common;
+    use crate::group::ReadOutcome;
+    use crate::order::Order;
 
     fn future_size<F>(_: impl FnOnce(Errand) -> F) -> usize {
         size_of::<F>()
@@ -504,6 +513,36 @@ mod tests {
             let command = MapCommand::SetVoters { at_epoch, shards: vec![(0, voters)] };
             promised.map.borrow_mut().apply(&command).unwrap();
             assert_eq!(common::run(promised, &["SET", "key", "value"]).await, Reply::OK);
+        });
+    }
+
+    /// Goal: a read that a quorum has confirmed is not taken for newer than what another leader has told its connection
+    /// meanwhile; without that it counts from its answer, or each read of a pipeline would take a round of its own.
+    #[test]
+    fn a_confirmed_read_is_as_old_as_its_question() {
+        runtime::block_on(async {
+            let config = common::config(&common::cluster(1, 1), 0);
+            let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+            common::serving(&[&node]).await;
+            common::run(&node, &["SET", "key", "value"]).await;
+            for hears in [false, true] {
+                let order = Order::new();
+                let caller =
+                    Caller { order: order.clone(), reads_replicas: false, came_us: 0, parts: None };
+                let read = Request::new(1, Task::Command(OwnedCommand::of(&[b"GET", b"key"])));
+                let mut errand = Errand::new(&node, read, false).of(caller);
+                let (confirm, confirmed) = oneshot::channel();
+                errand.note_asked();
+                errand.first = Some((Attempt::Confirming(confirmed), Sight::Unsure));
+                let meanwhile = order.now();
+                if hears {
+                    order.hear();
+                }
+                assert!(confirm.send(ReadOutcome::Ready).is_ok());
+                let answer = errand.try_once(runtime::clock::monotonic_us() + 1_000_000).await;
+                assert!(matches!(answer, Answer::Reply(reply) if reply == Reply::bulk("value")));
+                assert_eq!(errand.span.first < meanwhile, hears);
+            }
         });
     }
 

@@ -53,6 +53,8 @@ struct Shared {
     reads_replicas: bool,
     /// When a leader elsewhere last answered it, on this node's monotonic clock.
     heard_us: u64,
+    /// And among its moments.
+    heard: Moment,
     /// When the time of one of its commands was last up, by the group that it was for.
     gave_up_us: BTreeMap<u32, u64>,
 }
@@ -203,7 +205,13 @@ impl Order {
     /// A leader elsewhere has answered just now. What it said must not be unsaid by a replica that is allowed to
     /// be behind.
     pub(crate) fn hear(&self) {
-        self.shared.borrow_mut().heard_us = runtime::clock::monotonic_us();
+        let mut shared = self.shared.borrow_mut();
+        (shared.heard_us, shared.heard) = (runtime::clock::monotonic_us(), shared.now());
+    }
+
+    /// Whether that has happened since.
+    pub(crate) fn has_heard_since(&self, moment: Moment) -> bool {
+        moment < self.shared.borrow().heard
     }
 
     /// When that last happened, on this node's monotonic clock; 0 for never.
