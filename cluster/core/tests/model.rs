@@ -28,11 +28,19 @@ use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
 use stateright::{Checker, Model, Property};
 
-/// Goal: replica 2 deposes replica 1 of three, each proposes a value: every history, 25,622 states.
+/// Goal: replica 2 deposes replica 1 of three, each proposes a value: every history.
 #[test]
 fn a_leader_is_deposed() {
     let bounds =
         Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 0, prompt_disks: true };
+    check(bounds, None);
+}
+
+/// Goal: the same, and any of the three crashes at any point, between two writes: every history.
+#[test]
+fn one_of_three_crashes() {
+    let bounds =
+        Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 1, prompt_disks: true };
     check(bounds, None);
 }
 

@@ -7,44 +7,55 @@ use super::Options;
 use super::simulator::{Error, Outcome, Run, Simulator};
 
 const SEEDS: u64 = 200;
+/// Whoever waits hears of so many together.
+const RUNS_AT_A_TIME: usize = 100;
 
-/// Runs each seed twice, the second time with another environment and all logging on; the hashes of
-/// all events must match. Says which event differs first, if one does.
+/// Runs each seed twice, the second time with another environment, all logging on, one job more and other worlds beside
+/// it; the hashes of all events must match. Says which event differs first, if one does.
 pub(super) fn audit(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
     let first = options.from.unwrap_or(1);
-    let seeds: Vec<u64> = (first..first + options.seeds.unwrap_or(SEEDS)).collect();
-    let share = seeds.len().div_ceil(options.jobs).max(1);
-    let shares: Vec<_> = seeds.chunks(share).collect();
-    let mismatches: Vec<Result<u64, Error>> = std::thread::scope(|scope| {
-        let workers: Vec<_> = shares
-            .iter()
-            .map(|share| scope.spawn(|| audit_share(simulator, options, share)))
-            .collect();
-        workers.into_iter().map(|worker| worker.join().expect("no worker panics")).collect()
-    });
-    let mismatches: u64 = mismatches.into_iter().sum::<Result<u64, Error>>()?;
-    println!("{} seeds, two processes each: {mismatches} mismatches", seeds.len());
-    Ok(mismatches == 0)
-}
-
-fn audit_share(simulator: &Simulator, options: &Options, seeds: &[u64]) -> Result<u64, Error> {
+    let runs = (first..first + options.seeds.unwrap_or(SEEDS)).map(|seed| options.run(seed));
+    let runs: Vec<Run> = runs.collect();
     let mut mismatches = 0;
-    for &seed in seeds {
-        let run = options.run(seed);
-        let plain = simulator.run(&run)?;
-        let loud = simulator.run_with(&run, &["--log".to_owned()], LOUD)?;
-        match (plain.value("hash"), loud.value("hash")) {
-            (Some(one), Some(other)) if one == other => {
-                println!("seed={seed} same hash={one} simulated_s={}", plain.number("simulated_s"));
-            }
-            _ => {
-                mismatches += 1;
-                println!("seed={seed} DIFFERS\n  {}\n  {}", plain.line, loud.line);
-                println!("  {}", first_difference(simulator, &run)?);
+    for runs in runs.chunks(RUNS_AT_A_TIME) {
+        let plain = in_jobs(runs, options.jobs, |run| simulator.run(run))?;
+        let run_loud = |run: &Run| simulator.run_with(run, &["--log".to_owned()], LOUD);
+        let loud = in_jobs(runs, options.jobs + 1, run_loud)?;
+        for ((run, plain), loud) in runs.iter().zip(plain).zip(loud) {
+            let seed = run.seed;
+            match (plain.value("hash"), loud.value("hash")) {
+                (Some(one), Some(other)) if one == other => {
+                    println!(
+                        "seed={seed} same hash={one} simulated_s={}",
+                        plain.number("simulated_s")
+                    );
+                }
+                _ => {
+                    mismatches += 1;
+                    println!("seed={seed} DIFFERS\n  {}\n  {}", plain.line, loud.line);
+                    println!("  {}", first_difference(simulator, run)?);
+                }
             }
         }
     }
-    Ok(mismatches)
+    println!("{} seeds, two processes each: {mismatches} mismatches", runs.len());
+    Ok(mismatches == 0)
+}
+
+/// What becomes of each, in their order, so many at a time.
+fn in_jobs(
+    runs: &[Run],
+    jobs: usize,
+    run: impl Fn(&Run) -> Result<Outcome, Error> + Sync,
+) -> Result<Vec<Outcome>, Error> {
+    // Without its text: the loud ones have megabytes.
+    let brief = |one| run(one).map(|outcome| Outcome { text: String::new(), ..outcome });
+    std::thread::scope(|scope| {
+        let shares = runs.chunks(runs.len().div_ceil(jobs));
+        let work = |share| scope.spawn(move || <[Run]>::iter(share).map(brief).collect::<Vec<_>>());
+        let workers: Vec<_> = shares.map(work).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("no worker panics")).collect()
+    })
 }
 
 /// Moves the stack, lengthens the environment, and makes everybody talk.
