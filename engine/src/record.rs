@@ -48,6 +48,15 @@ pub trait Replay {
     /// One record, and where it can be read again. If `Engine::open` fails later, forget it.
     fn record(&mut self, record: &Record<'_>, location: Location);
 
+    /// Records that may have been acknowledged are missing before the next one, if there is a next one.
+    fn hole(&mut self) {}
+
+    /// Asked at the end, if anything is damaged: whether it can be had from elsewhere. Then the log opens, and has a hole
+    /// at its end, too, until a checkpoint is behind that: what reads well tomorrow must not pass for all there was.
+    fn has_copies(&self) -> bool {
+        false
+    }
+
     /// Records from anywhere that are to be fetched now, before the next one; asked after each, and once more behind the
     /// `last` one. Many at a time cost hardly more than a few: each time the disk is waited for.
     fn wanted(&mut self, _last: bool) -> Vec<Location> {

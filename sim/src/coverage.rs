@@ -105,10 +105,12 @@ kinds! {
     FlushError "flush-error" "a flush failed"
     ReadFlip "read-flip" "a read returned a bit that is not so on the disk"
     ReadMisdirected "read-misdirected" "a read returned another block"
+    ReadStale "read-stale" "a read returned its block as it was before the last write"
     RotFlip "rot-flip" "a block with a bit turned over was read"
     RotZero "rot-zero" "a block with a zeroed sector was read"
     WriteMisdirected "write-misdirected" "a block with what belongs elsewhere was read"
     WriteLost "write-lost" "a block was read as before a write that was reported as done"
+    LogRepair "log-repair" "a node started on a damaged log, to have from the others what it lacks"
     // Operators.
     TransferLeader "transfer-leader" "the cluster did as asked"
     MoveVoters "move-voters" "the cluster did as asked"

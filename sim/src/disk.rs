@@ -186,6 +186,7 @@ impl Drive {
             Kind::ReadError,
             Kind::ReadFlip,
             Kind::ReadMisdirected,
+            Kind::ReadStale,
             Kind::RotFlip,
             Kind::RotZero,
             Kind::WriteMisdirected,
@@ -426,13 +427,19 @@ impl State {
             self.feel(Kind::ReadFlip);
             self.count("flipped read", None, true, Duration::ZERO);
         }
-        if self.faults.chance_ppm(self.weather.reads_astray_ppm)
-            && let Some(stray) = self.platter.another_block(*area, *offset, &mut self.faults)
-            && buffer[..BLOCK_SIZE] != stray[..]
-        {
-            buffer[..BLOCK_SIZE].copy_from_slice(&stray);
-            self.feel(Kind::ReadMisdirected);
-            self.count("stray read", None, true, Duration::ZERO);
+        if self.faults.chance_ppm(self.weather.reads_astray_ppm) {
+            let (kind, stray) = match self.platter.earlier_block(*area, *offset) {
+                Some(earlier) if self.faults.coin() => (Kind::ReadStale, Some(earlier)),
+                _ => (
+                    Kind::ReadMisdirected,
+                    self.platter.another_block(*area, *offset, &mut self.faults),
+                ),
+            };
+            if let Some(stray) = stray.filter(|stray| buffer[..BLOCK_SIZE] != stray[..]) {
+                buffer[..BLOCK_SIZE].copy_from_slice(&stray);
+                self.feel(kind);
+                self.count("stray read", None, true, Duration::ZERO);
+            }
         }
         Ok(())
     }

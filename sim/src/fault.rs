@@ -185,7 +185,7 @@ pub enum Fault {
     DiskStall { node: NodeIndex, stall: Duration, lasts: Duration },
     /// Reads, writes, flushes fail, each so many times out of a million; a node then ends itself.
     DiskErrors { node: NodeIndex, read_ppm: u32, write_ppm: u32, flush_ppm: u32, lasts: Duration },
-    /// Reads show a bit turned over, or another block, each so many times out of a million; what is on
+    /// Reads show a bit turned over, or another block or an earlier one, each so many times out of a million; what is on
     /// the disk is right.
     DiskLies { node: NodeIndex, flips_ppm: u32, astray_ppm: u32, lasts: Duration },
     /// No new areas.
@@ -284,7 +284,12 @@ impl Fault {
                 (Kind::FlushError, flush_ppm > 0),
             ]),
             Fault::DiskLies { flips_ppm, astray_ppm, .. } => {
-                some(&[(Kind::ReadFlip, flips_ppm > 0), (Kind::ReadMisdirected, astray_ppm > 0)])
+                let (flips, strays) = (flips_ppm > 0, astray_ppm > 0);
+                some(&[
+                    (Kind::ReadFlip, flips),
+                    (Kind::ReadMisdirected, strays),
+                    (Kind::ReadStale, strays),
+                ])
             }
             Fault::DiskFull { .. } => vec![Kind::DiskFull],
             Fault::Rot { rot, .. } => vec![rot.kind()],

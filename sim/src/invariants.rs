@@ -74,9 +74,17 @@ struct Replica {
     installs_in_a_row: u32,
     /// Its disk is gone, with all that it had promised and accepted.
     is_wiped: bool,
+    /// In this life it does not know what it has lost.
+    forgetful_in: Option<u64>,
+    /// It need not have any more what it accepted up to this ballot. That was counted on all the same.
+    forgot: Ballot,
 }
 
 impl Replica {
+    fn is_forgetful(&self) -> bool {
+        self.forgetful_in == Some(self.life)
+    }
+
     fn new(node: NodeIndex) -> Replica {
         Replica {
             node,
@@ -90,6 +98,8 @@ impl Replica {
             installs: 0,
             installs_in_a_row: 0,
             is_wiped: false,
+            forgetful_in: None,
+            forgot: Ballot::default(),
         }
     }
 }
@@ -130,6 +140,14 @@ impl Invariants {
                 shard.forget(replica);
                 Ok(())
             }
+            Fact::Forgot => {
+                shard.excuse(replica);
+                Ok(())
+            }
+            Fact::Reminded => {
+                shard.replica(replica).forgetful_in = None;
+                Ok(())
+            }
             Fact::Recovered(entries) => shard.recovered(replica, entries),
             Fact::Met(other) => {
                 self.met.insert(*other);
@@ -140,7 +158,9 @@ impl Invariants {
                 broken("disks-keep-up", "a part was taken that the disk has not got".to_owned())
             }
             // Whether damage is fair, and which keys end, the world knows.
-            Fact::PartTaken { .. } | Fact::ValueDamaged | Fact::EndUnwritten => Ok(()),
+            Fact::PartTaken { .. } | Fact::ValueDamaged | Fact::LogDamaged | Fact::EndUnwritten => {
+                Ok(())
+            }
         };
         result.map_err(|broken| Broken {
             claim: format!("shard {}: {}", Name(observation.shard), broken.claim),

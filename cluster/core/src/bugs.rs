@@ -62,6 +62,8 @@ pub enum Bug {
     SnapshotDropsNewer,
     /// `paxos.rs`: who says that it has promised another ballot counts as having promised this one.
     RefusalCounted,
+    /// `membership.rs`: a leader changes the voters before a slot of its own ballot is chosen.
+    ChangeBeforeOwnCommit,
 }
 
 impl Bug {
@@ -95,12 +97,14 @@ impl Bug {
         Bug::PreVoteDeadlock,
         Bug::SnapshotDropsNewer,
         Bug::RefusalCounted,
+        Bug::ChangeBeforeOwnCommit,
     ];
 
     /// Whether clients of a cluster can run into it. Nodes learn from the placement map that they were removed
-    /// before they could ask for a vote; the core does not count on that, and its own tests find the bug.
+    /// before they could ask for a vote; the core does not count on that, and its own tests find the bug. And an early
+    /// change of voters does harm only where the old voters are not asked, which is `JointQuorumSkipped`.
     pub fn shows_in_a_cluster(self) -> bool {
-        self != Bug::OutvotedElected
+        !matches!(self, Bug::OutvotedElected | Bug::ChangeBeforeOwnCommit)
     }
 
     /// For command lines and reports.
@@ -134,6 +138,7 @@ impl Bug {
             Bug::PreVoteDeadlock => "pre-vote-deadlock",
             Bug::SnapshotDropsNewer => "snapshot-drops-newer",
             Bug::RefusalCounted => "refusal-counted",
+            Bug::ChangeBeforeOwnCommit => "change-before-own-commit",
         }
     }
 }

@@ -195,6 +195,9 @@ pub enum Input {
     },
     /// What a peer lacks is damaged on this leader's disk, and nobody else who was asked has applied it.
     Unreadable,
+    /// This replica's log is damaged, and no promise that it has forgotten was as high as this round: from now on it
+    /// refuses all ballots below. Its leader hears of that, and is elected anew.
+    Fence(u64),
     /// Change the voters. One voter may join or leave at a time; one that joins catches up first, and
     /// the change is refused (`Refusal::CatchingUp`) and must be asked for again until it has.
     Reconfigure(ProposalId, Configuration),

@@ -324,6 +324,7 @@ impl Consensus for Paxos {
             }
             Input::SnapshotEnded { to } => self.on_snapshot_ended(to),
             Input::Unreadable => self.on_unreadable(now, effects),
+            Input::Fence(round) => self.on_fence(now, round, effects),
             Input::Reconfigure(id, configuration) => {
                 self.on_reconfigure(now, id, configuration, effects);
             }

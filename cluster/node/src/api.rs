@@ -276,6 +276,8 @@ pub struct NodeStatus {
     pub shards_with_leader: usize,
     /// Shards whose keys are not in memory yet, after a restart: they serve as soon as they are.
     pub shards_loading: usize,
+    /// Shards, and the placement group, in which this node cannot vote until it has from others what it has lost.
+    pub shards_in_repair: usize,
     /// Shards that have moved to other nodes, and whose keys are still here.
     pub shards_left_over: usize,
     /// How many slots this node knows chosen but has not applied, and a leader's followers lack, at most.

@@ -1,7 +1,7 @@
 //! Bugs planted on purpose, at the places where such bugs are made. They exist only with the feature
 //! `planted-bugs`, which only the simulator turns on: it must find every one of them.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 /// One way in which this crate could be wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,6 +133,12 @@ pub enum Bug {
     NoOpOvertakes,
     /// `peers`: a name server's first answer holds for as long as the process lives.
     NameResolvedOnce,
+    /// `amnesia`: a replica whose log is damaged tells a candidate what it still has, as if that were all.
+    DamagedEntryNacked,
+    /// `amnesia`: a replica whose log is damaged follows any leader at once, whatever it may have promised.
+    LostPromiseBroken,
+    /// `amnesia`: a replica goes on from before the damage as if nothing had been behind it, and may lead.
+    LeaderDespiteHoles,
 }
 
 impl Bug {
@@ -200,6 +206,9 @@ impl Bug {
         Bug::CaughtUpTakenForNew,
         Bug::NoOpOvertakes,
         Bug::NameResolvedOnce,
+        Bug::DamagedEntryNacked,
+        Bug::LostPromiseBroken,
+        Bug::LeaderDespiteHoles,
     ];
 
     /// As people type it.
@@ -267,13 +276,16 @@ impl Bug {
             Bug::CaughtUpTakenForNew => "caught-up-taken-for-new",
             Bug::NoOpOvertakes => "no-op-overtakes",
             Bug::NameResolvedOnce => "name-resolved-once",
+            Bug::DamagedEntryNacked => "damaged-entry-nacked",
+            Bug::LostPromiseBroken => "lost-promise-broken",
+            Bug::LeaderDespiteHoles => "leader-despite-holes",
         }
     }
 }
 
 static PLANTED: AtomicU32 = AtomicU32::new(0);
-/// A bit for each bug whose site was passed.
-static PASSED: AtomicU64 = AtomicU64::new(0);
+/// By their numbers, which begin at 1: whether a bug's site was passed.
+static PASSED: [AtomicBool; Bug::ALL.len() + 1] = [const { AtomicBool::new(false) }; _];
 
 /// Plants one bug in this process, or none. Without the feature, nothing.
 pub fn plant(bug: Option<Bug>) {
@@ -285,14 +297,12 @@ pub(crate) fn planted(bug: Bug) -> bool {
     if !cfg!(feature = "planted-bugs") {
         return false;
     }
-    if !was_passed(bug) {
-        PASSED.fetch_or(1 << bug as u64, Ordering::Relaxed);
-    }
+    PASSED[bug as usize].store(true, Ordering::Relaxed);
     PLANTED.load(Ordering::Relaxed) == bug as u32
 }
 
 /// Whether this process has come to where this bug makes a difference. If not, planting it would have changed
 /// nothing.
 pub fn was_passed(bug: Bug) -> bool {
-    PASSED.load(Ordering::Relaxed) & 1 << bug as u64 != 0
+    PASSED[bug as usize].load(Ordering::Relaxed)
 }

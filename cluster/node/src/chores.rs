@@ -40,6 +40,7 @@ impl Node {
                 self.note_moves();
                 self.notice_removal();
                 self.clear_out();
+                self.remember();
                 self.bound_histories(HELD_COUNT_MAX);
             }
         }

@@ -198,7 +198,8 @@ impl Node {
         };
         let request = from_wire(forward).filter(|request| {
             let of_the_map = matches!(request.task, Task::Place(_));
-            let fits = of_the_map == (request.group == PLACEMENT_GROUP);
+            let of_any = matches!(request.task, Task::Progress);
+            let fits = of_any || of_the_map == (request.group == PLACEMENT_GROUP);
             fits && (request.group as usize) < self.groups.len()
         });
         let (Some(request), None) = (request, &early) else {

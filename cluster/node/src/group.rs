@@ -16,6 +16,7 @@ use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_runtime as runtime;
 use tokio::sync::{Notify, oneshot};
 
+use crate::amnesia::Repair;
 use crate::bugs::{Bug, planted};
 use crate::clock::Clock;
 use crate::cut::Cut;
@@ -70,6 +71,8 @@ pub(crate) struct Group {
     pub(crate) cuts: Vec<Weak<Cut>>,
     /// A snapshot is being made durable, or the group sleeps: until then nothing else may happen to it.
     pub(crate) installing: bool,
+    /// Of a replica whose log was damaged.
+    pub(crate) repair: Repair,
     /// How many checkpoints have been taken of this group since the process began.
     pub(crate) checkpoints: u64,
     /// How up to date this replica is, while it does not lead.
@@ -162,6 +165,7 @@ impl Group {
             laggards: BTreeMap::new(),
             cuts: Vec::new(),
             installing: false,
+            repair: Repair::default(),
             checkpoints: 0,
             following: Following::default(),
         }

@@ -130,8 +130,14 @@ impl Group {
         if !self.is_short_of_what_it_had() {
             return false;
         }
+        let nacks = self.has_amnesia() && planted(Bug::DamagedEntryNacked);
         match input {
             Input::Tick | Input::Transfer(_) => true,
+            Input::Receive {
+                message: Message::PrePrepare { .. } | Message::Prepare { .. },
+                ..
+            } if nacks => false,
+            Input::Receive { .. } if self.is_deaf() && !planted(Bug::LostPromiseBroken) => true,
             Input::Receive { message, .. } => match message {
                 // Who knows chosen what is up to there asks for nothing of it.
                 Message::PrePrepare { commit, .. } => *commit < given_up,

@@ -4,6 +4,7 @@
 //! command, `driver` for how effects happen.
 
 mod admission;
+mod amnesia;
 pub mod api;
 mod arrival;
 mod backup;

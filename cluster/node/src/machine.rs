@@ -38,7 +38,7 @@ pub(crate) struct Machine {
     pub(crate) wrote: u64,
     /// Rolls over every effect; equal at equal slots, or replicas have diverged.
     pub(crate) digest: u64,
-    /// Of this replica alone: it had everything up to here, and gave it up. See `leftovers`.
+    /// Of this replica alone: it had everything up to here, and gave it up or lost it. See `leftovers` and `amnesia`.
     pub(crate) given_up: Slot,
     /// Where a leader last began.
     pub(crate) opened: Slot,

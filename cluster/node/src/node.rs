@@ -26,6 +26,7 @@ use evenkeel_runtime::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::admission::Queue;
+use crate::amnesia;
 use crate::backup::Backup;
 use crate::birthmarks;
 use crate::bugs::{Bug, planted};
@@ -214,26 +215,34 @@ impl Node {
             drop(runtime::spawn(Rc::clone(&node).run_overflow(taken)));
         }
         *door.phase.borrow_mut() = Phase::Running(Rc::clone(&node));
-        node.run();
-        if !damaged.is_empty() {
-            node.leave_holes_behind(&damaged).await;
+        if node.config.engine.serve_with_holes {
+            node.run(Vec::new());
+            node.do_without(&damaged).await;
+        } else {
+            node.run(damaged);
         }
         Ok(node)
     }
 
-    fn run(self: &Rc<Node>) {
+    fn run(self: &Rc<Node>, to_repair: Vec<DamagedRange>) {
         self.peers.start();
         self.peers.follow_names(&self.config);
         drop(runtime::spawn(Rc::clone(self).run_engine()));
         drop(runtime::spawn(Rc::clone(self).run_ticks()));
         drop(runtime::spawn(Rc::clone(self).run_chores()));
-        drop(runtime::spawn(Rc::clone(self).run_upkeep()));
+        drop(runtime::spawn(Rc::clone(self).run_upkeep(to_repair)));
     }
 
     /// What looks after the log begins when it is known what of it is needed.
-    async fn run_upkeep(self: Rc<Node>) {
+    async fn run_upkeep(self: Rc<Node>, to_repair: Vec<DamagedRange>) {
         self.wake_all().await;
+        if !to_repair.is_empty() {
+            self.wait_for_repair().await;
+        }
         drop(runtime::spawn(Rc::clone(&self).run_compaction()));
+        if !to_repair.is_empty() {
+            self.leave_holes_behind(&to_repair).await;
+        }
         self.run_scrub().await;
     }
 
@@ -323,6 +332,7 @@ async fn recover(
     store: &mut Store,
 ) -> Result<Foundation, NodeError> {
     let mut recovery = Recovery::new(store, config.cluster.shard_count, config.history_max);
+    recovery.repairs = !config.engine.serve_with_holes;
     let begun_us = runtime::clock::monotonic_us();
     let owner = Some((config.cluster.id, config.name.clone()));
     let owner = owner.filter(|_| !planted(Bug::StrangersFolderOpened));
@@ -350,9 +360,16 @@ async fn recover(
     let replica = ReplicaId(opened.identity.node);
     let damaged = opened.damaged;
     if !damaged.is_empty() {
-        salvage::take_stock(&mut recovery, &damaged);
+        observe(replica, PLACEMENT_GROUP, || Fact::LogDamaged);
+        let take_stock = if recovery.repairs { amnesia::take_stock } else { salvage::take_stock };
+        take_stock(&mut recovery, &damaged);
     }
-    let Recovery { groups: recovered, genesis, map, met, page_segments, .. } = recovery;
+    let Recovery { groups: recovered, genesis, map, met, page_segments, lacks_shards, .. } =
+        recovery;
+    let page_segments = match lacks_shards {
+        true => engine.segments().map(|(segment, _)| segment).chain(page_segments).collect(),
+        false => page_segments,
+    };
     // It comes with the first records of every log; without it the node died before it was born.
     let unborn = || if damaged.is_empty() { abandoned() } else { NodeError::MapLost };
     let (founder, genesis) = genesis.ok_or_else(unborn)?;
@@ -529,6 +546,9 @@ pub(crate) fn revive(
     core.step(now(), Input::Applied(applied), &mut effects);
     assert!(effects.is_empty(), "a replica does nothing before it is asked to");
     let promised = core.status().promised;
+    if machine.given_up == amnesia::UNKNOWN {
+        observe(replica, number, || Fact::Forgot);
+    }
     observe(replica, number, || Fact::Restarted { applied, state: machine.digest, promised });
     observe(replica, number, || {
         let slots = applied.next().0..=core.status().last.0;

@@ -72,6 +72,12 @@ pub enum Fact {
     },
     /// The replica has no vote, and gave up all that it had but its promise.
     GivenUp,
+    /// The node has found its log damaged, and starts all the same.
+    LogDamaged,
+    /// The replica that starts next may lack any promise and any entry, and knows that.
+    Forgot,
+    /// It knows again how much it has to have before it may vote.
+    Reminded,
     /// The replica forgot and started over from its disk.
     Restarted {
         /// Everything up to here is in its store.

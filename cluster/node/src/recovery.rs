@@ -12,8 +12,9 @@ use evenkeel_core::consensus::{
 };
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::store::Store;
-use evenkeel_engine::{Folded, Location, Record, RecordKind, Replay};
+use evenkeel_engine::{DamagedRange, Folded, Location, Record, RecordKind, Replay};
 
+use crate::amnesia;
 use crate::arrival::Arrivals;
 use crate::bugs::{Bug, planted};
 use crate::entry;
@@ -34,6 +35,9 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 const WAITING_BYTES_PER_PAGE_BYTE: usize = 2;
 /// How many entries are applied in one step.
 const ENTRIES_PER_STEP: usize = 64;
+
+/// With fewer, no quorum can do without one of them.
+const VOTERS_TO_SPARE_ONE: usize = 3;
 
 /// Everything the log says, while it is being read.
 pub(crate) struct Recovery<'a> {
@@ -62,6 +66,12 @@ pub(crate) struct Recovery<'a> {
     pub(crate) page_segments: BTreeSet<u32>,
     /// The first record that nobody could have written, if any.
     pub(crate) foreign: Option<Location>,
+    /// What is damaged is had from other nodes, if there are enough: see `amnesia`. Else see `salvage`.
+    pub(crate) repairs: bool,
+    /// Of some it is not known where their values lie. Tomorrow that may be read again.
+    pub(crate) lacks_shards: bool,
+    /// Of what comes now, it is not known what it builds on.
+    is_behind_hole: bool,
 }
 
 /// One group, as far as the log has been read.
@@ -117,6 +127,9 @@ impl<'a> Recovery<'a> {
             waiting_bytes_max: WAITING_BYTES_MAX,
             page_segments: BTreeSet::new(),
             foreign: None,
+            repairs: false,
+            lacks_shards: false,
+            is_behind_hole: false,
         }
     }
 
@@ -130,6 +143,35 @@ impl<'a> Recovery<'a> {
     pub(crate) fn shards_without_checkpoint(&self) -> impl Iterator<Item = u32> {
         let lacking = self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.begun);
         lacking.filter_map(|(number, _)| number.checked_sub(1))
+    }
+
+    /// Every group may have lost anything; one with a damaged page has nothing left.
+    pub(crate) fn forget(&mut self, damaged: &[DamagedRange]) {
+        self.lacks_shards = self.shards_without_checkpoint().count() != 0;
+        let is_damaged = |page: &Location| {
+            let place = (page.segment, u64::from(page.offset));
+            damaged.iter().any(|range| (range.segment, range.offset) == place)
+        };
+        for (&number, group) in &mut self.groups {
+            if group.listed.iter().any(is_damaged) {
+                self.store.clear_slots(slots_of(number, self.shard_count));
+                self.lacks_shards = true;
+                *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
+            }
+            if !planted(Bug::LeaderDespiteHoles) {
+                group.machine.given_up = amnesia::UNKNOWN;
+            }
+        }
+    }
+
+    /// Takes what stands by itself. An entry does not: a lost one that took its place may have been chosen. Nor does a part
+    /// of a checkpoint, which may be of one that never came into effect.
+    fn record_behind_hole(&mut self, record: &Record<'_>) {
+        if record.kind == RecordKind::State
+            && let Some(State::Met { name, replica }) = State::decode(record.payload)
+        {
+            self.met.push((name, replica));
+        }
     }
 
     fn entry(&mut self, record: &Record<'_>, location: Location) -> Option<()> {
@@ -270,6 +312,18 @@ impl Replay for Recovery<'_> {
         self.from_checkpoint = true;
     }
 
+    fn hole(&mut self) {
+        self.is_behind_hole = self.repairs;
+    }
+
+    fn has_copies(&self) -> bool {
+        let can_spare_one = |map: &PlacementMap| {
+            map.shards().iter().all(|shard| VOTERS_TO_SPARE_ONE <= shard.voters.voters.len())
+        };
+        let is_understood = self.foreign.is_none() && self.other_shard_count().is_none();
+        self.repairs && is_understood && self.map.as_ref().is_some_and(can_spare_one)
+    }
+
     fn wanted(&mut self, last: bool) -> Vec<Location> {
         if !std::mem::take(&mut self.are_needed) && !last {
             return Vec::new();
@@ -295,6 +349,9 @@ impl Replay for Recovery<'_> {
     fn record(&mut self, record: &Record<'_>, location: Location) {
         if record.stream != PLACEMENT_GROUP && self.other_shard_count().is_some() {
             return; // Its hash slots are not those that its number would say.
+        }
+        if self.is_behind_hole {
+            return self.record_behind_hole(record);
         }
         let begun = self.groups.get(&record.stream).is_some_and(|group| group.begun);
         if self.from_checkpoint && !begun && record.kind != RecordKind::State {

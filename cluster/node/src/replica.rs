@@ -68,7 +68,7 @@ struct Known {
 /// What a leader says of itself, in the integers of an array: ballot, slot, time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Told {
-    ballot: Ballot,
+    pub(crate) ballot: Ballot,
     /// Every slot up to here is chosen.
     pub(crate) chosen: Slot,
     /// The time by which it judges expiry.

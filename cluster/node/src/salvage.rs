@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use evenkeel_core::consensus::Slot;
 use evenkeel_engine::DamagedRange;
 
 use crate::node::Node;
@@ -36,6 +37,27 @@ pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) 
 }
 
 impl Node {
+    /// The operator says that no other node has what is `lost`, nor what a repair still waits for.
+    pub(crate) async fn do_without(self: &Rc<Node>, lost: &[DamagedRange]) {
+        self.wake_all().await;
+        let mut count = 0;
+        for (number, group) in (0..).zip(&self.groups) {
+            let mut group = group.borrow_mut();
+            if self.is_voter(number) && group.is_short_of_what_it_had() {
+                (group.machine.given_up, count) = (Slot(0), count + 1);
+            }
+        }
+        if count != 0 {
+            tracing::error!(
+                groups = count,
+                "a repair is given up (`serve_with_holes`): acknowledged data may be lost"
+            );
+        }
+        if count != 0 || !lost.is_empty() {
+            self.leave_holes_behind(lost).await;
+        }
+    }
+
     /// Ends when a restart would not come to the damage any more.
     pub(crate) async fn leave_holes_behind(self: &Rc<Node>, damaged: &[DamagedRange]) {
         damaged.iter().for_each(|range| self.engine.borrow_mut().pass_by(range.segment));

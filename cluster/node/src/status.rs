@@ -72,6 +72,7 @@ impl Node {
             uptime_us: runtime::clock::monotonic_us().saturating_sub(self.started_us),
             shard_count: self.groups.len() - 1,
             shards_loading: self.sleepers.count(),
+            shards_in_repair: self.repair_count(),
             leader_changes: self.metrics.leader_changes.get(),
             keyspaces: vec![
                 keyspace_status(0, &self.store.borrow()),

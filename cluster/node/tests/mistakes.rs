@@ -66,6 +66,75 @@ fn two_foundings_do_not_mix() {
     });
 }
 
+/// Turns a bit over in the block that lies so many behind the beginning of a log, or its last one.
+fn spoil(disk: &MemoryDisk, number: usize) {
+    let bytes = disk.bytes(Area::Segment(1));
+    let last = bytes.chunks(BLOCK_SIZE).rposition(|block| block.iter().any(|byte| *byte != 0));
+    let at = number.min(last.unwrap()) * BLOCK_SIZE + 8;
+    disk.overwrite(Area::Segment(1), at, &[bytes[at] ^ 16]);
+}
+
+async fn repaired(node: &Node) {
+    let is_repaired = async {
+        while node.status().shards_in_repair != 0 || node.status().checkpoints == 0 {
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    runtime::timeout(Duration::from_secs(20), is_repaired).await.expect("it is repaired");
+}
+
+/// Goal: a node whose log has a hole, or has lost its end, gets what it lacks as who it is, and is a full member again.
+/// Method: afterwards it has to make a quorum with one other.
+#[test]
+fn a_damaged_log_is_repaired_from_the_others() {
+    for block in [25, usize::MAX] {
+        let cluster = cluster(3, 2);
+        let disks = found(&cluster, "key", 60);
+        spoil(&disks[0], block);
+        runtime::block_on(async {
+            let nodes = start_all(&cluster, &disks).await;
+            assert!(0 < nodes[0].status().shards_in_repair);
+            repaired(&nodes[0]).await;
+            assert_eq!(nodes[0].placement().0, 1, "nobody was replaced");
+            assert_eq!(nodes[0].keys_of(1).1.len() + nodes[0].keys_of(2).1.len(), 60);
+        });
+        runtime::block_on(async {
+            let nodes =
+                start_all(&cluster, &[0, 1].map(|index| disks[index].process_killed())).await;
+            serving(&[&nodes[0], &nodes[1]]).await;
+            assert_eq!(run(&nodes[0], &["DBSIZE"]).await, Reply::Integer(60));
+        });
+    }
+}
+
+/// Goal: two damaged nodes of three neither vote nor give anything up; the last resort then still has all that is left.
+#[test]
+fn two_damaged_logs_wait_for_the_operator() {
+    let cluster = cluster(3, 2);
+    let disks = found(&cluster, "key", 60);
+    disks[..2].iter().for_each(|disk| spoil(disk, 25));
+    let before = disks[0].bytes(Area::Segment(1));
+    runtime::block_on(async {
+        let nodes = start_all(&cluster, &disks).await;
+        runtime::sleep(Duration::from_millis(1_500)).await;
+        assert!(nodes.iter().all(|node| node.status().shards_with_leader == 0));
+        assert_eq!((nodes[0].status().shards_in_repair, nodes[0].status().checkpoints), (3, 0));
+    });
+    assert!(disks[0].bytes(Area::Segment(1)) == before);
+    runtime::block_on(async {
+        let mut nodes = Vec::new();
+        for (index, disk) in disks.iter().enumerate().rev() {
+            let mut config = config(&cluster, index);
+            config.engine.serve_with_holes = index == 0;
+            nodes.push(Node::start(config, Box::new(disk.process_killed())).await.unwrap());
+        }
+        repaired(&nodes[1]).await;
+        serving(&[&nodes[0]]).await;
+        let Reply::Integer(count) = run(&nodes[0], &["DBSIZE"]).await else { panic!("no count") };
+        assert!(50 < count, "{count}");
+    });
+}
+
 /// Goal: a node that runs is not replaced by one that has its name by mistake. Method: its configuration, with another
 /// place to listen at.
 #[test]

@@ -20,6 +20,9 @@ use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_MAX, SEGMENT_SIZE_MIN};
 use crate::record::{Record, Replay, Sequence};
 use crate::{Identity, Location};
 
+/// More than a log has records behind its last proof: no number that a lost record had is given out again.
+const SEQUENCES_SKIPPED: u64 = 1 << 32;
+
 pub(super) async fn create(
     disk: Box<dyn Disk>,
     options: Options,
@@ -107,11 +110,13 @@ async fn open_with(
     let keyring = Keyring::open(&superblock, options.encryption.as_ref())?;
     let readable = whole(&segments).filter(|&(_, size)| size != 0).collect();
     let recovery = Recovery::new(&mut conversation, &superblock, readable, keyring, replay);
-    let recovered = recovery.run().await?;
-    if let Some(&first) = recovered.damaged.first()
-        && !options.serve_with_holes
-    {
-        return Err(EngineError::Damaged { first, count: recovered.damaged.len() });
+    let mut recovered = recovery.run().await?;
+    if let Some(&first) = recovered.damaged.first() {
+        if replay.has_copies() {
+            recovered.cursor.sequence = recovered.cursor.sequence.saturating_add(SEQUENCES_SKIPPED);
+        } else if !options.serve_with_holes {
+            return Err(EngineError::Damaged { first, count: recovered.damaged.len() });
+        }
     }
     wipe_spares(&mut conversation, &recovered).await?;
     let sizes = whole(&segments).collect();

@@ -487,6 +487,7 @@ impl<'a> Recovery<'a> {
     /// Records are missing, from `since` up to what lies `upto`.
     fn miss(&mut self, since: Position, upto: Position, first: u64, last: u64) {
         assert!(first <= last, "something is missing");
+        self.replay.hole();
         let same = since.segment == upto.segment;
         let size = if same { upto.offset - since.offset } else { 0 };
         self.damaged.push(DamagedRange {
@@ -513,6 +514,9 @@ impl<'a> Recovery<'a> {
         let mut found = Found::new(header, key.as_deref());
         while let Some(next) = found.next(&chunk, header, start) {
             let Taken { decoded, location, end } = next;
+            if found.missing.is_some() {
+                self.replay.hole();
+            }
             let record = decoded.record();
             self.weight += (record.payload.len() + RECORD_WEIGHT) as u64;
             self.replay.record(&record, location);

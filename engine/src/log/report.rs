@@ -86,7 +86,7 @@ pub struct Opened {
     pub clean: bool,
     /// A torn tail was cut off: writes that were never reported durable.
     pub torn: bool,
-    /// Where acknowledged data is missing; empty unless `Options::serve_with_holes`.
+    /// Where acknowledged data is missing; empty unless `Options::serve_with_holes` or `Replay::has_copies`.
     pub damaged: Vec<DamagedRange>,
     /// Records replayed.
     pub records: u64,

@@ -21,6 +21,7 @@ pub use self::tearing::Tearing;
 use self::tearing::surviving;
 use crate::random::Random;
 
+mod astray;
 mod sheet;
 mod tearing;
 
@@ -421,20 +422,6 @@ impl Platter {
         let blocks = first..first + (size / BLOCK_SIZE) as u64;
         let bad = self.areas.get(&area).map(|ground| ground.bad.range(blocks));
         bad.into_iter().flatten().map(|(_, rot)| *rot)
-    }
-
-    /// Another block of an area than that at `offset`, for reads that go astray; one that holds something. (The same
-    /// one, as the disk has it, may be an older one than was written: no reader could tell.)
-    pub fn another_block(
-        &self,
-        area: Area,
-        offset: u64,
-        random: &mut Random,
-    ) -> Option<[u8; BLOCK_SIZE]> {
-        let durable = &self.areas.get(&area)?.durable;
-        let others = durable.numbers().filter(|block| *block != offset / BLOCK_SIZE as u64);
-        let blocks: Vec<u64> = others.collect();
-        (!blocks.is_empty()).then(|| durable[*random.pick(&blocks)].whole())
     }
 
     /// The machine loses power. Everything in flight or unflushed is decided, for good.

@@ -15,8 +15,12 @@ impl Shard {
         role: &Role,
         ballot: Ballot,
     ) -> Result<(), Broken> {
-        let life = self.replica(id).life;
+        let Replica { life, promised, .. } = *self.replica(id);
         self.replica(id).role = Some(*role);
+        if matches!(role, Role::Follower { leader: Some(_) }) && ballot < promised {
+            let claim = format!("replica {} promised {promised:?} and follows in {ballot:?}", id.0);
+            return broken("promises-are-kept", claim);
+        }
         if *role != Role::Leader {
             return Ok(());
         }
@@ -35,7 +39,10 @@ impl Shard {
     /// Whoever leads was promised so by a majority of disks.
     pub(super) fn check_promises(&self, id: ReplicaId, ballot: Ballot) -> Result<(), Broken> {
         let has = |voter: &&ReplicaId| {
-            self.replicas.get(voter).is_some_and(|replica| ballot <= replica.promised)
+            // Who does not know what it has accepted can have promised only before that.
+            let promised =
+                |its: &Replica| if its.is_forgetful() { its.forgot } else { its.promised };
+            self.replicas.get(voter).is_some_and(|replica| ballot <= promised(replica))
         };
         let is_quorum = |voters: &Configuration| {
             voters.voters.iter().filter(has).count() * 2 > voters.voters.len()
@@ -184,11 +191,14 @@ impl Shard {
         id: ReplicaId,
         entries: &[(Slot, Ballot, u64)],
     ) -> Result<(), Broken> {
-        let applied = self.replica(id).applied;
+        let Replica { applied, forgot, .. } = *self.replica(id);
         for (slot, votes) in self.accepted.since(applied.next().0) {
             let slot = Slot(*slot);
             let last = votes.iter().filter(|vote| vote.voter == id).max_by_key(|vote| vote.ballot);
-            let Some(&Vote { ballot, digest, .. }) = last else { continue };
+            let Some(&Vote { ballot, digest, .. }) = last.filter(|vote| forgot < vote.ballot)
+            else {
+                continue;
+            };
             let found = entries.iter().find(|(found, ..)| *found == slot);
             let is_kept = found.is_some_and(|&(_, newer, value)| {
                 ballot < newer || (ballot, digest) == (newer, value)
@@ -293,11 +303,25 @@ impl Shard {
     /// All that a replica had is gone, but for its promise.
     pub(super) fn forget(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
-        let Replica { life, promised, installs, .. } = *replica;
-        *replica = Replica { life, promised, installs, ..Replica::new(replica.node) };
+        let Replica { life, promised, installs, forgetful_in, forgot, .. } = *replica;
+        *replica = Replica {
+            life,
+            promised,
+            installs,
+            forgetful_in,
+            forgot,
+            ..Replica::new(replica.node)
+        };
         for votes in self.accepted.values_mut() {
             votes.retain(|vote| vote.voter != id);
         }
+    }
+
+    /// It may come back with less. What it has promised binds it as before.
+    pub(super) fn excuse(&mut self, id: ReplicaId) {
+        let replica = self.replica(id);
+        (replica.forgetful_in, replica.forgot) = (Some(replica.life + 1), replica.promised);
+        replica.installed = Slot(0);
     }
 
     pub(super) fn restart(
@@ -310,6 +334,8 @@ impl Shard {
         let replica = self.replica(id);
         replica.life += 1;
         replica.role = None;
+        let promised =
+            if replica.is_forgetful() { promised.max(replica.promised) } else { promised };
         if promised < replica.promised {
             let claim = format!(
                 "replica {} had promised {:?} and remembers {promised:?}",

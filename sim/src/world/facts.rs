@@ -7,7 +7,8 @@ use evenkeel_node::observe::{Fact, Observation};
 use evenkeel_runtime::simulated::record::{Brief, record, record_brief};
 use evenkeel_runtime::simulated::{self, NodeId};
 
-use super::{deadlines, host_name, world};
+use super::{deadlines, host_name, hosts, world};
+use crate::coverage::Kind;
 
 /// Every fact goes into the record of the run and past the invariants.
 pub(super) fn observe(observation: Observation) {
@@ -29,6 +30,12 @@ pub(super) fn observe(observation: Observation) {
             observation.shard
         );
         world.fail("damage", claim, Vec::new());
+    }
+    if observation.fact == Fact::LogDamaged {
+        hosts::judge_damage(&world, node, "it repairs it from the others");
+        world.reach(&[Kind::LogRepair]);
+        world.feel(Kind::LogRepair, 1);
+        host.is_damaged.set(true); // It says so again at every start, until it has.
     }
     if observation.fact == Fact::EndUnwritten {
         deadlines::excuse(&world);

@@ -181,6 +181,9 @@ fn lag(world: &World) -> Result<(), String> {
         if let Some(place) = machines::misplaced(world, &node) {
             return Err(format!("{} still has {place}", super::host_name(index)));
         }
+        if node.repair_count() != 0 {
+            return Err(format!("{} has not got back what it had", super::host_name(index)));
+        }
         newest = Some(here);
     }
     let (_, voters) = newest.unwrap_or_default();

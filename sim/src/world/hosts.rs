@@ -261,7 +261,15 @@ fn refuse(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
     let was_never_born = host.starts_on_this_disk.get() == 0;
     if was_never_born || (is_damage && host.is_damaged.get()) {
         replace_disk(world, index);
-    } else if is_damage && host.drive.read_errors() == host.read_errors_at_start.get() {
+    } else if is_damage {
+        judge_damage(world, index, &text);
+    }
+}
+
+/// A node that starts calls its disk damaged, and says this.
+pub(super) fn judge_damage(world: &World, index: NodeIndex, text: &str) {
+    let host = &world.hosts[index];
+    if !host.is_damaged.get() && host.drive.read_errors() == host.read_errors_at_start.get() {
         let claim =
             format!("{} calls a disk damaged that only lost power: {text}", node_name(index));
         world.fail("recovery", claim, Vec::new());

@@ -140,6 +140,15 @@ impl Paxos {
         }
     }
 
+    /// A promise to nobody.
+    pub(super) fn on_fence(&mut self, now: Micros, round: u64, effects: &mut Vec<Effect>) {
+        if self.promised.round < round {
+            self.raise_promise(Ballot { round, replica: ReplicaId(0) });
+            self.follow(now, None, effects);
+            self.persist(now, true, Vec::new(), effects);
+        }
+    }
+
     /// Whether everything this replica has accepted from there on is still in memory.
     fn can_report_from(&self, first: Slot) -> bool {
         self.log.base() < first || planted(Bug::ChosenHoleFilled)

@@ -137,7 +137,7 @@ impl Paxos {
 
     fn refuse_change(&self, configuration: &Configuration) -> Option<Refusal> {
         let State::Leader(leadership) = &self.state else { return None };
-        if self.log.commit() < leadership.opening {
+        if self.log.commit() < leadership.opening && !planted(Bug::ChangeBeforeOwnCommit) {
             return Some(Refusal::Busy); // Its own ballot has nothing chosen yet.
         }
         let now = self.log.configuration();

@@ -82,6 +82,9 @@ impl World {
             }
             ["transfer", node, to] => self.step(id(node), Input::Transfer(Some(id(to))), output),
             ["transfer", node] => self.step(id(node), Input::Transfer(None), output),
+            ["fence", node, round] => {
+                self.step(id(node), Input::Fence(round.parse().unwrap()), output)
+            }
             ["unreadable", node] => self.step(id(node), Input::Unreadable, output),
             ["tell", node, "chosen", ballot, slot] => {
                 let (round, leader) = ballot.split_once('.').expect("round.leader");

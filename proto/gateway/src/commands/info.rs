@@ -265,6 +265,7 @@ fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
     text.line("shards_led", status.shards_led);
     text.line("shards_with_leader", status.shards_with_leader);
     text.line("shards_loading", status.shards_loading);
+    text.line("shards_in_repair", status.shards_in_repair);
     text.line("lag_max", status.lag_max);
     text.line("leader_changes", status.leader_changes);
     text.line("proposals", status.proposals);
