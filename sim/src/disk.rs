@@ -429,7 +429,10 @@ impl State {
         }
         if self.faults.chance_ppm(self.weather.reads_astray_ppm) {
             let (kind, stray) = match self.platter.earlier_block(*area, *offset) {
-                Some(earlier) if self.faults.coin() => (Kind::ReadStale, Some(earlier)),
+                // Of a place that is written again and again, no reader could tell (seed 11000920).
+                Some(earlier) if !self.is_free && self.faults.coin() => {
+                    (Kind::ReadStale, Some(earlier))
+                }
                 _ => (
                     Kind::ReadMisdirected,
                     self.platter.another_block(*area, *offset, &mut self.faults),

@@ -228,7 +228,7 @@ impl Shrinker {
                 spared = spared.filter(|_| RETAINED_FEW < small.plan.knobs.retained);
             }
             if is_near(&small) && self.allow(20) {
-                small = self.nudge(small, &mut random);
+                small = self.nudge(small, &large, &mut random);
             }
             // The same steps would come to the same.
             if spared != Some(size(&small)) && self.allow(15) {
@@ -464,9 +464,9 @@ impl Shrinker {
     }
 
     /// From one neighbour that fails to the next: see `nudges`.
-    fn nudge(&mut self, mut small: Capsule, random: &mut Random) -> Capsule {
+    fn nudge(&mut self, mut small: Capsule, large: &Capsule, random: &mut Random) -> Capsule {
         while !is_small(&small)
-            && let Some(good) = self.first_good(iter::repeat_with(|| nudge(&small, random)))
+            && let Some(good) = self.first_good(iter::repeat_with(|| nudge(&small, large, random)))
         {
             small = self.cut(good.capsule);
         }

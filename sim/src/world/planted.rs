@@ -50,7 +50,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/repeated-under-new-number", "asked-twice"),
     ("node/repeated-write-applied", "slow-quorum"),
     ("node/replayed-in-vain", "crowded-and-cold"),
-    ("node/replica-half-installed", "half-a-state"),
+    ("node/replica-half-installed", "read-while-replaced"),
     ("node/rest-of-slot-skipped", "flushes"),
     ("node/rewritten-key-spared", "flushes"),
     ("node/snapshot-across-checkpoint", "split-snapshot"),

@@ -13,8 +13,8 @@ use super::FAULT_COUNT_AIM;
 use super::edits::forgetful;
 use super::leaps::{focus, make_rare_moments_common};
 
-/// One such world.
-pub(super) fn nudge(near: &Capsule, random: &mut Random) -> Capsule {
+/// One such world; `near` has come of `large`.
+pub(super) fn nudge(near: &Capsule, large: &Capsule, random: &mut Random) -> Capsule {
     let mut small = near.clone();
     let Capsule { plan, requests: Some(requests), .. } = &mut small else { return small };
     if FAULT_COUNT_AIM < plan.faults.len() || !plan.faults.is_empty() && random.below(16) == 0 {
@@ -27,12 +27,13 @@ pub(super) fn nudge(near: &Capsule, random: &mut Random) -> Capsule {
     if random.coin() {
         plan.seed = random.next_u64() >> 20;
     }
-    match random.below(8) {
+    match random.below(12) {
         0 | 1 => stretch(requests, random),
         2 | 3 => shift_one(requests, random),
         4 => make_rare_moments_common(&mut plan.knobs, random),
         5 => focus(requests, plan),
         6 if plan.knobs.history == 0 => return forgetful(&small, 1),
+        8.. => trade_one(requests, large, random),
         _ => (),
     }
     small
@@ -49,6 +50,25 @@ fn spare_one(requests: &mut Vec<Asked>, random: &mut Random) {
     match asked.deed.as_ref().and_then(|deed| deed.without(index)) {
         Some(shorter) => asked.deed = Some(shorter),
         None => drop(requests.remove(place)),
+    }
+}
+
+/// In the place of one of them, another of its topic is asked that had been spared: it may do the work of several.
+fn trade_one(requests: &mut [Asked], large: &Capsule, random: &mut Random) {
+    let Some(last) = requests.len().checked_sub(1) else { return };
+    let place = random.between(0, last as u64) as usize;
+    let own = &requests[place];
+    let fits = |other: &&Asked| {
+        other.topic() == own.topic() && other.request_count() == own.request_count()
+    };
+    let others: Vec<&Asked> = large.requests.iter().flatten().filter(fits).collect();
+    if others.is_empty() {
+        return;
+    }
+    let Asked { shape, steps, deed, .. } = (*random.pick(&others)).clone();
+    // No value is written twice.
+    if !requests.iter().any(|asked| (&asked.steps, &asked.deed) == (&steps, &deed)) {
+        requests[place] = Asked { shape, steps, deed, ..requests[place].clone() };
     }
 }
 
