@@ -126,8 +126,11 @@ fn bad_level(log: &config::Log, error: &dyn std::error::Error) -> Failure {
 }
 
 async fn serve(config: &Config, until_stdin_ends: bool) -> Result<(), Failure> {
+    // Before anything can end it in silence, such as an input that is over at once.
+    let encryption = encryption(config)?;
+    check_folder(config)?;
     let mut told = pin!(until_told_to_stop(until_stdin_ends));
-    let running = match either(told.as_mut(), start(config)).await {
+    let running = match either(told.as_mut(), start(config, encryption)).await {
         // Nothing was served, so nothing needs to be handed over or flushed.
         Either::Left(_) => return Ok(()),
         Either::Right(running) => running?,
@@ -173,9 +176,7 @@ struct Running {
     gateway: Gateway<Node>,
 }
 
-async fn start(config: &Config) -> Result<Running, Failure> {
-    let encryption = encryption(config)?;
-    check_folder(config)?;
+async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Running, Failure> {
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| refused_disk(config, &error))?;
     let cache_disk = cache_disk(config, encryption.as_ref())?;
