@@ -64,6 +64,8 @@ struct Replica {
     life: u64,
     role: Option<Role>,
     promised: Ballot,
+    /// The highest of its promises that was to somebody, and no fence.
+    owed: Ballot,
     chosen: Slot,
     applied: Slot,
     state: u64,
@@ -81,6 +83,13 @@ struct Replica {
 }
 
 impl Replica {
+    fn promise(&mut self, ballot: Ballot) {
+        self.promised = ballot;
+        if ballot.replica != ReplicaId(0) {
+            self.owed = ballot;
+        }
+    }
+
     fn is_forgetful(&self) -> bool {
         self.forgetful_in == Some(self.life)
     }
@@ -91,6 +100,7 @@ impl Replica {
             life: 0,
             role: None,
             promised: Ballot::default(),
+            owed: Ballot::default(),
             chosen: Slot(0),
             applied: Slot(0),
             state: 0,

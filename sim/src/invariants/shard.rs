@@ -66,7 +66,7 @@ impl Shard {
             let claim = format!("replica {} promised {:?}, now {ballot:?}", id.0, replica.promised);
             return broken("promises-never-regress", claim);
         }
-        replica.promised = ballot;
+        replica.promise(ballot);
         Ok(())
     }
 
@@ -295,7 +295,7 @@ impl Shard {
     pub(super) fn forget_if_wiped(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
         if replica.is_wiped {
-            replica.promised = Ballot::default();
+            (replica.promised, replica.owed) = Default::default();
             self.forget(id);
         }
     }
@@ -303,25 +303,19 @@ impl Shard {
     /// All that a replica had is gone, but for its promise.
     pub(super) fn forget(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
-        let Replica { life, promised, installs, forgetful_in, forgot, .. } = *replica;
-        *replica = Replica {
-            life,
-            promised,
-            installs,
-            forgetful_in,
-            forgot,
-            ..Replica::new(replica.node)
-        };
+        let Replica { node, life, promised, owed, installs, forgetful_in, forgot, .. } = *replica;
+        *replica =
+            Replica { life, promised, owed, installs, forgetful_in, forgot, ..Replica::new(node) };
         for votes in self.accepted.values_mut() {
             votes.retain(|vote| vote.voter != id);
         }
     }
 
-    /// It may come back with less. What it has promised binds it as before.
+    /// It may come back with less. What it has promised to anybody binds it as before.
     pub(super) fn excuse(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
         (replica.forgetful_in, replica.forgot) = (Some(replica.life + 1), replica.promised);
-        replica.installed = Slot(0);
+        (replica.promised, replica.installed) = (replica.owed, Slot(0));
     }
 
     pub(super) fn restart(
@@ -350,7 +344,8 @@ impl Shard {
             );
             return broken("snapshots-stay-installed", claim);
         }
-        (replica.promised, replica.applied, replica.state) = (promised, applied, state);
+        replica.promise(promised);
+        (replica.applied, replica.state) = (applied, state);
         if applied == Slot(0) { Ok(()) } else { self.same_state(id, applied, state) }
     }
 }
