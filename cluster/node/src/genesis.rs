@@ -300,14 +300,7 @@ fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
     match map.node_named(&config.name) {
         Some(node) if node.replica == founder_id(config.cluster.id, &config.name) => {
             let ours = founding_map(&config.cluster).ok();
-            // Addresses may differ, and change as soon as there is a map: only who is meant counts, and how many shards.
-            let is_founder =
-                |node: &NodeInfo| node.replica == founder_id(config.cluster.id, &node.name);
-            let is_as_founded = map.nodes().iter().all(is_founder);
-            let agrees = ours.is_none_or(|ours| {
-                ours.shards().len() == map.shards().len()
-                    && (!is_as_founded || placement_voters(&ours) == placement_voters(&map))
-            });
+            let agrees = ours.is_none_or(|ours| may_come_of(&map, &ours, config.cluster.id));
             if agrees { Verdict::Founder } else { Verdict::AtOdds }
         }
         // It was admitted, and never got so far as to write that down.
@@ -315,6 +308,16 @@ fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
         None if is_strange(&map, &config.name) => Verdict::Stranger,
         None => Verdict::Newcomer,
     }
+}
+
+/// Whether a map may be a founding map, or a later form of it. Addresses may differ: only who is meant counts, and how
+/// many shards. A founder may have been removed since (seed 205003021).
+fn may_come_of(map: &PlacementMap, founding: &PlacementMap, cluster: u64) -> bool {
+    let mut founders =
+        map.nodes().iter().filter(|node| node.replica == founder_id(cluster, &node.name));
+    founders.all(|node| founding.node(node.replica).is_some())
+        && map.shards().len() == founding.shards().len()
+        && (FOUNDING_EPOCH < map.epoch() || map.nodes().len() == founding.nodes().len())
 }
 
 fn own(config: &NodeConfig) -> &Member {
