@@ -102,6 +102,8 @@ pub(crate) struct Host {
     is_scrubbed: Cell<bool>,
     /// Reads that had failed when its last life began.
     read_errors_at_start: Cell<u64>,
+    /// Its last start has not come to an end.
+    is_starting: Cell<bool>,
     /// The node, while it runs.
     node: RefCell<Weak<Node>>,
     /// How often it came up.
@@ -273,6 +275,7 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
             is_damaged: Cell::new(false),
             is_scrubbed: Cell::new(false),
             read_errors_at_start: Cell::new(0),
+            is_starting: Cell::new(false),
             node: RefCell::default(),
             starts: Cell::new(0),
             starts_on_this_disk: Cell::new(0),

@@ -106,7 +106,10 @@ async fn process(index: NodeIndex) {
     let world = world();
     let host = &world.hosts[index];
     let disk = Box::new(world.disks_in(index).drive.open());
-    host.read_errors_at_start.set(host.drive.read_errors());
+    // A start that could not read and came no further may have left a gap, for the next one to find.
+    if !host.is_starting.replace(true) {
+        host.read_errors_at_start.set(host.drive.read_errors());
+    }
     let cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
     let node = match Node::start_with(reconfigured(&world, index), disk, cache_disk).await {
         Ok(node) => node,
@@ -117,6 +120,7 @@ async fn process(index: NodeIndex) {
         world.fail("identity", format!("{name} runs on the disk of {other}"), Vec::new());
         return;
     }
+    host.is_starting.set(false);
     host.drive.serve();
     host.cache_drive.serve();
     host.starts.set(host.starts.get() + 1);
