@@ -53,6 +53,8 @@ struct State {
     /// Drives the order of completions; `None`: as submitted.
     order: Option<u64>,
     fault: Option<(Kind, u64, io::ErrorKind)>,
+    /// No read that has this byte works.
+    bad_spot: Option<(Area, u64)>,
     room: Option<u64>,
     rewrites: u64,
     completed: u64,
@@ -106,6 +108,11 @@ impl MemoryDisk {
     /// and what a failed flush was to flush is lost at the next power cut, whatever is flushed later.
     pub fn fail(&self, kind: Kind, skip: u64, error: io::ErrorKind) {
         self.0.borrow_mut().fault = Some((kind, skip, error));
+    }
+
+    /// Every read that has this byte fails, on this disk; not on what a power cut or a kill leaves of it.
+    pub fn fail_reads_of(&self, area: Area, offset: u64) {
+        self.0.borrow_mut().bad_spot = Some((area, offset));
     }
 
     /// At most so many bytes in areas; more is `StorageFull`.
@@ -363,7 +370,13 @@ impl State {
             Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => {
                 Kind::Create
             }
-            Operation::Read { .. } => Kind::Read,
+            Operation::Read { area, offset, buffer } => {
+                let bytes = *offset..offset + buffer.len() as u64;
+                if self.bad_spot.is_some_and(|(bad, at)| bad == *area && bytes.contains(&at)) {
+                    return Err(io::ErrorKind::Other.into());
+                }
+                Kind::Read
+            }
             Operation::Write { .. } | Operation::Commit { .. } => Kind::Write,
             Operation::Flush { .. } => Kind::Flush,
         };

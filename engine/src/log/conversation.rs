@@ -1,9 +1,10 @@
 //! Talking with a disk when there is nothing else to do: for opening and closing. One operation at a time, or
 //! many reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::task::Poll;
 
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
@@ -17,6 +18,8 @@ pub(crate) struct Conversation {
     pub(crate) disk: Box<dyn Disk>,
     ticket: u64,
     ahead: Option<Ahead>,
+    /// Blocks that `read` has given up on, by area and offset. Their filling does not say so: a value may look like it.
+    unreadable: BTreeSet<(Area, u64)>,
 }
 
 /// A read that nobody waits for yet.
@@ -35,7 +38,7 @@ pub(crate) struct Reads {
 
 impl Conversation {
     pub(crate) fn new(disk: Box<dyn Disk>) -> Conversation {
-        Conversation { disk, ticket: 0, ahead: None }
+        Conversation { disk, ticket: 0, ahead: None, unreadable: BTreeSet::new() }
     }
 
     /// A ticket that was never used before.
@@ -179,10 +182,18 @@ impl Conversation {
             let block = &mut whole[start..start + BLOCK_SIZE];
             match (completion.result, completion.buffer) {
                 (Ok(()), Some(read)) => block.copy_from_slice(&read),
-                (Ok(()) | Err(_), _) => block.fill(UNREADABLE),
+                (Ok(()) | Err(_), _) => {
+                    block.fill(UNREADABLE);
+                    self.unreadable.insert((area, offset));
+                }
             }
         }
         whole
+    }
+
+    /// Whether `read` has given up on a block that begins among these bytes.
+    pub(crate) fn has_failed(&self, area: Area, bytes: Range<u64>) -> bool {
+        self.unreadable.range((area, bytes.start)..(area, bytes.end)).next().is_some()
     }
 
     /// Begins to read at many places: area, offset and size of each. As many as the engine ever reads at once

@@ -322,7 +322,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// What is at a block boundary. In a file that had another life, what was not written in this one
-    /// may be anything.
+    /// may be anything; but no power cut explains that it cannot be read.
     async fn examine(&mut self, segment: u32, size: u64, offset: u64) -> Extent {
         let window = self.window.at(segment, size, offset, BLOCK_SIZE).await;
         let mut found = chunk::examine(window, segment, offset as u32);
@@ -333,12 +333,15 @@ impl<'a> Recovery<'a> {
         if planted(Bug::StaleBlockAccepted) || !self.recycled.contains(&segment) {
             return found;
         }
+        let is_read = |size| !self.window.has_failed(segment, offset, size);
         match found {
             Extent::Stale => Extent::Blank,
             // A value may look like the header of any format; a newer release says so in the superblock.
-            Extent::BadBlock { .. } | Extent::OtherFormat(_) => Extent::BadBlock { torn: true },
+            Extent::BadBlock { .. } | Extent::OtherFormat(_) => {
+                Extent::BadBlock { torn: is_read(BLOCK_SIZE) }
+            }
             Extent::BadPayload { header, checksum, .. } => {
-                Extent::BadPayload { header, checksum, torn: true }
+                Extent::BadPayload { header, checksum, torn: is_read(header.chunk_size()) }
             }
             other => other,
         }

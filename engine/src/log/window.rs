@@ -86,8 +86,14 @@ impl<'a> Window<'a> {
             }
         }
         // Of a file that had another life nothing but a header says that it was written again.
-        first.written = first.header.is_some() || first.written && !first.recycled;
+        let is_in_doubt = thorough && self.has_failed(segment, 0, BLOCK_SIZE);
+        first.written = first.header.is_some() || first.written && (!first.recycled || is_in_doubt);
         first
+    }
+
+    /// Whether the disk could not read a part of these bytes.
+    pub(super) fn has_failed(&self, segment: u32, offset: u64, size: usize) -> bool {
+        self.conversation.has_failed(Area::Segment(segment), offset..offset + size as u64)
     }
 
     /// Begins to read records from wherever they are, past the window, which must not be moved until then.

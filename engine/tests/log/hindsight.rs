@@ -222,3 +222,28 @@ fn rot_of_an_earlier_life_is_no_hole_after_another_crash() {
         }
     }
 }
+
+/// Goal: a last commit that cannot be read is a hole, and no torn tail, also in a file that had another life; what only
+/// looks so is none. Method: each block of the first commit into such a file, and of the second.
+#[test]
+fn what_cannot_be_read_is_not_taken_for_torn() {
+    for (earlier_count, block) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let mut first = Process::start(MemoryDisk::new());
+        while first.commit(&[&[0xbd; 2 * BLOCK_SIZE]]).segment < 4 {}
+        let fresh = first.life.engine.log_segment();
+        first.checkpoint((1..fresh).collect());
+        let mut last = first.commit(&[&[1; BLOCK_SIZE]]);
+        while first.life.engine.status().segments_recycled == 0 || BLOCK_SIZE < last.offset as usize
+        {
+            last = first.commit(&[&[1; BLOCK_SIZE]]);
+        }
+        for _ in 0..earlier_count {
+            last = first.commit(&[&[2; BLOCK_SIZE]]);
+        }
+        let disk = first.kill();
+        assert_eq!(Process::start(disk.process_killed()).hole_count, 0);
+        let chunk = u64::from(last.offset) / BLOCK_SIZE as u64;
+        disk.fail_reads_of(Area::Segment(last.segment), (chunk + block) * BLOCK_SIZE as u64);
+        assert_eq!(Process::start(disk).hole_count, 1, "{last:?}, block {block}");
+    }
+}
