@@ -34,7 +34,7 @@ impl Oracle {
             return;
         }
         let seed = self.seed;
-        let ballot = status.promised;
+        let ballot = paxos.promised();
         let leaders = &mut self.leaders;
         let known = leaders.entry(ballot.round).or_insert_with(|| {
             self.statistics.leaders += 1;
