@@ -6,6 +6,8 @@ think: 5ms
 objects: [register, register, counter, text]
 promises: { silence_max: 2500ms }
 faults:
+  - at: 500ms
+    fault: { move-shard: { voters: [node-1, node-2, node-3, node-4, node-5] } }
   - at: 3s
     fault: { kill: { node: node-5, death: process, down: 4s } }
   - at: 4s..5s

@@ -309,6 +309,12 @@ fn seconds(text: &str) -> Option<Value> {
     Some(json!({ "secs": secs.parse::<u64>().ok()?, "nanos": nanos }))
 }
 
+/// Whether an oracle says that clients were not answered. That shows only with clients that go on asking as they like:
+/// such a failure has no decision log.
+pub fn is_of_silence(oracle: &str) -> bool {
+    matches!(oracle, "promises" | "silence" | "work")
+}
+
 /// Whether a fault is about a node that a smaller cluster does not have.
 pub fn is_beyond(fault: &Fault, node_count: usize) -> bool {
     let names_node = |name: &str| {

@@ -85,6 +85,7 @@ kinds! {
     ShortWrite "short-write" "a write was taken in part"
     Bandwidth "bandwidth" "a write waited behind others"
     HalfOpen "half-open" "a peer died without a word at the other end of an open connection"
+    ConnectHangs "connect-hangs" "nobody answered a request for a connection"
     NamesStale "names-stale" "a name was given an address that it had no more"
     NamesUnknown "names-unknown" "a name server did not know a node's name"
     NamesSilent "names-silent" "a question to a name server was not answered"
@@ -110,6 +111,7 @@ kinds! {
     RotZero "rot-zero" "a block with a zeroed sector was read"
     WriteMisdirected "write-misdirected" "a block with what belongs elsewhere was read"
     WriteLost "write-lost" "a block was read as before a write that was reported as done"
+    FlushLies "flush-lies" "a power cut took what a flush had reported as done"
     LogRepair "log-repair" "a node started on a damaged log, to have from the others what it lacks"
     // Operators.
     TransferLeader "transfer-leader" "the cluster did as asked"

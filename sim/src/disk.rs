@@ -21,66 +21,18 @@ use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operatio
 use evenkeel_runtime::clock;
 
 use self::platter::{Change, ChangeId, Cut, Platter, Rot, Sheet, Tearing};
+pub use self::weather::Weather;
 use crate::coverage::Kind;
 use crate::random::{Moments, Random};
 
+mod lies;
 pub mod platter;
 #[cfg(test)]
 mod tests;
+mod weather;
 
 /// Where a chunk says which incarnation wrote it (docs/internals/format.md).
 const INCARNATION_AT: usize = 32;
-
-/// How a drive behaves from now on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Weather {
-    /// Reads take at least the first, and the second on average above that.
-    pub read: (Duration, Duration),
-    /// Writes, likewise.
-    pub write: (Duration, Duration),
-    /// Flushes, and the making of areas.
-    pub flush: (Duration, Duration),
-    /// Everything takes so many times as long.
-    pub slowness: u32,
-    /// So much is written a second, one write after the other; 0: writes take no longer for being large or many.
-    pub bytes_per_second: u64,
-    /// What is submitted takes this much longer; hours mean a hung disk.
-    pub stall: Duration,
-    /// Reads that fail, out of a million.
-    pub read_errors_ppm: u32,
-    /// Reads that show a bit turned over, though it is right on the platter.
-    pub read_flips_ppm: u32,
-    /// Reads that show another block in the place of one. Like flips, only for a node that has come
-    /// up: what it takes for the end of its log is forgotten for good.
-    pub reads_astray_ppm: u32,
-    /// Writes that fail.
-    pub write_errors_ppm: u32,
-    /// Flushes that fail.
-    pub flush_errors_ppm: u32,
-    /// There is room for so many bytes of areas.
-    pub size_max: u64,
-}
-
-impl Default for Weather {
-    /// A healthy NVMe drive without a write cache that it trusts.
-    fn default() -> Weather {
-        let us = Duration::from_micros;
-        Weather {
-            read: (us(60), us(20)),
-            write: (us(20), us(10)),
-            flush: (us(300), us(200)),
-            slowness: 1,
-            bytes_per_second: 0,
-            stall: Duration::ZERO,
-            read_errors_ppm: 0,
-            read_flips_ppm: 0,
-            reads_astray_ppm: 0,
-            write_errors_ppm: 0,
-            flush_errors_ppm: 0,
-            size_max: u64::MAX,
-        }
-    }
-}
 
 /// What became of operations so far, by name: "read", "write error", "torn" and so on.
 pub type Counts = BTreeMap<&'static str, u64>;
@@ -113,6 +65,8 @@ struct State {
     busy_until_ns: u64,
     /// The node that uses it has read its log.
     serves: bool,
+    /// See `lies`.
+    lies: bool,
     listener: Option<Listener>,
     /// Of whoever has polled the current `SimDisk` last.
     waker: Waker,
@@ -135,6 +89,7 @@ impl Drive {
             felt: BTreeMap::new(),
             busy_until_ns: 0,
             serves: false,
+            lies: false,
             listener: None,
             waker: Waker::noop().clone(),
             hurries: false,
@@ -155,6 +110,7 @@ impl Drive {
         state.waker = Waker::noop().clone();
         state.hurries = false;
         state.serves = false;
+        state.own_up();
         SimDisk { drive: self.clone(), incarnation: state.incarnation, in_flight: Vec::new() }
     }
 
@@ -191,6 +147,7 @@ impl Drive {
             Kind::RotZero,
             Kind::WriteMisdirected,
             Kind::WriteLost,
+            Kind::FlushLies,
         ];
         wrong.iter().all(|kind| !self.0.borrow().felt.contains_key(kind))
     }
@@ -205,6 +162,7 @@ impl Drive {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
         state.incarnation += 1;
+        state.own_up();
         let cut = state.platter.power_cut(tearing, &mut state.faults);
         for (name, count) in [("lost", cut.lost), ("torn", cut.torn), ("kept", cut.kept)] {
             state.add(name, count.into());
@@ -216,7 +174,7 @@ impl Drive {
     pub fn wipe(&self) {
         let mut state = self.0.borrow_mut();
         state.incarnation += 1;
-        state.platter = Platter::new();
+        (state.platter, state.lies) = (Platter::new(), false);
         state.written.clear();
     }
 
@@ -384,11 +342,16 @@ impl State {
         }
         let result = match (change, works) {
             (Err(error), _) => Err(error),
+            (Ok(Some(id)), true) if self.lies && matches!(operation, Operation::Flush { .. }) => {
+                self.platter.abandon(id);
+                Ok(())
+            }
             (Ok(Some(id)), true) => {
                 self.platter.end(id);
                 Ok(())
             }
             (Ok(Some(id)), false) => {
+                self.own_up();
                 self.platter.fail(id);
                 Err(broken())
             }

@@ -188,6 +188,9 @@ pub enum Fault {
     /// Reads show a bit turned over, or another block or an earlier one, each so many times out of a million; what is on
     /// the disk is right.
     DiskLies { node: NodeIndex, flips_ppm: u32, astray_ppm: u32, lasts: Duration },
+    /// Flushes are reported and not done; after `lasts` the machine loses power. That takes what they should have kept
+    /// if, by the end of `down` or soon after, the others can do without it.
+    FlushLies { node: NodeIndex, lasts: Duration, tearing: Tearing, down: Duration },
     /// No new areas.
     DiskFull { node: NodeIndex, lasts: Duration },
     /// The operator wants another leader for the first shard: this node, or any.
@@ -291,6 +294,7 @@ impl Fault {
                     (Kind::ReadStale, strays),
                 ])
             }
+            Fault::FlushLies { .. } => vec![Kind::FlushLies],
             Fault::DiskFull { .. } => vec![Kind::DiskFull],
             Fault::Rot { rot, .. } => vec![rot.kind()],
             _ => Vec::new(),
@@ -328,6 +332,7 @@ impl Fault {
             Fault::DiskStall { .. } => "disk-stall",
             Fault::DiskErrors { .. } => "disk-errors",
             Fault::DiskLies { .. } => "disk-lies",
+            Fault::FlushLies { .. } => "flush-lies",
             Fault::DiskFull { .. } => "disk-full",
             Fault::TransferLeader { .. } => "transfer-leader",
             Fault::MoveShard { .. } => "move-voters",
@@ -510,6 +515,12 @@ impl Fault {
                 };
                 write!(formatter, "name servers {what} {whom}, for {lasts:?}")
             }
+            Fault::FlushLies { node, lasts, tearing, down } => write!(
+                formatter,
+                "disk of {} flushes nothing for {lasts:?}, then {}, down for {down:?}",
+                node_name(*node),
+                Death::Power(*tearing)
+            ),
             Fault::SwapDisks { left, right, lasts } => {
                 let (left, right) = (node_name(*left), node_name(*right));
                 write!(formatter, "{left} and {right} have each other's disks for {lasts:?}")

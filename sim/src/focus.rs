@@ -40,7 +40,9 @@ pub enum Mode {
 pub const ORIGINS: &[(&str, Origin)] = &[
     ("crash", Origin::Crash),
     ("network", Origin::Network),
+    ("partition", Origin::Network),
     ("clock", Origin::Clock),
+    ("skew", Origin::Clock),
     ("disk", Origin::Disk),
     ("operator", Origin::Operator),
     ("series", Origin::Series),
@@ -136,6 +138,7 @@ fn origin(fault: &Fault) -> Origin {
         | Fault::DiskStall { .. }
         | Fault::DiskErrors { .. }
         | Fault::DiskLies { .. }
+        | Fault::FlushLies { .. }
         | Fault::DiskFull { .. }
         | Fault::Rot { .. }
         | Fault::SwapDisks { .. } => Origin::Disk,

@@ -168,9 +168,11 @@ impl Invariants {
                 broken("disks-keep-up", "a part was taken that the disk has not got".to_owned())
             }
             // Whether damage is fair, and which keys end, the world knows.
-            Fact::PartTaken { .. } | Fact::ValueDamaged | Fact::LogDamaged | Fact::EndUnwritten => {
-                Ok(())
-            }
+            Fact::PartTaken { .. }
+            | Fact::ValueDamaged
+            | Fact::LogDamaged
+            | Fact::Shunned(_)
+            | Fact::EndUnwritten => Ok(()),
         };
         result.map_err(|broken| Broken {
             claim: format!("shard {}: {}", Name(observation.shard), broken.claim),
@@ -191,6 +193,24 @@ impl Invariants {
     pub fn wiped(&mut self, node: NodeIndex) {
         let replicas = self.shards.values_mut().flat_map(|shard| shard.replicas.values_mut());
         replicas.filter(|replica| replica.node == node).for_each(|replica| replica.is_wiped = true);
+    }
+
+    /// Whether nothing depends any more on what a node that is down has promised and accepted since these slots were
+    /// chosen.
+    pub fn can_do_without(&self, node: NodeIndex, since: &BTreeMap<u32, Slot>) -> bool {
+        let since = |number| since.get(number).copied().unwrap_or_default();
+        self.shards.iter().all(|(number, shard)| shard.can_do_without(node, since(number)))
+    }
+
+    /// A node may come back with any part of what it had, and not know.
+    pub fn release(&mut self, node: NodeIndex) {
+        self.shards.values_mut().for_each(|shard| shard.release(node));
+    }
+
+    /// Whose disk has this life, if any still does.
+    pub fn home_of(&self, life: ReplicaId) -> Option<NodeIndex> {
+        let replica = self.shards.values().find_map(|shard| shard.replicas.get(&life))?;
+        (!replica.is_wiped).then_some(replica.node)
     }
 
     /// How many snapshots a node has installed, over all shards.

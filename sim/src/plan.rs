@@ -2,7 +2,7 @@
 //! with its time. Pure, so that it can be printed, tested, and run without some of its faults.
 //!
 //! **Recoverable by construction.** Only *one* node, the victim, ever loses what it had flushed (a
-//! wiped disk, rot, a failed flush); all others keep one good copy of everything between them. So
+//! wiped disk, rot, a flush that fails or lies); all others keep one good copy of everything between them. So
 //! every loss that an oracle reports is real.
 
 use std::time::Duration;
@@ -50,6 +50,8 @@ pub enum Scenario {
     DiskFull,
     /// A disk goes bad bit by bit, under values that are in no memory.
     Rot,
+    /// A disk reports flushes that it has not done, and loses power.
+    FlushLies,
     /// A node is removed and comes back as a new one.
     Readmit,
     /// Machines get other addresses and each other's disks, are slow, are suspended.
@@ -110,6 +112,7 @@ impl Scenario {
         Scenario::Series(Series::LonelyStart),
         Scenario::Series(Series::SplitSnapshot),
         Scenario::Machines,
+        Scenario::FlushLies,
         Scenario::Standard,
     ];
 
@@ -128,6 +131,7 @@ impl Scenario {
             Scenario::SmallLog => "small-log",
             Scenario::DiskFull => "disk-full",
             Scenario::Rot => "rot",
+            Scenario::FlushLies => "flush-lies",
             Scenario::Readmit => "readmit",
             Scenario::Machines => "machines",
             Scenario::Leases => "leases",
@@ -313,6 +317,8 @@ fn furnish(plan: &mut Plan, random: &Random) {
                 crowd(plan);
             }
         }
+        // Checkpoints and segments that are used again rely on flushes most.
+        Scenario::FlushLies if random.child("cramped").coin() => cramp(plan, &mut cramping),
         Scenario::DiskFull => {
             cramp(plan, &mut cramping);
             plan.knobs.log_size_max = 0; // What has a limit of its own asks for little.

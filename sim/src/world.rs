@@ -51,6 +51,7 @@ mod finale;
 mod flushes;
 mod hosts;
 mod injector;
+mod lies;
 mod machines;
 mod nonces;
 mod operator;
@@ -112,6 +113,10 @@ pub(crate) struct Host {
     starts_on_this_disk: Cell<u32>,
     /// It has ended itself because it was removed from the cluster.
     is_outcast: Cell<bool>,
+    /// Its disk has lost what it had called flushed.
+    has_lied: Cell<bool>,
+    /// Another node has said so, and then its operator will take that disk.
+    emptied_at_ns: Cell<Option<u64>>,
 }
 
 /// Everything there is in a run.
@@ -206,8 +211,6 @@ pub struct Report {
     pub summary: Summary,
     /// What broke, if something did.
     pub failure: Option<Failure>,
-    /// Virtual milliseconds, events so far and their hash, at regular moments.
-    pub checkpoints: Vec<Checkpoint>,
     /// What clients asked, if something broke: the decision log.
     pub asked: Vec<Asked>,
     /// Which kinds of trouble there were.
@@ -221,9 +224,7 @@ pub async fn live(plan: Plan, telling: Telling) -> Report {
     felt::begin(&world);
     nonces::watch();
     hosts::start_all(&world);
-    // Kept whether anybody reads them or not: looking must not change the run.
-    let checkpoints = Rc::new(RefCell::new(Vec::new()));
-    drop(runtime::spawn(keep_checkpoints(Rc::clone(&world), Rc::clone(&checkpoints))));
+    drop(runtime::spawn(watch::keep(Rc::clone(&world))));
     let course = async {
         match until_ms {
             None => course(&world).await,
@@ -238,7 +239,7 @@ pub async fn live(plan: Plan, telling: Telling) -> Report {
     // Whatever breaks first ends it.
     runtime::either(broken(&world), course).await;
     set_observer(None);
-    let report = world.report(checkpoints.take());
+    let report = world.report();
     WORLD.with(|slot| slot.borrow_mut().take());
     report
 }
@@ -280,6 +281,8 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
             starts: Cell::new(0),
             starts_on_this_disk: Cell::new(0),
             is_outcast: Cell::new(false),
+            has_lied: Cell::new(false),
+            emptied_at_ns: Cell::new(None),
         })
         .collect();
     let world = Rc::new(World {
@@ -326,21 +329,6 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
 async fn broken(world: &Rc<World>) {
     world.is_broken.wait().await;
     simulated::sleep_true(Duration::from_millis(1)).await;
-}
-
-/// Milliseconds, events so far, their hash.
-pub type Checkpoint = (u64, u64, simulated::record::EventHash);
-
-/// Looks at the run now and then.
-async fn keep_checkpoints(world: Rc<World>, checkpoints: Rc<RefCell<Vec<Checkpoint>>>) {
-    const INTERVAL: Duration = Duration::from_millis(10);
-    loop {
-        simulated::sleep_true(INTERVAL).await;
-        let now_ms = simulated::now_ns() / 1_000_000;
-        let (count, hash) = (simulated::record::event_count(), simulated::record::hash());
-        checkpoints.borrow_mut().push((now_ms, count, hash));
-        world.watch();
-    }
 }
 
 impl World {
@@ -426,7 +414,7 @@ impl World {
         lines
     }
 
-    fn report(&self, checkpoints: Vec<Checkpoint>) -> Report {
+    fn report(&self) -> Report {
         let failure = self.breach.borrow_mut().take();
         let (ledger, invariants) = (self.ledger.borrow(), self.invariants.borrow());
         let summary = Summary {
@@ -452,7 +440,7 @@ impl World {
             None => Vec::new(),
             Some(_) => self.decisions(),
         };
-        Report { summary, failure, checkpoints, asked, coverage }
+        Report { summary, failure, asked, coverage }
     }
 
     /// The decision log so far.

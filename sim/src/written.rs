@@ -325,7 +325,7 @@ fn victim(faults: &[Planned], content: &Content, random: &Random) -> Result<Node
         Fault::Wipe { node, .. } | Fault::Rot { node, .. } | Fault::DiskLies { node, .. } => {
             Some(node)
         }
-        Fault::Readmit { node, .. } => Some(node),
+        Fault::Readmit { node, .. } | Fault::FlushLies { node, .. } => Some(node),
         Fault::DiskErrors { node, flush_ppm, .. } if flush_ppm > 0 => Some(node),
         _ => None,
     };

@@ -69,6 +69,15 @@ fn by_its_decision_log_a_run_is_the_same() {
     }
 }
 
+/// Goal: the record, in which an audit looks for the first difference, has every event. Method: count its lines.
+#[test]
+fn a_record_has_every_event() {
+    let path = scratch("record.txt");
+    let (_, text) = sim(&["run", "1", "--until", "3000", "--record", path.to_str().unwrap()]);
+    let count = std::fs::read_to_string(path).unwrap().lines().count();
+    assert!(2_000 < count && count.to_string() == value(&text, "events"), "{count}: {text}");
+}
+
 /// Goal: a run can end at any moment. Method: the one in which the scenario ends, and all that lasts is woken.
 #[test]
 fn a_run_ends_when_it_shall() {
@@ -226,6 +235,15 @@ fn nodes_notice_clocks_beyond_their_bounds() {
         text.contains("clock_alarms=")
     };
     assert_eq!([500, 2_000].map(&mut raises_alarms), [false, true]);
+}
+
+/// Goal: a node that has lost a tenth of a second of what it had vouched for is noticed. Method: its story.
+#[test]
+fn who_comes_back_with_a_little_less_is_refused() {
+    for seed in ["1", "2", "3", "4"] {
+        let (is_ok, text) = sim(&["run", seed, "--scenario", "lying-flush", "--story"]);
+        assert!(is_ok && text.contains("refuses node-3, which has less"), "{text}");
+    }
 }
 
 /// Goal: the page holds the run: its lanes, faults, leaders, commits, disks, clocks and messages, and

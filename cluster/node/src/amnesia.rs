@@ -74,7 +74,9 @@ impl Group {
 impl Node {
     /// How many groups lack this replica's vote until it has from others what it has lost.
     pub fn repair_count(&self) -> usize {
-        self.count_votes(Group::is_short_of_what_it_had)
+        let asleep =
+            self.sleepers.with_amnesia().into_iter().filter(|number| self.is_voter(*number));
+        self.count_votes(Group::is_short_of_what_it_had) + asleep.count()
     }
 
     /// Those groups in which this replica has a vote, and of which something is true.

@@ -139,6 +139,8 @@ pub enum Bug {
     LostPromiseBroken,
     /// `amnesia`: a replica goes on from before the damage as if nothing had been behind it, and may lead.
     LeaderDespiteHoles,
+    /// `node`: applied entries stay in memory for a follower that may lack them, however many.
+    TailKeptForEver,
 }
 
 impl Bug {
@@ -209,6 +211,7 @@ impl Bug {
         Bug::DamagedEntryNacked,
         Bug::LostPromiseBroken,
         Bug::LeaderDespiteHoles,
+        Bug::TailKeptForEver,
     ];
 
     /// As people type it.
@@ -279,6 +282,7 @@ impl Bug {
             Bug::DamagedEntryNacked => "damaged-entry-nacked",
             Bug::LostPromiseBroken => "lost-promise-broken",
             Bug::LeaderDespiteHoles => "leader-despite-holes",
+            Bug::TailKeptForEver => "tail-kept-for-ever",
         }
     }
 }

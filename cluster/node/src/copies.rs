@@ -1,11 +1,13 @@
-//! Nodes that were started on an earlier copy of their folder: a snapshot of a volume, say.
+//! Nodes that come back with less than they had: on an earlier copy of their folder, a snapshot of a volume, say; or
+//! after a power cut, on a disk that reports flushes which it has not done.
 //!
-//! Such a node has forgotten what it vouched for, and would vote as if it never had. So each node tells the others how
-//! far its log is durable, and who comes back with less is not listened to. Nor is it told anything: its log would grow
-//! until it is long enough.
+//! Such a node has forgotten what it vouched for, and would vote as if it never had. So with all that its cores say a
+//! node says how far its log is durable, and who comes back with less is not listened to. Nor is it told anything: its
+//! log would grow until it is long enough.
 //!
 //! **Invariant.** A node that has lost nothing is never refused. The reverse does not hold: a peer knows only what it has
-//! heard since its own start, and up to a second ago.
+//! heard since its own start, though that covers every vouch which it has counted; and one that has not heard enough lets the
+//! log grow, until the others take it for whole too.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

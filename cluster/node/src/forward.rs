@@ -32,7 +32,7 @@ use crate::space::is_refusal;
 /// `admission::HELD_US_MAX`.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The most forwarded requests a node works on at a time.
-const SERVED_COUNT_MAX: usize = 16_384;
+pub(crate) const SERVED_COUNT_MAX: usize = 16_384;
 
 /// A request that another node was asked to lead.
 pub(crate) struct PendingForward {

@@ -29,8 +29,8 @@ const CONNECTION_COUNT_MAX: usize = 256;
 const NOT_READY: &str = "this node is not ready for it yet";
 const ANOTHER_FOUNDING: &str = "it is of another founding of this cluster: all nodes were once started on empty folders, \
     and now some run on those and some on the older ones; start all on the same (`node.dir`)";
-const EARLIER_COPY: &str = "its log has less than it had, as an earlier copy of its folder would: it has forgotten what \
-    it vouched for; start it on its own folder, or on an empty one";
+const EARLIER_COPY: &str = "its log has less than it had, as an earlier copy of its folder would, or a disk that lost what \
+    it had reported as flushed: it has forgotten what it vouched for; start it on its own folder, or on an empty one";
 /// Of such nodes the log tells once in so many microseconds: they dial ten times a second.
 const REFUSALS_TOLD_US: u64 = 10_000_000;
 /// New memory for reads, in bytes, and the room that a read has at least.
@@ -121,6 +121,7 @@ impl Door {
         }
         if self.lengths.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
             node.peers.shun(hello);
+            observe(node.replica, PLACEMENT_GROUP, || Fact::Shunned(ReplicaId(hello.node)));
             return Err(self.refuse(hello, EARLIER_COPY));
         }
         node.peers.met(hello);

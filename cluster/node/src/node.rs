@@ -511,8 +511,11 @@ pub(crate) fn core_of(
     recovered: Option<Recovered>,
 ) -> Paxos {
     let share = RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count);
-    let retained_count_max =
-        if whim(Whim::ShortTail) { config.retained_max.min(64) } else { config.retained_max };
+    let retained_count_max = match config.retained_max {
+        _ if planted(Bug::TailKeptForEver) => u64::MAX,
+        max if whim(Whim::ShortTail) => max.min(64),
+        max => max,
+    };
     let limits = Limits {
         retained_count_max,
         retained_bytes_max: share.min(RETAINED_BYTES_MAX),

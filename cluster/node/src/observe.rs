@@ -7,10 +7,16 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Configuration, Micros, ReplicaId, Role, Slot};
+use evenkeel_core::consensus::{
+    Ballot, Configuration, Consensus, Micros, ReplicaId, Role, Slot, Status,
+};
+use evenkeel_core::paxos::timing::Limits;
+use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::Found;
 
+use crate::forward::SERVED_COUNT_MAX;
 use crate::node::Node;
+use crate::outbox::Outbox;
 
 /// A fact about one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,6 +114,8 @@ pub enum Fact {
     /// The replica remembers durably that it has met this life of another member: from now on, what
     /// that life says counts.
     Met(ReplicaId),
+    /// The node does not listen to this life of another member, whose log has less than it had.
+    Shunned(ReplicaId),
 }
 
 /// A key as one replica has it, its value apart.
@@ -158,6 +166,38 @@ impl Node {
         self.engine.borrow().durable().0
     }
 
+    /// All that grows while a peer, a disk or a client is slower than another.
+    pub fn queues(&self) -> Vec<Queue> {
+        let queue = |what, length: usize, max: usize| Queue {
+            what,
+            length: length as u64,
+            max: max as u64,
+        };
+        let pending = self.engine.borrow().pending_bytes();
+        let mut queues = vec![
+            queue("bytes that wait for its disk", pending, PENDING_SIZE_MAX + CHUNK_SIZE_MAX),
+            queue("requests of peers under way", self.served.get(), SERVED_COUNT_MAX),
+            queue(
+                "bytes that wait for one peer",
+                self.peers.waiting_bytes_max(),
+                Outbox::BYTES_MAX,
+            ),
+        ];
+        for group in &self.groups {
+            let group = group.borrow();
+            let Status { first, commit, last, role, .. } = group.core.status();
+            let (length, max) = ((commit.0 + 1).saturating_sub(first.0), self.config.retained_max);
+            queues.push(Queue { what: "applied entries of a group in memory", length, max });
+            if role == Role::Leader {
+                // What it found when it was elected, it could not refuse.
+                let length = last.0.saturating_sub(commit.0.max(group.leading.opening));
+                let max = Limits::default().window_count_max;
+                queues.push(Queue { what: "proposals of a group open", length, max });
+            }
+        }
+        queues
+    }
+
     /// Of each keyspace, by their numbers.
     pub fn memory(&self) -> [Memory; 2] {
         [&self.store, &self.cache].map(|store| {
@@ -178,6 +218,17 @@ pub struct Memory {
     pub max: u64,
     /// What it holds for its items, counted or not.
     pub allocated: u64,
+}
+
+/// Something that has a bound.
+#[derive(Debug, Clone, Copy)]
+pub struct Queue {
+    /// What is counted, as it stands behind a number.
+    pub what: &'static str,
+    /// How many there are.
+    pub length: u64,
+    /// How many there may be.
+    pub max: u64,
 }
 
 /// Receives observations.

@@ -68,6 +68,9 @@ struct Turn {
 }
 
 impl Outbox {
+    /// Of `bytes`.
+    pub(crate) const BYTES_MAX: usize = 2 * OUTBOX_BYTES_MAX + OUTBOX_BYTES_MAX / 8;
+
     pub(crate) fn consensus(&mut self, group: u32, to: ReplicaId, message: Message) {
         let size = message_size(&message);
         let reserve = if size <= SMALL_BYTES_MAX { OUTBOX_BYTES_MAX / 8 } else { 0 };
@@ -116,6 +119,11 @@ impl Outbox {
         self.turns[turn].answer_bytes += size;
         self.answer_bytes += size;
         Ok(())
+    }
+
+    /// All that waits but for answers.
+    pub(crate) fn bytes(&self) -> usize {
+        self.message_bytes + self.frame_bytes
     }
 
     /// Bytes of the answers that wait.

@@ -384,6 +384,11 @@ impl Peers {
         self.links.borrow().iter().any(|link| link.name == name && link.is_heard())
     }
 
+    /// Of the outbox that holds most.
+    pub(crate) fn waiting_bytes_max(&self) -> usize {
+        self.links.borrow().iter().map(|link| link.outbox.borrow().bytes()).max().unwrap_or(0)
+    }
+
     /// Another number when other members have been heard from lately.
     pub(crate) fn presence(&self) -> u32 {
         let links = self.links.borrow();
@@ -547,8 +552,7 @@ fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mu
     if !batch.is_empty() {
         let messages = std::mem::take(batch);
         let map_epoch = peers.map_epoch.get();
-        let sent_us = link.clock_to_tell();
-        let durable = if sent_us == 0 { 0 } else { peers.durable.get() };
+        let (sent_us, durable) = (link.clock_to_tell(), peers.durable.get());
         let frame = Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us, durable });
         encode(&frame, bytes);
         if let Frame::Consensus(ConsensusBatch { mut messages, .. }) = frame {

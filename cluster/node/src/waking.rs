@@ -19,6 +19,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
+use crate::amnesia::UNKNOWN;
 use crate::error::NodeError;
 use crate::genesis::placement_voters;
 use crate::group::PLACEMENT_GROUP;
@@ -50,6 +51,13 @@ impl Sleepers {
     /// How many shards are not awake.
     pub(crate) fn count(&self) -> usize {
         self.groups.borrow().len()
+    }
+
+    /// Those of them that do not know what they have lost.
+    pub(crate) fn with_amnesia(&self) -> Vec<u32> {
+        let groups = self.groups.borrow();
+        let forgetful = groups.iter().filter(|(_, group)| group.machine.given_up == UNKNOWN);
+        forgetful.map(|(number, _)| *number).collect()
     }
 
     /// Somebody waits for this group. Whether it sleeps.

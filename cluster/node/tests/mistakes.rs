@@ -115,7 +115,13 @@ fn two_damaged_logs_wait_for_the_operator() {
     disks[..2].iter().for_each(|disk| spoil(disk, 25));
     let before = disks[0].bytes(Area::Segment(1));
     runtime::block_on(async {
-        let nodes = start_all(&cluster, &disks).await;
+        let mut nodes = Vec::new();
+        for (index, disk) in disks.iter().enumerate() {
+            nodes.push(Node::start(config(&cluster, index), Box::new(disk.clone())).await.unwrap());
+            let status = nodes[index].status();
+            let wanted = if index < 2 { 3 } else { 0 };
+            assert_eq!((status.shards_loading, status.shards_in_repair), (2, wanted));
+        }
         runtime::sleep(Duration::from_millis(1_500)).await;
         assert!(nodes.iter().all(|node| node.status().shards_with_leader == 0));
         assert_eq!((nodes[0].status().shards_in_repair, nodes[0].status().checkpoints), (3, 0));

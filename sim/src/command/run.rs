@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 
 use evenkeel_runtime::simulated;
-use evenkeel_sim::capsule::{Asked, Capsule};
+use evenkeel_sim::capsule::{self, Asked, Capsule};
 use evenkeel_sim::coverage::Coverage;
 use evenkeel_sim::story::{self, Failure, Summary};
 use evenkeel_sim::timeline;
@@ -18,7 +18,7 @@ use super::{CANARY, usage};
 /// Files to write.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outputs {
-    /// Checkpoints and the last events, as text.
+    /// Every event, a line each.
     pub(super) record: Option<String>,
     /// The page.
     pub(super) timeline: Option<String>,
@@ -113,7 +113,8 @@ fn live(job: &Job) -> Result<Ended, String> {
         ..job.telling.clone()
     };
     let plan = capsule.plan.clone();
-    let keep = if job.outputs.timeline.is_some() { usize::MAX } else { 0 };
+    let Outputs { record, timeline, .. } = &job.outputs;
+    let keep = if record.is_some() || timeline.is_some() { usize::MAX } else { 0 };
     let run = simulated::run_keeping(plan.seed, keep, move || world::live(plan, telling));
     panic::set_hook(usual);
     let mut report = run.outcome.unwrap_or_else(|_| after_panic(job));
@@ -148,17 +149,14 @@ fn after_panic(job: &Job) -> Report {
         oracle: Some(failure.oracle.clone()),
         ..Summary::default()
     };
-    let (checkpoints, coverage) = (Vec::new(), Coverage::default());
-    Report { summary, failure: Some(failure), checkpoints, asked, coverage }
+    Report { summary, failure: Some(failure), asked, coverage: Coverage::default() }
 }
 
 fn tell(job: &Job, ended: Ended) {
     let Ended { report, summary, events, names } = ended;
     let coverage = &report.coverage;
     if let Some(path) = &job.outputs.record {
-        let events = events.iter().map(ToString::to_string);
-        let line = |(now_ms, count, hash): &world::Checkpoint| format!("{now_ms} {count} {hash}");
-        let lines: Vec<String> = report.checkpoints.iter().map(line).chain(events).collect();
+        let lines: Vec<String> = events.iter().map(ToString::to_string).collect();
         write(path, &lines.join("\n"));
     }
     if let Some(path) = &job.outputs.timeline {
@@ -178,7 +176,9 @@ fn tell(job: &Job, ended: Ended) {
             commit: failure.commit.clone(),
             hash: Some(summary.hash.clone()),
             requests: match job.capsule.requests.clone() {
-                None if job.outputs.with_requests => Some(report.asked),
+                None if job.outputs.with_requests && !capsule::is_of_silence(&failure.oracle) => {
+                    Some(report.asked)
+                }
                 requests => requests,
             },
             ..job.capsule.clone()

@@ -29,12 +29,17 @@ fn kinds_have_names_of_their_own() {
 }
 
 /// Goal: whatever the swarm draws is counted, and it draws every kind. Method: the plans of 512 seeds;
-/// what is left of power cuts and half-open connections is counted where power is cut, scrubbing at the
+/// what is left of power cuts, half-open connections and those that hang are counted where power is cut, scrubbing at the
 /// end, repairs where nodes start.
 #[test]
 fn the_swarm_asks_for_every_kind() {
-    let mut asked =
-        BTreeSet::from([Kind::HalfOpen, Kind::ClockOffset, Kind::Scrub, Kind::LogRepair]);
+    let mut asked = BTreeSet::from([
+        Kind::HalfOpen,
+        Kind::ConnectHangs,
+        Kind::ClockOffset,
+        Kind::Scrub,
+        Kind::LogRepair,
+    ]);
     for seed in 0..512 {
         let plan = plan(seed, Scenario::Swarm);
         for planned in &plan.faults {

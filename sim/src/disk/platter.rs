@@ -292,6 +292,11 @@ impl Platter {
         self.pending.retain(|pending| !gone(&pending.change));
     }
 
+    /// The drive writes its cache out, unasked.
+    pub fn settle_all(&mut self) {
+        self.settle(self.pending.numbers().map(ChangeId).collect());
+    }
+
     /// What a flush covered becomes durable, in the order in which it had completed.
     fn settle(&mut self, mut covers: Vec<ChangeId>) {
         // Another flush may have settled one, or failed on it, in the meantime.
@@ -368,7 +373,7 @@ impl Platter {
         }
     }
 
-    /// Whoever asked for this flush is gone: it promises nothing.
+    /// This flush promises nothing: whoever asked for it is gone, or the drive lies.
     pub fn abandon(&mut self, id: ChangeId) {
         let pending = self.pending.remove(id.0).expect("it was begun, and not ended before");
         assert!(matches!(pending.change, Change::Flush { .. }), "only a flush can be abandoned");

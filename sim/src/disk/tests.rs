@@ -255,6 +255,35 @@ fn a_healthy_drive_gives_back_what_it_got() {
     });
 }
 
+/// Goal: what a lying drive has called flushed is lost when it breaks its word, and by nothing else. Method: each end of
+/// a lie, and then a power cut.
+#[test]
+fn a_lie_costs_nothing_until_the_word_is_broken() {
+    let ends: [(fn(&Drive), u8); 4] = [
+        (|drive| assert!(drive.break_word(Tearing::LoseAll)), 0),
+        (Drive::own_up, 6),
+        (|drive| drop(drive.open()), 6),
+        (|_| (), 6),
+    ];
+    run(async move {
+        for (end, left) in ends {
+            let drive = Drive::new(&Random::new(1, "disk"));
+            let mut disk = drive.open();
+            finish(&mut disk, Operation::Create { area: AREA, size: SIZE }).await.result.unwrap();
+            assert!(!drive.begin_to_lie(), "its node has not come up");
+            drive.serve();
+            assert!(drive.begin_to_lie());
+            let commit = Operation::Commit { area: AREA, offset: 0, buffer: filled(6) };
+            finish(&mut disk, commit).await.result.unwrap();
+            assert_eq!(contents(&drive.platter())[0], 6);
+            end(&drive);
+            drive.power_cut(Tearing::LoseAll);
+            assert_eq!((contents(&drive.platter())[0], drive.lies()), (left, false));
+            assert_eq!(drive.was_always_right(), left != 0);
+        }
+    });
+}
+
 /// Goal: a dead node cannot write. Method: its disk takes a write after the power cut, and is dropped.
 #[test]
 fn a_disk_of_an_older_incarnation_is_cut_off() {

@@ -3,6 +3,7 @@
 use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
 
 use super::{Broken, INSTALLS_IN_A_ROW_MAX, Replica, SLOTS_REMEMBERED, Shard, Vote, broken};
+use crate::fault::NodeIndex;
 
 impl Shard {
     pub(super) fn replica(&mut self, id: ReplicaId) -> &mut Replica {
@@ -308,6 +309,43 @@ impl Shard {
             Replica { life, promised, owed, installs, forgetful_in, forgot, ..Replica::new(node) };
         for votes in self.accepted.values_mut() {
             votes.retain(|vote| vote.voter != id);
+        }
+    }
+
+    /// Another node leads; this one has promised no more than that, and vouched for nothing that is open; a majority
+    /// of other disks has all that is chosen, in that leader's ballot; and the voters are who they were at slot `since`,
+    /// or those of old could be a quorum once more.
+    pub(super) fn can_do_without(&self, node: NodeIndex, since: Slot) -> bool {
+        let (Some((&ballot, (leader, _))), Some(chosen)) =
+            (self.leaders.last_key_value(), self.chosen.last())
+        else {
+            return false;
+        };
+        let is_its = |id: &ReplicaId| self.replicas.get(id).is_some_and(|its| its.node == node);
+        let has_promised_more = |its: &Replica| its.node == node && ballot < its.promised;
+        let mut open = self.accepted.since(chosen + 1).flat_map(|(_, votes)| votes);
+        let is_awaited = open.any(|vote| is_its(&vote.voter));
+        let votes = self.accepted.get(chosen).map_or(&[][..], Vec::as_slice);
+        let is_quorum = |voters: &Configuration| {
+            let counts = |vote: &&Vote| {
+                vote.ballot == ballot && voters.contains(vote.voter) && !is_its(&vote.voter)
+            };
+            voters.majority() <= votes.iter().filter(counts).count()
+        };
+        !is_its(leader)
+            && !self.replicas.values().any(has_promised_more)
+            && !is_awaited
+            && self.configurations.range(since.next()..).next().is_none()
+            && self.as_of(Slot(chosen)).is_some_and(is_quorum)
+    }
+
+    /// Nothing that a node has said binds it any more.
+    pub(super) fn release(&mut self, node: NodeIndex) {
+        let lives = self.replicas.iter().filter(|(_, its)| its.node == node && !its.is_wiped);
+        for id in lives.map(|(id, _)| *id).collect::<Vec<_>>() {
+            let replica = self.replica(id);
+            (replica.promised, replica.owed) = Default::default();
+            self.forget(id);
         }
     }
 

@@ -270,3 +270,27 @@ fn voters_change_and_who_has_left_counts_no_more() {
     assert_eq!(other([2, 3, 4]), None);
     assert_eq!(other([1, 2, 3]), Some("one-electorate-per-slot"));
 }
+
+/// Goal: a disk may break its word only when nothing depends on that. Method: one write that all three have, and each
+/// thing that could be missing.
+#[test]
+fn a_node_can_be_done_without_when_the_others_have_all() {
+    let spared = |facts: Vec<(u64, Fact)>| {
+        let mut invariants = Invariants::default();
+        for (replica, fact) in facts {
+            let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
+            invariants.note(replica as usize - 1, &observation).unwrap();
+        }
+        [0, 1, 2].map(|node| invariants.can_do_without(node, &[(1, Slot(1))].into()))
+    };
+    let and = |fact| [one_write(), vec![fact]].concat();
+    assert_eq!(spared(one_write()), [false, true, true], "all but the leader");
+    assert_eq!(spared(and(promises(2))), [false, false, true], "a candidate may count on that");
+    assert_eq!(spared(and((3, accepts(2, 1, 8)))), [false, true, false], "the leader may");
+    let fewer = Configuration::new(vec![ReplicaId(1), ReplicaId(2)]);
+    let moved = (1, Fact::Voters { slot: Slot(2), voters: fewer });
+    assert_eq!(spared(and(moved)), [false; 3], "voters have changed meanwhile");
+    let mut without_third = one_write();
+    without_third.retain(|said| *said != (3, accepts(1, 1, 7)));
+    assert_eq!(spared(without_third), [false, false, true], "the second is half of its quorum");
+}

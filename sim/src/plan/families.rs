@@ -51,6 +51,7 @@ pub(super) enum Family {
     DiskSwaps,
     SlowProcessors,
     Suspensions,
+    LyingFlushes,
 }
 
 const SWARM: &[Family] = &[
@@ -110,6 +111,9 @@ const OF_MACHINES: &[(&str, Family)] = &[
     ("suspensions 769", Family::Suspensions),
 ];
 
+/// The stream that says in which worlds flushes lie: of a name for which they do in no seed that was kept before.
+const LYING_FLUSHES: &str = "lying flushes 443";
+
 /// What a scenario is about. In the swarm each family is in or out, so that none hides another; one seed in
 /// sixteen has none at all.
 fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
@@ -159,6 +163,9 @@ fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
             vec![Family::FullDisks, Family::Kills, Family::PowerCuts, Family::LeaderKills]
         }
         Scenario::Rot => vec![Family::Rots, Family::Kills, Family::LeaderKills, Family::Pauses],
+        Scenario::FlushLies => {
+            vec![Family::LyingFlushes, Family::Kills, Family::LeaderKills, Family::Halves]
+        }
         Scenario::Readmit => vec![Family::Readmissions, Family::Kills, Family::LeaderIsolation],
         Scenario::Machines => vec![
             Family::NewAddresses,
@@ -190,13 +197,17 @@ pub(super) fn families(plan: &Plan, random: &mut Random) -> Vec<Family> {
     let backed_up = is_usual.then_some(Family::Backups);
     let chosen = chosen.into_iter().chain(cut_off).chain(full).chain(readmitted).chain(backed_up);
     let chosen = chosen.chain(OF_MACHINES.iter().filter(|(name, _)| also(name)).map(|(_, of)| *of));
+    let lies = is_windy && Random::new(plan.seed, LYING_FLUSHES).below(8) == 0;
+    let chosen = chosen.chain(lies.then_some(Family::LyingFlushes));
     chosen.filter(|family| is_survivable(plan, *family)).collect()
 }
 
 /// What would need a second node's copy needs a second node.
 fn is_survivable(plan: &Plan, family: Family) -> bool {
-    let needs_copies =
-        matches!(family, Family::Wipes | Family::Rots | Family::DiskErrors | Family::DiskLies);
+    let needs_copies = matches!(
+        family,
+        Family::Wipes | Family::Rots | Family::DiskErrors | Family::DiskLies | Family::LyingFlushes
+    );
     let needs_peers = matches!(
         family,
         Family::Halves
@@ -232,7 +243,7 @@ pub(super) fn schedule(plan: &Plan, family: Family, random: &Random, faults: &mu
     let mut random = random.child(&format!("{family:?}"));
     let count = match family {
         Family::Wipes | Family::KillAll | Family::Readmissions => random.between(1, 2),
-        Family::Series(_) => random.between(1, 3),
+        Family::Series(_) | Family::LyingFlushes => random.between(1, 3),
         // Some seeds are stormy in one way, others just windy.
         _ => match random.below(4) {
             0 => random.between(6, 20),
@@ -398,6 +409,11 @@ fn draw_local(
             let lasts = millis(random, 500, 10_000);
             // Nothing is lost by it, so it need not be the victim.
             Fault::DiskLies { node, flips_ppm, astray_ppm, lasts }
+        }
+        Family::LyingFlushes => {
+            let tearing = *random.pick(&[Tearing::LoseAll, Tearing::Prefix, Tearing::Shuffled]);
+            let (lasts, down) = (millis(random, 5, 2_000), millis(random, 10, 2_000));
+            Fault::FlushLies { node: plan.victim, lasts, tearing, down }
         }
         // The log must want another segment meanwhile.
         Family::FullDisks => Fault::DiskFull { node, lasts: millis(random, 500, 10_000) },

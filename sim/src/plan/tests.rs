@@ -46,6 +46,7 @@ fn only_the_victim_loses_what_it_had_flushed() {
         for planned in &plan.faults {
             if let Fault::Wipe { node, .. }
             | Fault::Rot { node, .. }
+            | Fault::FlushLies { node, .. }
             | Fault::DiskErrors { node, .. } = planned.fault
             {
                 assert_eq!(node, plan.victim, "seed {}", plan.seed);
@@ -214,5 +215,15 @@ fn some_worlds_go_by_names() {
     for line in kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm")) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         assert!(!plan(seed, Scenario::Swarm).knobs.names, "{line}");
+    }
+}
+
+/// Goal: flushes lie in no world that was kept before they could. Method: look at them.
+#[test]
+fn flushes_do_not_lie_to_seeds_kept_before() {
+    let kept = kept_before("flushes that lie");
+    for line in kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm")) {
+        let plan = plan(line.split(' ').next().unwrap().parse().unwrap(), Scenario::Swarm);
+        assert!(plan.faults.iter().all(|planned| planned.fault.family() != "flush-lies"), "{line}");
     }
 }

@@ -12,7 +12,7 @@ use crate::fault::{Cut, Death, Fault, NodeIndex, node_name};
 pub fn can_make(fault: &Fault) -> bool {
     matches!(
         fault,
-        Fault::Kill { death: Death::Process, again: None, .. }
+        Fault::Kill { death: Death::Process, .. }
             | Fault::KillLeader { death: Death::Process, .. }
             | Fault::Pause { .. }
             | Fault::PauseLeader { .. }
@@ -25,6 +25,8 @@ pub fn can_make(fault: &Fault) -> bool {
             | Fault::TransferLeader { .. }
             | Fault::MoveShard { .. }
             | Fault::Drain { .. }
+            | Fault::Readmit { .. }
+            | Fault::SwapDisks { .. }
             | Fault::CutClients
     )
 }
@@ -48,7 +50,12 @@ pub(super) fn start(world: &Rc<Real>) -> Vec<String> {
 async fn strike(world: &Rc<Real>, fault: Fault) {
     world.note(&fault.to_string());
     match fault {
-        Fault::Kill { node, down, .. } => world.machines[node].borrow_mut().kill(down),
+        Fault::Kill { node, down, again, .. } => {
+            world.machines[node].borrow_mut().kill(down);
+            if let Some(after) = again {
+                kill_again(world, node, after).await;
+            }
+        }
         Fault::KillLeader { down, .. } => {
             if let Some(leader) = leader(world).await {
                 world.machines[leader].borrow_mut().kill(down);
@@ -69,12 +76,57 @@ async fn strike(world: &Rc<Real>, fault: Fault) {
         Fault::Wipe { node, down } => {
             let mut machine = world.machines[node].borrow_mut();
             machine.kill(down);
-            if let Err(error) = machine.wipe() {
-                world.fail("machine", error, Vec::new());
-            }
+            tell(world, machine.wipe());
         }
+        Fault::Readmit { node, away } => readmit(world, node, away).await,
+        Fault::SwapDisks { left, right, lasts } => swap_disks(world, [left, right], lasts).await,
         other => strike_links(world, other).await,
     }
+}
+
+/// Waits for the next life to begin, and ends it a little later.
+async fn kill_again(world: &Real, node: NodeIndex, after: Duration) {
+    while !world.machines[node].borrow_mut().is_running() {
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    runtime::sleep(after).await;
+    world.machines[node].borrow_mut().kill(Duration::ZERO);
+}
+
+/// As the manual says; to its end, even if the faults are over meanwhile.
+async fn readmit(world: &Real, node: NodeIndex, away: Duration) {
+    let name = node_name(node);
+    operator::insist(world, &format!("EVENKEEL DRAIN {name}")).await;
+    world.machines[node].borrow_mut().may_refuse = true; // Who was removed ends itself.
+    operator::insist(world, &format!("EVENKEEL REMOVE {name}")).await;
+    world.machines[node].borrow_mut().kill(away);
+    world.machines[node].borrow_mut().may_refuse = false;
+    tell(world, world.machines[node].borrow_mut().wipe());
+    runtime::sleep(away).await;
+    operator::insist(world, &format!("EVENKEEL JOIN {name}")).await;
+    operator::are_whole(world).await;
+    operator::ask(world, "EVENKEEL BALANCE").await;
+}
+
+/// Each must refuse the other's folder: neither may answer meanwhile.
+async fn swap_disks(world: &Real, nodes: [NodeIndex; 2], lasts: Duration) {
+    let swap = |is_wrong| {
+        let [mut left, mut right] = nodes.map(|node| world.machines[node].borrow_mut());
+        for machine in [&mut left, &mut right] {
+            machine.kill(Duration::ZERO);
+            machine.may_refuse = is_wrong;
+        }
+        tell(world, left.swap_folders(&right));
+    };
+    swap(true);
+    runtime::sleep(lasts).await;
+    for node in nodes {
+        if operator::answers(node).await {
+            let claim = format!("{} runs on another one's folder", node_name(node));
+            world.fail("identity", claim, Vec::new());
+        }
+    }
+    swap(false);
 }
 
 async fn leader(world: &Real) -> Option<NodeIndex> {

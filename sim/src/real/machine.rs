@@ -16,6 +16,8 @@ const CLIENT_PORT: u16 = 7_001;
 const PEER_PORT: u16 = 17_001;
 /// Of its log, so many lines explain an end.
 const LAST_WORDS: usize = 12;
+/// A node that has refused to run is started again after so long.
+const REFUSAL_PAUSE_US: u64 = 300_000;
 
 pub(super) struct Machine {
     name: String,
@@ -27,6 +29,8 @@ pub(super) struct Machine {
     told: Option<&'static str>,
     /// It must not be started before this moment.
     down_until_us: u64,
+    /// It has a reason to end with an error.
+    pub(super) may_refuse: bool,
 }
 
 /// Where clients reach a node.
@@ -93,6 +97,7 @@ impl Machine {
             has_lived: false,
             told: None,
             down_until_us: 0,
+            may_refuse: false,
         }
     }
 
@@ -135,8 +140,10 @@ impl Machine {
     pub(super) fn ended_by_itself(&mut self) -> Option<String> {
         let status = self.process.as_mut()?.try_wait().ok()??;
         self.process = None;
+        let pause_us = if self.may_refuse { REFUSAL_PAUSE_US } else { 0 };
+        self.down_until_us = self.down_until_us.max(runtime::clock::monotonic_us() + pause_us);
         let is_fine = match self.told {
-            None => false,
+            None => self.may_refuse && status.code().is_some(),
             Some("TERM") => status.success(),
             Some(_) => true,
         };
@@ -165,8 +172,21 @@ impl Machine {
 
     /// Loses all that it had on its disk; it is not running.
     pub(super) fn wipe(&mut self) -> Result<(), String> {
-        let folder = self.place.folder.join(&self.name);
+        let folder = self.folder();
         fs::remove_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))
+    }
+
+    /// Each gets the other's; neither is running.
+    pub(super) fn swap_folders(&self, other: &Machine) -> Result<(), String> {
+        let (own, others, aside) = (self.folder(), other.folder(), self.place.folder.join("aside"));
+        let moves = [(&own, &aside), (&others, &own), (&aside, &others)];
+        moves.into_iter().try_for_each(|(from, to)| {
+            fs::rename(from, to).map_err(|error| format!("{}: {error}", from.display()))
+        })
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.place.folder.join(&self.name)
     }
 
     /// May start from now on.

@@ -12,6 +12,8 @@ use crate::fault::NodeIndex;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How often a question is repeated.
 const INTERVAL: Duration = Duration::from_millis(50);
+/// Of what has to be done.
+const ATTEMPT_COUNT_MAX: u32 = 25;
 
 /// Ends when every node answers, every shard has one leader, and nobody is behind.
 pub(super) async fn are_whole(world: &Real) {
@@ -49,14 +51,38 @@ pub(super) async fn leader(world: &Real) -> Option<NodeIndex> {
 
 /// Asks one node after the other, until one has done it.
 pub(super) async fn ask(world: &Real, line: &str) {
+    is_done(world, line).await;
+}
+
+/// The same, again and again; the run fails if it is never done.
+pub(super) async fn insist(world: &Real, line: &str) {
+    for _ in 0..ATTEMPT_COUNT_MAX {
+        if is_done(world, line).await {
+            return;
+        }
+        runtime::sleep(4 * INTERVAL).await;
+    }
+    world.fail("operator", format!("nobody does {line}"), Vec::new());
+}
+
+async fn is_done(world: &Real, line: &str) -> bool {
     for node in 0..world.plan.node_count {
         match converse(node, line).await {
             Some(Reply::Error(error)) => world.note(&format!("{line}: {error}")),
-            Some(_) => return world.note(&format!("{line}: done")),
+            Some(_) => {
+                world.note(&format!("{line}: done"));
+                return true;
+            }
             None => (),
         }
     }
     world.note(&format!("nobody knows what came of {line}"));
+    false
+}
+
+/// Whether a node has come up.
+pub(super) async fn answers(node: NodeIndex) -> bool {
+    info(node).await.is_some()
 }
 
 async fn converse(node: NodeIndex, line: &str) -> Option<Reply> {

@@ -7,7 +7,7 @@ use evenkeel_node::observe::{Fact, Observation};
 use evenkeel_runtime::simulated::record::{Brief, record, record_brief};
 use evenkeel_runtime::simulated::{self, NodeId};
 
-use super::{deadlines, host_name, hosts, world};
+use super::{deadlines, host_name, hosts, lies, world};
 use crate::coverage::Kind;
 
 /// Every fact goes into the record of the run and past the invariants.
@@ -36,6 +36,9 @@ pub(super) fn observe(observation: Observation) {
         world.reach(&[Kind::LogRepair]);
         world.feel(Kind::LogRepair, 1);
         host.is_damaged.set(true); // It says so again at every start, until it has.
+    }
+    if let Fact::Shunned(life) = observation.fact {
+        lies::judge_refusal(&world, node, life);
     }
     if observation.fact == Fact::EndUnwritten {
         deadlines::excuse(&world);

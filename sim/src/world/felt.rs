@@ -51,6 +51,7 @@ pub(super) fn sum_up(world: &World) {
         (Kind::ShortRead, tally.short_reads),
         (Kind::Bandwidth, tally.queued),
         (Kind::HalfOpen, tally.half_open),
+        (Kind::ConnectHangs, tally.unanswered),
     ] {
         world.feel(kind, count);
     }

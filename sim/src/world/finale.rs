@@ -10,7 +10,8 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use super::{
-    Host, World, flushes, injector, machines, operator, ranges, readmission, replicas, scrub, world,
+    Host, World, flushes, injector, lies, machines, operator, ranges, readmission, replicas, scrub,
+    world,
 };
 use crate::workload::KEY_COUNT;
 use crate::{clients, reader};
@@ -20,7 +21,7 @@ pub(super) const SERVES_WITHIN: Duration = Duration::from_secs(30);
 /// And all replicas have applied the same within this.
 pub(super) const CONVERGES_WITHIN: Duration = Duration::from_secs(30);
 /// Links are whole within this, whatever the heartbeat: a silence, and a dial of two addresses that are none any more.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(4);
+pub(super) const CONNECTS_WITHIN: Duration = Duration::from_secs(4);
 /// Everything that clients who have gone had asked for is over within this; snapshots that nobody
 /// fetches are held for 30 seconds, by the nodes' clocks.
 const NOTICES_WITHIN: Duration = Duration::from_secs(40);
@@ -34,6 +35,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     injector::heal(world);
     keep_promises(world);
     let answered = world.ledger.borrow().answered();
+    lies::finish(world).await;
     if !is_done_within(SERVES_WITHIN, readmission::finish(world)).await {
         let claim = format!(
             "{} is not in the healed cluster after {SERVES_WITHIN:?}",

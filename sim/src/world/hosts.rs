@@ -19,12 +19,12 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::record::{Brief, record_brief};
 use evenkeel_runtime::simulated::{self, clocks, network};
 
-use super::{CLIENT_PORT, PEER_PORT, World, address, cache, weather, world};
+use super::{CLIENT_PORT, PEER_PORT, World, address, cache, injector, weather, world};
 use crate::coverage::Kind;
 use crate::disk::Weather;
 use crate::disk::platter::Tearing;
 use crate::fault::series::Series;
-use crate::fault::{Fault, LinkWeather, NodeIndex, node_name};
+use crate::fault::{Death, Fault, LinkWeather, NodeIndex, node_name};
 use crate::plan::{Knobs, Planned};
 use crate::random::Random;
 
@@ -262,7 +262,8 @@ fn refuse(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
             | NodeError::Foreign { .. }
     );
     // Its operator would do as the message says: empty the folder, let it join as a new node.
-    let was_never_born = host.starts_on_this_disk.get() == 0;
+    let has_lost_birth = host.has_lied.get() && text.contains("was abandoned");
+    let was_never_born = host.starts_on_this_disk.get() == 0 || has_lost_birth;
     if was_never_born || (is_damage && host.is_damaged.get()) {
         replace_disk(world, index);
     } else if is_damage {
@@ -288,17 +289,28 @@ pub(super) fn replace_disk(world: &World, index: NodeIndex) {
     host.is_damaged.set(false);
     host.starts_on_this_disk.set(0);
     host.is_outcast.set(false);
+    host.has_lied.set(false);
+    host.emptied_at_ns.set(None);
     world.configure(index);
     world.invariants.borrow_mut().wiped(index);
     world.note(&format!("{} gets a new, empty disk", node_name(index)));
 }
 
-/// Starts whatever is down and not meant to be.
+/// As an operator does whom a node's log tells to: it is stopped, and started on an empty folder.
+pub(super) fn take_disk(world: &World, index: NodeIndex) {
+    injector::kill(world, index, Death::Power(Tearing::LoseAll), Duration::from_millis(100));
+    replace_disk(world, index);
+}
+
+/// Starts whatever is down and not meant to be; whom others refuse, on an empty disk.
 async fn keep(world: Rc<World>) {
     loop {
         simulated::sleep_true(KEEPER_INTERVAL).await;
         for (index, host) in world.hosts.iter().enumerate() {
             let id = world.id(index);
+            if host.emptied_at_ns.get().is_some_and(|at_ns| at_ns <= simulated::now_ns()) {
+                take_disk(&world, index);
+            }
             if !simulated::is_running(id) && host.down_until_ns.get() <= simulated::now_ns() {
                 // Should it fail at once, it is not started again at once.
                 hold(&world, index, RESTART_AFTER);

@@ -8,7 +8,7 @@ use evenkeel_runtime::simulated::{self, Kill, NodeId, clocks, network};
 
 use super::hosts::{hold, link, replace_disk};
 use super::weather::{self, DiskEpisode, LinkEpisode};
-use super::{World, backup, felt, machines, operator, readmission, series};
+use super::{World, backup, felt, lies, machines, operator, readmission, series};
 use crate::coverage::Kind;
 use crate::disk::Weather;
 use crate::disk::platter::{self, Tearing};
@@ -184,6 +184,9 @@ async fn strike_disk(world: &Rc<World>, fault: Fault) {
             })
             .await;
         }
+        Fault::FlushLies { node, lasts, tearing, down } => {
+            lies::strike(world, node, lasts, tearing, down).await;
+        }
         Fault::DiskFull { node, lasts } => {
             with_disk(world, node, lasts, |weather| weather.size_max = 0).await;
         }
@@ -204,7 +207,7 @@ async fn strike_disk(world: &Rc<World>, fault: Fault) {
 /// Tells whether there was a life to end.
 pub(super) fn kill(world: &World, node: NodeIndex, death: Death, down: Duration) -> bool {
     let lived = simulated::is_running(world.id(node));
-    world.reach(&[Kind::HalfOpen]);
+    world.reach(&[Kind::HalfOpen, Kind::ConnectHangs]);
     let how = match death {
         Death::Process => Kill::Process,
         Death::Power(tearing) => {

@@ -57,6 +57,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/state-is-never-enough", "written-meanwhile"),
     ("node/state-never-sent", "written-meanwhile"),
     ("node/strangers-folder-opened", "swapped-disks"),
+    ("node/tail-kept-for-ever", "read-while-replaced"),
     ("node/time-stands-still", "clocks-set-right"),
     ("node/unapplied-not-reserved", "hung-followers"),
     ("node/unsure-place-counts", "renewals"),

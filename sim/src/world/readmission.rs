@@ -9,11 +9,10 @@ use std::time::Duration;
 use evenkeel_node::node::Node;
 use evenkeel_runtime::simulated;
 
-use super::hosts::replace_disk;
+use super::hosts::take_disk;
 use super::{World, host_name, injector, operator};
 use crate::coverage::Kind;
-use crate::disk::platter::Tearing;
-use crate::fault::{Death, Fault, NodeIndex};
+use crate::fault::{Fault, NodeIndex};
 
 /// How often the operator tries to remove a node that still votes, and how long he waits in between.
 const REMOVAL_ATTEMPTS: u32 = 20;
@@ -69,11 +68,6 @@ pub(super) async fn finish(world: &Rc<World>) {
         simulated::sleep_true(PAUSE).await;
     }
     world.note("everybody is in the cluster");
-}
-
-fn take_disk(world: &World, node: NodeIndex) {
-    injector::kill(world, node, Death::Power(Tearing::LoseAll), Duration::from_millis(100));
-    replace_disk(world, node);
 }
 
 /// Whether the newest map has the node that runs there.

@@ -1,20 +1,25 @@
-//! What is looked at in regular moments: whether nodes keep within their memory, whether their maps only get
+//! What is looked at in regular moments: whether nodes keep within their memory and queues, whether their maps only get
 //! newer, whether anybody is answered while nothing is wrong, and who lags while clients write.
 //!
 //! **Invariant.** Looking changes nothing.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Micros, Slot};
 use evenkeel_engine::store::BASE_BYTES;
 use evenkeel_node::api::KEYSPACE_NAMES;
-use evenkeel_node::observe::Memory;
+use evenkeel_node::observe::{Memory, Queue};
 use evenkeel_runtime::simulated::{self, clocks};
 
 use super::{World, host_name};
 use crate::fault::NodeIndex;
 
+/// Between two looks.
+const INTERVAL: Duration = Duration::from_millis(10);
+/// Queues have one look in so many: one that has no bound stays long.
+const LOOKS_PER_QUEUES: u64 = 16;
 /// Who has applied what was chosen so long ago is up to date: word of it comes with the next heartbeat.
 const LATELY: Duration = Duration::from_millis(250);
 /// While all nodes are up and nothing befalls them, somebody is answered within this and a client's patience: by
@@ -43,9 +48,19 @@ pub(super) struct Watch {
     pub(super) clock_alarms: u64,
 }
 
+/// Runs for as long as the world.
+pub(super) async fn keep(world: Rc<World>) {
+    for look in 1.. {
+        simulated::sleep_true(INTERVAL).await;
+        world.watch();
+        if look % LOOKS_PER_QUEUES == 0 {
+            world.watch_queues();
+        }
+    }
+}
+
 impl World {
-    /// Takes a look.
-    pub(super) fn watch(&self) {
+    fn watch(&self) {
         self.watch_memory();
         self.watch_epochs();
         self.watch_clock_alarms();
@@ -67,6 +82,19 @@ impl World {
                         host_name(index)
                     );
                     self.fail("bounds", claim, Vec::new());
+                }
+            }
+        }
+    }
+
+    fn watch_queues(&self) {
+        for (index, host) in self.hosts.iter().enumerate() {
+            let Some(node) = host.node.borrow().upgrade() else { continue };
+            for Queue { what, length, max } in node.queues() {
+                if max < length {
+                    let claim =
+                        format!("{} has {length} {what}; {max} are allowed", host_name(index));
+                    self.fail("queues", claim, Vec::new());
                 }
             }
         }

@@ -149,7 +149,6 @@ fn an_earlier_copy_of_a_folder_is_refused() {
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     with_third(&|| {
         wait_until("it is back", is_connected);
-        // It tells once a second how far it is.
         for _ in 0..25 {
             assert!(matches!(cluster.connect(1).ask("INCR count"), Answer::Integer(_)));
             std::thread::sleep(Duration::from_millis(100));

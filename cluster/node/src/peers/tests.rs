@@ -110,3 +110,17 @@ fn only_the_copy_is_shunned() {
         "a copy of a whole machine is as old as the original, which is gone"
     );
 }
+
+/// Goal: no vouch leaves without word of how far the log is durable, however soon after the last one.
+#[test]
+fn every_batch_says_how_long_the_log_is() {
+    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let (peers, link) = (Peers::new(me, &[]), Link::new("other".to_owned(), None));
+    for durable in [7, 8] {
+        peers.durable.set(durable);
+        let mut bytes = BytesMut::new();
+        close_batch(&peers, &link, &mut vec![Envelope::default()], &mut bytes);
+        let frame = peer::decode(&mut bytes).unwrap();
+        assert!(matches!(frame, Some(Frame::Consensus(batch)) if batch.durable == durable));
+    }
+}

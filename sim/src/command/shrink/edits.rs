@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evenkeel_sim::capsule::{Asked, Capsule, is_beyond};
+use evenkeel_sim::capsule::{Asked, Capsule, is_beyond, is_of_silence};
 use evenkeel_sim::deed::Role;
 use evenkeel_sim::plan::{Knobs, Plan};
 use evenkeel_sim::written::Promises;
@@ -74,7 +74,7 @@ pub(super) fn shorter_pipelines(capsule: &Capsule) -> impl Iterator<Item = Capsu
 /// Clients that ask for little are not answered for long, and nobody is to blame. Where that is the failure they go
 /// on asking as they like; elsewhere no answers are promised any more.
 pub(super) fn with_fair_promises(mut capsule: Capsule) -> Capsule {
-    if matches!(capsule.oracle.as_deref(), Some("promises" | "silence" | "work")) {
+    if capsule.oracle.as_deref().is_some_and(is_of_silence) {
         capsule.requests = None;
     } else if let Some(written) = &mut capsule.plan.written {
         let unled_max =

@@ -79,15 +79,28 @@ fn first_difference(simulator: &Simulator, run: &Run) -> Result<String, Error> {
     let (_, plain) = record("plain", &[])?;
     let (_, loud) = record("loud", LOUD)?;
     let text = |path: &PathBuf| fs::read_to_string(path).unwrap_or_default();
-    let (one, other) = (text(&plain), text(&loud));
-    let differs = (1..).zip(one.lines().zip(other.lines())).find(|(_, (one, other))| one != other);
-    Ok(match differs {
-        Some((line, (one, other))) => {
-            format!("event {line}:\n    {one}\n    {other}\n  whole: {plain:?} and {loud:?}")
-        }
-        None if one.lines().count() != other.lines().count() => {
-            format!("one record is the beginning of the other: {plain:?} and {loud:?}")
-        }
+    Ok(match compare(&text(&plain), &text(&loud)) {
+        Some(difference) => format!("{difference}\n  whole: {plain:?} and {loud:?}"),
         None => "the third and fourth run were the same: it happens now and then only".to_owned(),
     })
+}
+
+/// Where two records part, if they do.
+fn compare(one: &str, other: &str) -> Option<String> {
+    let events = |record| str::lines(record).chain(["(the record ends)"]);
+    let mut pairs = (1..).zip(events(one).zip(events(other)));
+    let (number, (one, other)) = pairs.find(|(_, (one, other))| one != other)?;
+    Some(format!("event {number}:\n    {one}\n    {other}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::compare;
+
+    #[test]
+    fn the_first_event_that_differs_is_shown() {
+        assert_eq!(compare("a\nb", "a\nb"), None);
+        assert_eq!(compare("a\nb\nc", "a\nB\nC").unwrap(), "event 2:\n    b\n    B");
+        assert_eq!(compare("a", "a\nb").unwrap(), "event 2:\n    (the record ends)\n    b");
+    }
 }

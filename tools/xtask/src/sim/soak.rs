@@ -13,7 +13,7 @@ use super::coverage::Coverage;
 use super::rotation::Rotation;
 use super::simulator::{Error, Outcome, Run, Simulator};
 
-/// Capsules of one oracle; a capsule is some kilobytes.
+/// Capsules of one oracle; with its decision log one has up to a few megabytes.
 const CAPSULE_COUNT_MAX: u32 = 20;
 /// How often it says how far it is.
 const REPORT_EVERY: Duration = Duration::from_secs(600);
@@ -86,7 +86,7 @@ pub(super) fn soak(simulator: &Simulator, options: &Options) -> Result<bool, Err
 
 fn one(simulator: &Simulator, run: &Run) -> Result<Outcome, Error> {
     let capsule = simulator.capsule(run).to_string_lossy().into_owned();
-    simulator.run_with(run, &["--capsule".to_owned(), capsule], &[])
+    simulator.run_with(run, &["--requests".to_owned(), "--capsule".to_owned(), capsule], &[])
 }
 
 fn note(tally: &mut Tally, simulator: &Simulator, run: &Run, outcome: Result<Outcome, Error>) {
