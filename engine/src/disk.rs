@@ -10,6 +10,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync; // For `mailbox`, to which a test gives another one.
 use std::task::{Context, Poll};
 
 pub use self::buffer::Buffer;
@@ -23,8 +24,8 @@ use crate::error::EngineError;
 
 mod buffer;
 mod directory;
+mod mailbox;
 pub mod memory;
-mod outbox;
 pub mod pool;
 #[cfg(target_os = "linux")]
 pub mod uring;

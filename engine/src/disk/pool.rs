@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
 
 use super::directory::Directory;
-use super::outbox::Outbox;
+use super::mailbox::Outbox;
 use super::{Area, Buffer, Completion, Disk, Operation, Ticket};
 
 const READER_COUNT: usize = 2;
@@ -29,7 +29,7 @@ struct Queues {
 /// See the module's text.
 pub struct PoolDisk {
     directory: Arc<Directory>,
-    outbox: Arc<Outbox>,
+    outbox: Arc<Outbox<Completion>>,
     /// Gone when the disk is dropped.
     queues: Option<Queues>,
     threads: Vec<JoinHandle<()>>,
@@ -37,7 +37,7 @@ pub struct PoolDisk {
 
 impl PoolDisk {
     pub(super) fn start(directory: Directory) -> io::Result<PoolDisk> {
-        let (directory, outbox) = (Arc::new(directory), Arc::new(Outbox::default()));
+        let (directory, outbox) = (Arc::new(directory), Arc::new(Outbox::new()));
         let mut threads = Vec::new();
         let mut queue = |name: &str, count: usize| -> io::Result<Queue> {
             let (sender, receiver) = channel();
@@ -101,7 +101,11 @@ impl Drop for PoolDisk {
     }
 }
 
-fn work(queue: &Mutex<Receiver<(Ticket, Operation)>>, directory: &Directory, outbox: &Outbox) {
+fn work(
+    queue: &Mutex<Receiver<(Ticket, Operation)>>,
+    directory: &Directory,
+    outbox: &Outbox<Completion>,
+) {
     loop {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok((ticket, operation)) = next else { return };

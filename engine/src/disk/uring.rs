@@ -12,9 +12,8 @@
 
 use std::fs::File;
 use std::io;
-use std::mem;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
 
@@ -22,7 +21,7 @@ use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
 use self::turns::{Class, FLYING_COUNT_MAX, Turns};
 use super::directory::Directory;
-use super::outbox::Outbox;
+use super::mailbox::{Inbox, Outbox};
 use super::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 
 mod turns;
@@ -67,16 +66,10 @@ pub struct UringDisk {
 }
 
 struct Shared {
-    inbox: Mutex<Inbox>,
-    outbox: Outbox,
+    inbox: Inbox<(Ticket, Operation, Class)>,
+    outbox: Outbox<Completion>,
     /// Counts up when the inbox is no longer empty.
     wake: File,
-}
-
-#[derive(Default)]
-struct Inbox {
-    requests: Vec<(Ticket, Operation, Class)>,
-    stop: bool,
 }
 
 impl UringDisk {
@@ -88,8 +81,7 @@ impl UringDisk {
         }
         // SAFETY: the descriptor was made just now and nobody else has it.
         let wake = File::from(unsafe { OwnedFd::from_raw_fd(wake) });
-        let inbox = Mutex::default();
-        let shared = Arc::new(Shared { inbox, outbox: Outbox::default(), wake });
+        let shared = Arc::new(Shared { inbox: Inbox::new(), outbox: Outbox::new(), wake });
         let directory = Arc::new(directory);
         let reactor = Reactor {
             ring,
@@ -121,13 +113,7 @@ impl UringDisk {
             }
             other => other,
         };
-        let mut inbox = self.shared.inbox();
-        inbox.requests.push((ticket, operation, class));
-        let first = inbox.requests.len() == 1;
-        drop(inbox);
-        if first {
-            self.shared.wake();
-        }
+        self.shared.inbox.push((ticket, operation, class), || self.shared.wake());
     }
 
     /// What changes the directory blocks (a new file takes many calls), and none of it is urgent: a
@@ -178,8 +164,7 @@ impl Disk for UringDisk {
 impl Drop for UringDisk {
     /// Waits until the kernel has ended everything, so that the lock on the directory goes last.
     fn drop(&mut self) {
-        self.shared.inbox().stop = true;
-        self.shared.wake();
+        self.shared.inbox.close(|| self.shared.wake());
         for thread in self.reactor.take().into_iter().chain(self.makers.drain(..)) {
             // A panic in there was printed by its thread.
             let _panicked = thread.join();
@@ -188,11 +173,6 @@ impl Drop for UringDisk {
 }
 
 impl Shared {
-    /// A thread that panicked left a list that is whole: it is only ever pushed to and taken.
-    fn inbox(&self) -> MutexGuard<'_, Inbox> {
-        self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn wake(&self) {
         let one = 1_u64.to_le_bytes(); // Any number but zero will do, in any byte order.
         io::Write::write_all(&mut &self.wake, &one).expect("an eventfd takes 2^56 of these");
@@ -308,10 +288,8 @@ impl Reactor {
     }
 
     fn receive(&mut self) {
-        let mut inbox = self.shared.inbox();
-        let requests = mem::take(&mut inbox.requests);
-        self.stop = inbox.stop;
-        drop(inbox);
+        let (requests, is_closed) = self.shared.inbox.take();
+        self.stop = is_closed;
         for (ticket, operation, class) in requests {
             let (area, step, offset, buffer) = match operation {
                 Operation::Read { area, offset, buffer } => {
