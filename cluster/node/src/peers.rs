@@ -236,6 +236,7 @@ impl Peers {
         // Who was removed may still have to vote on that, and be told; unless another has its name.
         let mut by_replica = self.by_replica.take();
         by_replica.retain(|_, link| map.node_named(&link.name).is_none());
+        let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
             if link.addresses.borrow_mut().map(node.peer_address) && !link.connected.get() {
@@ -247,6 +248,15 @@ impl Peers {
         self.mapped.set(map.node(self.me.replica).map(|own| own.peer_address));
         *self.map.borrow_mut() = map.encode().into();
         self.map_epoch.set(map.epoch());
+        // One that never had a vote says nothing that would show its epoch, as long as it has requests to pass on.
+        for replica in removed {
+            self.send(replica, &self.map_reply());
+        }
+    }
+
+    fn map_reply(&self) -> Frame {
+        let (epoch, placement) = (self.map_epoch.get(), self.map.borrow().clone());
+        Frame::MapReply(MapReply { epoch, placement })
     }
 
     pub(crate) fn link(&self, name: &str) -> Option<Rc<Link>> {
@@ -480,8 +490,7 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
     let mut bytes = BytesMut::new();
     let birthmarks = peers.birthmarks.borrow().clone();
     encode(&Frame::Hello(Hello { birthmarks, ..peers.hello(&link.name) }), &mut bytes);
-    let (epoch, placement) = (peers.map_epoch.get(), peers.map.borrow().clone());
-    encode(&Frame::MapReply(MapReply { epoch, placement }), &mut bytes);
+    encode(&peers.map_reply(), &mut bytes);
     let since = link.dialled_us.get();
     loop {
         while !bytes.is_empty() {

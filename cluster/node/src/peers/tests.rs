@@ -14,8 +14,8 @@ fn alone(address: SocketAddr) -> [Member; 1] {
     [Member { name: "me".to_owned(), peer: at.clone(), client: at }]
 }
 
-/// Goal: the vote of a removed node counts until the voters have changed, so it is still sent to; but
-/// not when another has its name.
+/// Goal: the vote of a removed node counts until the voters have changed, so it is still sent to, and told of
+/// its removal; but not when another has its name.
 #[test]
 fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
     let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
@@ -38,6 +38,11 @@ fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
     assert!(is_known(2));
     let epoch = change(MapCommand::Remove { at_epoch: epoch, name: name() });
     assert!(is_known(2), "removed, and still sent to");
+    let mut told = BytesMut::new();
+    peers.link("other").expect("it stays").outbox.borrow_mut().take_turn(&mut told);
+    assert!(
+        matches!(peer::decode(&mut told), Ok(Some(Frame::MapReply(map))) if map.epoch == epoch)
+    );
     let epoch = change(MapCommand::Expect { at_epoch: epoch, name: name() });
     change(admit(epoch, 3));
     assert!(!is_known(2) && is_known(3), "the name is another's");
