@@ -50,3 +50,57 @@ impl Engine {
         reach(self.log.gather.cursor(), more, self.reaches[1].frontier, &self.segments)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::memory::{MemoryDisk, finish};
+    use crate::{Identity, Options, Record, RecordKind};
+
+    const CHUNK_SIZE: u32 = 8_192;
+
+    /// With a record that waits for the disk, or without.
+    fn engine(is_busy: bool) -> Engine {
+        let chunk_size = CHUNK_SIZE as usize;
+        let options = Options { segment_size: 1 << 20, chunk_size, ..Options::default() };
+        let identity = Identity { cluster: 1, node: 1, name: "one".to_owned() };
+        let mut engine =
+            finish(Engine::create(Box::new(MemoryDisk::new()), options, identity)).unwrap();
+        if is_busy {
+            let kind = RecordKind::State;
+            let record =
+                Record { kind, stream: 0, position: 0, stamp: [0, 0], commit: 0, payload: b"" };
+            engine.append(&record).unwrap();
+            engine.mark();
+        }
+        engine
+    }
+
+    /// Goal: no lane writes beyond what the older copy of the superblock says. Method: each segment around that.
+    #[test]
+    fn lanes_end_where_the_older_copy_says() {
+        let mut engine = engine(false);
+        let older = Reach { frontier: 4, segment: 3, offset: 4_096, fresh: 0 };
+        engine.reaches = [older, Reach { frontier: 9, segment: 9, ..older }];
+        let ends = |side| [2, 3, 4, 5].map(|segment| engine.end_max(side, segment));
+        assert_eq!(ends(Side::Log), [u64::MAX, 4_096, 0, 0]);
+        assert_eq!(ends(Side::Aside), [u64::MAX, u64::MAX, u64::MAX, 0]);
+    }
+
+    /// Goal: the reach is renewed, by three chunks, when less than one is left and somebody writes; so an idle log writes
+    /// nothing, and a busy one does not wait. Method: both sides of that.
+    #[test]
+    fn the_reach_is_renewed_a_chunk_ahead() {
+        for is_busy in [false, true] {
+            let mut engine = engine(is_busy);
+            let Cursor { segment, offset, .. } = engine.log.gather.cursor();
+            let near = u32::try_from(offset).unwrap() + CHUNK_SIZE;
+            assert_eq!(engine.next_reach().offset, near + 2 * CHUNK_SIZE);
+            let wants = [near - 1, near].map(|offset| {
+                engine.reaches[0] = Reach { frontier: 9, segment, offset, fresh: 0 };
+                engine.wants_reach()
+            });
+            assert_eq!(wants, [is_busy, false]);
+        }
+    }
+}

@@ -1,5 +1,11 @@
+use std::task::{Context, Waker};
+
 use super::*;
+use crate::disk::Area;
+use crate::disk::memory::{MemoryDisk, finish};
+use crate::limits::SCAN_SIZE;
 use crate::store::{Allowance, Eviction, StoreOptions, Tier};
+use crate::{Checkpoint, Event, Identity, Options};
 
 const SLOTS: Range<u16> = 0..64;
 
@@ -58,4 +64,88 @@ fn what_is_lost_is_found_a_few_keys_at_a_time() {
         next = rest;
     }
     assert_eq!((steps, keys.len()), (vec![4, 4, 2], 10));
+}
+
+/// Three segments of several pieces each, and the beginning of a fourth.
+fn log() -> (MemoryDisk, Engine) {
+    let disk = MemoryDisk::new();
+    let options =
+        Options { segment_size: 3 * SCAN_SIZE as u64, compress: false, ..Options::default() };
+    let identity = Identity { cluster: 1, node: 1, name: "one".to_owned() };
+    let mut engine = finish(Engine::create(Box::new(disk.clone()), options, identity)).unwrap();
+    while commit(&mut engine).segment < 4 {}
+    (disk, engine)
+}
+
+fn commit(engine: &mut Engine) -> Location {
+    let (kind, payload) = (RecordKind::State, &[7; 30_000]);
+    let record = Record { kind, stream: 0, position: 0, stamp: [0, 0], commit: 0, payload };
+    let (_, location) = engine.append(&record).unwrap();
+    settle(engine);
+    location
+}
+
+fn settle(engine: &mut Engine) -> Vec<Event> {
+    let mut events = Vec::new();
+    while engine.poll(&mut Context::from_waker(Waker::noop()), &mut events).is_ready() {}
+    events
+}
+
+/// A restart begins behind all that there is so far.
+fn checkpoint(engine: &mut Engine, victims: Vec<u32>) {
+    let start = engine.mark();
+    commit(engine);
+    engine.commit_checkpoint(Checkpoint { start, upto: engine.durable(), aside_upto: 0, victims });
+    settle(engine);
+}
+
+/// The next segment, read to its end.
+fn next(pass: &mut Pass, engine: &mut Engine) -> Option<Look> {
+    let mut look = pass.next(engine, &store())?;
+    while let Some(offset) = look.next() {
+        engine.scan(look.segment(), offset);
+        let Some(Event::Scanned { piece, .. }) = settle(engine).pop() else { panic!("no piece") };
+        look.take(&piece, &store(), |_| SLOTS, |_| 0);
+    }
+    Some(look)
+}
+
+/// The segments that are broken, those before which something is missing, and whether something is at the end.
+fn findings(engine: &mut Engine) -> (Vec<u32>, Vec<u32>, bool) {
+    let (mut pass, mut broken, mut gaps) = (Pass::begin(engine, &store()), Vec::new(), Vec::new());
+    while let Some(look) = next(&mut pass, engine) {
+        broken.extend(look.is_broken(engine).then_some(look.segment()));
+        gaps.extend(pass.took(engine, &look).then_some(look.segment()));
+    }
+    (broken, gaps, pass.is_short(engine))
+}
+
+/// Goal: whatever a restart would miss is found, and nothing else. Method: a sound log; one with a bit turned over in a
+/// later piece; one that lacks a segment; one that lacks its end.
+#[test]
+fn a_pass_finds_what_a_restart_would_miss() {
+    let after = |segment, offset, bytes: &[u8]| {
+        let (disk, mut engine) = log();
+        disk.overwrite(Area::Segment(segment), offset, bytes);
+        findings(&mut engine)
+    };
+    assert_eq!(after(1, 0, &[]), (vec![], vec![], false));
+    assert_eq!(after(2, 2 * SCAN_SIZE + 9_000, &[8]), (vec![2], vec![], false));
+    assert_eq!(after(2, 0, &vec![0; 3 * SCAN_SIZE]), (vec![], vec![3], false));
+    assert_eq!(after(4, 0, &vec![0; SCAN_SIZE]), (vec![4], vec![], true));
+}
+
+/// Goal: a restart misses nothing that a checkpoint has passed, and what was given up is not read. Method: one in the
+/// middle of a pass through a damaged log.
+#[test]
+fn what_a_checkpoint_has_passed_is_not_missed() {
+    let (disk, mut engine) = log();
+    disk.overwrite(Area::Segment(2), 9_000, &[8]);
+    let mut pass = Pass::begin(&engine, &store());
+    let sizes = [1, 2, 3, 4].map(|segment| engine.durable_end(segment));
+    assert_eq!(pass.bytes_left(&engine), sizes.iter().sum::<u64>());
+    checkpoint(&mut engine, vec![1]);
+    let [second, third] = [(); 2].map(|()| next(&mut pass, &mut engine).unwrap());
+    assert_eq!((second.segment(), second.damaged(), third.damaged()), (2, 1, 0));
+    assert!(!second.is_broken(&engine) && !pass.took(&engine, &third) && !pass.is_short(&engine));
 }
