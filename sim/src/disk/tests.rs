@@ -259,7 +259,8 @@ fn a_healthy_drive_gives_back_what_it_got() {
 /// a lie, and then a power cut.
 #[test]
 fn a_lie_costs_nothing_until_the_word_is_broken() {
-    let ends: [(fn(&Drive), u8); 4] = [
+    type End = fn(&Drive);
+    let ends: [(End, u8); 4] = [
         (|drive| assert!(drive.break_word(Tearing::LoseAll)), 0),
         (Drive::own_up, 6),
         (|drive| drop(drive.open()), 6),
