@@ -36,7 +36,7 @@ pub enum Mode {
     Cache,
 }
 
-/// For command lines.
+/// For command lines; names of the same one stand together.
 pub const ORIGINS: &[(&str, Origin)] = &[
     ("crash", Origin::Crash),
     ("network", Origin::Network),
@@ -161,11 +161,13 @@ mod tests {
     /// origin; together they must make the whole.
     #[test]
     fn faults_stay_as_they_were() {
-        let mut counts = vec![0; ORIGINS.len()];
+        let mut origins: Vec<Origin> = ORIGINS.iter().map(|(_, origin)| *origin).collect();
+        origins.dedup();
+        let mut counts = vec![0; origins.len()];
         for seed in 1..=100 {
             let whole = plan(seed, Scenario::Swarm);
             let mut parts = Vec::new();
-            for (count, (_, origin)) in counts.iter_mut().zip(ORIGINS) {
+            for (count, origin) in counts.iter_mut().zip(&origins) {
                 let mut narrowed = whole.clone();
                 Focus { faults: Some(vec![*origin]), mode: None }.narrow(&mut narrowed);
                 *count += narrowed.faults.len();
