@@ -310,7 +310,7 @@ fn seconds(text: &str) -> Option<Value> {
 }
 
 /// Whether an oracle says that clients were not answered. That shows only with clients that go on asking as they like:
-/// such a failure has no decision log.
+/// such a failure does not replay by its decision log.
 pub fn is_of_silence(oracle: &str) -> bool {
     matches!(oracle, "promises" | "silence" | "work")
 }

@@ -22,7 +22,7 @@ mod shrink;
 const USAGE: &str = "\
 evenkeel-sim run SEED [--scenario NAME] [--mode MODE] [--faults ORIGIN,..] [--planted BUG]
                       [--story] [--log] [--without N,N..] [--until MS] [--record FILE]
-                      [--timeline FILE] [--capsule FILE [--requests]] [--sites] [--brief]
+                      [--timeline FILE] [--capsule FILE [--requests|--for-replay]] [--sites] [--brief]
 evenkeel-sim replay FILE [--story] [--log] [--record FILE] [--timeline FILE] [--brief] [--healthy]
 evenkeel-sim shrink SEED|FILE [--scenario NAME] [--planted BUG] [--seconds S] [--jobs N] [--enough]
                     --out FILE
@@ -240,6 +240,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--brief" => options.briefly = true,
             "--sites" => options.outputs.with_sites = true,
             "--requests" => options.outputs.with_requests = true,
+            "--for-replay" => options.outputs.is_for_replay = true,
             "--record" => options.outputs.record = Some(value()?.clone()),
             "--timeline" => options.outputs.timeline = Some(value()?.clone()),
             "--capsule" => options.outputs.capsule = Some(value()?.clone()),

@@ -26,6 +26,8 @@ pub(super) struct Outputs {
     pub(super) capsule: Option<String>,
     /// The decision log goes into the capsule.
     pub(super) with_requests: bool,
+    /// The same, unless the failure would not replay by it.
+    pub(super) is_for_replay: bool,
     /// The sites of planted bugs that were passed are listed.
     pub(super) with_sites: bool,
 }
@@ -176,7 +178,8 @@ fn tell(job: &Job, ended: Ended) {
             commit: failure.commit.clone(),
             hash: Some(summary.hash.clone()),
             requests: match job.capsule.requests.clone() {
-                None if job.outputs.with_requests && !capsule::is_of_silence(&failure.oracle) => {
+                None if job.outputs.with_requests => Some(report.asked),
+                None if job.outputs.is_for_replay && !capsule::is_of_silence(&failure.oracle) => {
                     Some(report.asked)
                 }
                 requests => requests,

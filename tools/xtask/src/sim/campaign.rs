@@ -43,7 +43,7 @@ impl<'a> Campaign<'a> {
             return Vec::new();
         }
         let path = simulator.capsule(run);
-        vec!["--requests".to_owned(), "--capsule".to_owned(), path.to_string_lossy().into_owned()]
+        vec!["--for-replay".to_owned(), "--capsule".to_owned(), path.to_string_lossy().into_owned()]
     }
 
     /// Runs it; `tell` hears of every seed as it ends.

@@ -86,7 +86,7 @@ pub(super) fn soak(simulator: &Simulator, options: &Options) -> Result<bool, Err
 
 fn one(simulator: &Simulator, run: &Run) -> Result<Outcome, Error> {
     let capsule = simulator.capsule(run).to_string_lossy().into_owned();
-    simulator.run_with(run, &["--requests".to_owned(), "--capsule".to_owned(), capsule], &[])
+    simulator.run_with(run, &["--for-replay".to_owned(), "--capsule".to_owned(), capsule], &[])
 }
 
 fn note(tally: &mut Tally, simulator: &Simulator, run: &Run, outcome: Result<Outcome, Error>) {
