@@ -166,7 +166,7 @@ impl Node {
         self.engine.borrow().durable().0
     }
 
-    /// All that grows while a peer, a disk or a client is slower than another.
+    /// What grows while a peer or the disk is slow; not answers that wait for a peer, nor requests that are held back.
     pub fn queues(&self) -> Vec<Queue> {
         let queue = |what, length: usize, max: usize| Queue {
             what,
