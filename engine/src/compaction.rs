@@ -144,6 +144,18 @@ impl Situation {
         0
     }
 
+    /// What moves should leave of the room, in bytes, if stale pages are worth writing anew; the largest bucket has
+    /// `bucket_bytes`. Moves that take all of it cycle after cycle leave deltas to fill the log.
+    fn kept_for_bases(&self, bucket_bytes: u64) -> Option<u64> {
+        let segment = self.segment_size;
+        (segment <= 2 * self.stale).then(|| {
+            // Clients go on while values are moved, and bases get only what deletes leave: see `allowance`.
+            let puts = self.room.saturating_sub(self.segments(ROOM_PUT_SEGMENTS));
+            let bases = room::taken_by_pages(bucket_bytes.max(segment / 2), segment);
+            puts + self.segments(ROOM_DELETE_SEGMENTS) + bases
+        })
+    }
+
     /// Whether a checkpoint is worth it by itself.
     fn wants_checkpoint(&self) -> bool {
         // Of what is kept for saying what has changed, some is left over once it is said.
@@ -191,6 +203,20 @@ fn choose(candidates: &[Candidate], wanted: u64, moves_max: u64) -> Vec<u32> {
         victims.push(candidate.segment);
     }
     victims
+}
+
+/// Keeps the first `victims`, as far as they take `moves_max` bytes together; one in any case, so that the cycle gains
+/// something.
+fn shorten(victims: &mut Vec<u32>, candidates: &[Candidate], moves_max: u64) {
+    let mut moved = 0;
+    let fitting = victims.iter().take_while(|victim| {
+        // They are in order of their numbers.
+        let index = candidates.partition_point(|candidate| candidate.segment < **victim);
+        moved += candidates[index].taken();
+        moved <= moves_max
+    });
+    let count = fitting.count().max(1);
+    victims.truncate(count);
 }
 
 /// What the planner has to know, read off an engine and its store. What is `spoiled` gives nothing back;
@@ -248,11 +274,17 @@ impl Planner {
         if may_exceed && let Some(plan) = renewal(&situation, store, owed) {
             return Some(plan);
         }
-        let victims = match situation.wanted(self.learn(&situation)) {
+        let mut victims = match situation.wanted(self.learn(&situation)) {
             0 => Vec::new(),
             // What the checkpoint appends again takes as much as it leaves behind: emptying that alone is in vain.
             wanted => victims(engine, store, spoiled, owed, wanted + 2 * owed),
         };
+        if let Some(kept) = situation.kept_for_bases(store.bucket_bytes_max())
+            && store.live_total().has_small_index()
+        {
+            let moves_max = Room::of(engine, store, owed).to_move.saturating_sub(kept);
+            shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
+        }
         if !victims.is_empty() || situation.wants_checkpoint() {
             self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());
             return Some(Plan { victims, is_short, grant: 0 });

@@ -38,6 +38,29 @@ fn no_more_is_moved_than_there_is_room_for() {
 }
 
 #[test]
+fn room_is_kept_for_bases_once_half_a_segment_is_stale() {
+    let kept = |stale, room, bucket_bytes| {
+        Situation { stale, ..situation(30_000, 25_000, room) }.kept_for_bases(bucket_bytes)
+    };
+    assert_eq!(kept(499, 4_000, 100), None);
+    // In segments so small, pages take nine quarters of their bytes.
+    assert_eq!(kept(500, 4_000, 100), Some(3_000 + 1_124));
+    assert_eq!(kept(500, 2_000, 800), Some(3_000 + 1_800), "a large bucket");
+    assert_eq!(kept(500, 4_700, 800), Some(700 + 3_000 + 1_800), "what clients may still put");
+}
+
+#[test]
+fn a_cycle_that_leaves_room_for_bases_still_has_its_best_victim() {
+    let candidates = [candidate(1, 600, 9), candidate(2, 700, 8), candidate(4, 200, 1)];
+    let within = |moves_max| {
+        let mut victims = vec![4, 1, 2];
+        shorten(&mut victims, &candidates, moves_max);
+        victims
+    };
+    assert_eq!([1_500, 1_499, 799, 0].map(within), [vec![4, 1, 2], vec![4, 1], vec![4], vec![4]]);
+}
+
+#[test]
 fn full_segments_are_left_alone() {
     assert_eq!(
         choose(&[candidate(1, 951, 1000), candidate(2, 1200, 1000)], 5000, 5000),

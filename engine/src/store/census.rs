@@ -471,6 +471,12 @@ impl Census {
 }
 
 impl Live {
+    /// Whether pages are a small part of it. Where they are not, what is done about them to save writes would make a full
+    /// log exceed its limit by more than it may.
+    pub(crate) fn has_small_index(&self) -> bool {
+        8 * self.index_bytes <= self.bytes
+    }
+
     fn of(header: &Header) -> Live {
         Live { bytes: weight(header), index_bytes: entry_size(header.key_size as usize) }
     }

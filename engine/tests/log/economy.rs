@@ -4,7 +4,6 @@ use crate::model::Random;
 use crate::model::upkeep::{SLOT_COUNT, Upkeep};
 
 const VALUE_SIZE: usize = 1024;
-const SEGMENT_SIZE: u64 = 512 * 1024;
 /// Writes that share a flush, as they do on a node that has something to do.
 const GROUP_SIZE: u64 = 61;
 
@@ -33,50 +32,48 @@ impl Zipf {
     }
 }
 
-/// Puts values of 1 KiB into a log until it is 80 % full, overwrites them once and a half as often, and counts
-/// every byte that the engine writes into segments meanwhile: headers, padding, what is moved, and checkpoints.
-/// Returns that for each byte put.
-fn write_amplification(key_count: usize) -> f64 {
+/// Puts values of 1 KiB into a log until it is 80 % full. Then, round after round, overwrites them once and a half as
+/// often, and counts every byte that the engine writes into segments meanwhile: headers, padding, what is moved, and
+/// checkpoints. Returns that for each byte put, in the last round: the first one lives off the room that was empty.
+fn write_amplification(key_count: usize, segment_size: u64, round_count: u32) -> f64 {
     let live = key_count as u64 * (VALUE_SIZE as u64 + 32);
-    let log_size_max = (live * 10 / 8).next_multiple_of(SEGMENT_SIZE);
-    let mut keys = Upkeep::new(SEGMENT_SIZE, log_size_max, false, scattered_slot);
-    let put = |keys: &mut Upkeep, key: u32| {
-        assert!(keys.put(&key.to_le_bytes(), VALUE_SIZE), "there is room: {}", keys.state());
-    };
-    for key in 0..key_count as u32 {
-        put(&mut keys, key);
-        if (u64::from(key) + 1).is_multiple_of(GROUP_SIZE) {
-            keys.rest();
-        }
-    }
+    let log_size_max = (live * 10 / 8).next_multiple_of(segment_size);
+    let mut keys = Upkeep::new(segment_size, log_size_max, false, scattered_slot);
+    put_all(&mut keys, 0..key_count as u32);
     let zipf = Zipf::new(key_count, 0.99);
     let mut random = Random::new(1);
     let mut scattered: Vec<u32> = (0..key_count as u32).collect();
     for index in (1..key_count).rev() {
         scattered.swap(index, random.below(index as u64 + 1) as usize);
     }
-    let before = keys.engine.status();
-    (keys.written, keys.pages, keys.moved) = (0, 0, 0);
-    for count in 0..key_count as u64 * 3 / 2 {
-        put(&mut keys, scattered[zipf.draw(&mut random) as usize]);
-        if (count + 1).is_multiple_of(GROUP_SIZE) {
+    println!("{key_count} keys in {} segments", log_size_max / segment_size);
+    let mut amplification = 0.0;
+    for round in 1..=round_count {
+        let before = keys.engine.status();
+        (keys.written, keys.pages, keys.moved) = (0, 0, 0);
+        let drawn = (0..key_count * 3 / 2).map(|_| scattered[zipf.draw(&mut random) as usize]);
+        put_all(&mut keys, drawn);
+        let after = keys.engine.status();
+        let log = after.chunk_bytes - before.chunk_bytes;
+        let all = log + after.aside_bytes - before.aside_bytes;
+        let [log, moved, pages, all] =
+            [log, keys.moved, keys.pages, all].map(|bytes| bytes as f64 / keys.written as f64);
+        println!(
+            "  round {round}: log {log:.3}, moved {moved:.3}, pages {pages:.3} in {} checkpoints: {all:.3}",
+            after.checkpoints - before.checkpoints,
+        );
+        amplification = all;
+    }
+    amplification
+}
+
+fn put_all(keys: &mut Upkeep, numbers: impl Iterator<Item = u32>) {
+    for (count, key) in (1_u64..).zip(numbers) {
+        assert!(keys.put(&key.to_le_bytes(), VALUE_SIZE), "there is room: {}", keys.state());
+        if count.is_multiple_of(GROUP_SIZE) {
             keys.rest();
         }
     }
-    let after = keys.engine.status();
-    let log = after.chunk_bytes - before.chunk_bytes;
-    let aside = after.aside_bytes - before.aside_bytes;
-    let amplification = (log + aside) as f64 / keys.written as f64;
-    println!(
-        "{} segments: written {} log {log} aside {aside} (moved {}, pages {}), {} checkpoints: \
-         {amplification:.3}",
-        log_size_max / SEGMENT_SIZE,
-        keys.written,
-        keys.moved,
-        keys.pages,
-        after.checkpoints - before.checkpoints,
-    );
-    amplification
 }
 
 /// Groups of keys that are written about equally often: how many, and what part of all writes goes to each.
@@ -144,10 +141,17 @@ fn a_write_amplification_of_one_and_a_half_is_out_of_reach() {
 #[test]
 #[ignore = "takes a minute or more; run it to measure"]
 fn write_amplification_in_a_log_that_is_80_percent_full_is_known() {
-    for (key_count, known) in [(40_000, 4.0), (80_000, 3.1)] {
-        let amplification = write_amplification(key_count);
-        assert!(amplification <= known, "{key_count} keys: {amplification}");
-    }
+    let logs = [(80_000, 512, 3.4), (80_000, 256, 3.0), (160_000, 256, 2.8)];
+    let found = logs.map(|(key_count, kib, _)| write_amplification(key_count, kib * 1024, 4));
+    assert!(found.iter().zip(logs).all(|(found, (.., known))| *found <= known), "{found:?}");
+}
+
+/// Goal: moves leave room to write the index anew. Method: in a log of so many segments each cycle wants to gain more
+/// than it has room to move for; if it takes all of that, deltas pile up, and each round costs more than the last.
+#[test]
+fn deltas_do_not_fill_a_log_of_many_segments() {
+    let amplification = write_amplification(40_000, 128 * 1024, 2);
+    assert!(amplification <= 4.0, "{amplification}");
 }
 
 /// Goal: what is no room is not taken for garbage for ever. Method: of values of 90 kB two go into a segment, and
