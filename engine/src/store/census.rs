@@ -18,6 +18,8 @@ pub(super) const BUCKET_SLOT_COUNT_MAX: u16 = 64;
 const DELTA_SIZE_MIN: u64 = 1024;
 /// So many of their pages always are, unless the base has more: a restart fetches each by itself.
 const DELTA_COUNT_MAX: usize = 16;
+/// The same while room is short: then checkpoints come for every segment or so that is gained, and their deltas are small.
+const DELTA_COUNT_SHORT_MAX: usize = 64;
 /// What a record that compaction writes adds to key and value, in bytes: its fields, a deadline, a tag.
 pub(super) const COPY_OVERHEAD: usize = 32;
 /// What a page adds to a key, in bytes, mostly less: see `super::pages` for the fields.
@@ -122,11 +124,13 @@ impl Bucket {
         (2 * added).max(1)
     }
 
-    /// What writing it anew would give back, if that is worth it.
-    fn gain(&self, is_short: bool) -> Option<u64> {
+    /// What writing it anew would give back, if that is worth it; `total` is all that the index refers to.
+    fn gain(&self, is_short: bool, total: Live) -> Option<u64> {
         let (base, deltas) = (weigh(&self.base), weigh(&self.deltas));
         let gain = (base + deltas).saturating_sub(self.bytes);
-        let are_many = DELTA_COUNT_MAX.max(self.base.len()) <= self.deltas.len();
+        let is_thrifty = is_short && total.has_small_index();
+        let count_max = if is_thrifty { DELTA_COUNT_SHORT_MAX } else { DELTA_COUNT_MAX };
+        let are_many = count_max.max(self.base.len()) <= self.deltas.len();
         let is_due = base.max(DELTA_SIZE_MIN) < deltas || are_many;
         let gives_some = is_short && self.bytes.max(DELTA_SIZE_MIN) / 4 < gain;
         (is_due || gives_some || self.is_spoiled).then_some(gain)
@@ -224,7 +228,7 @@ impl Census {
     pub(super) fn stale_pages(&self, room: u64) -> Stale {
         let mut stale = Stale::default();
         for bucket in self.buckets.iter().filter(|bucket| bucket.bytes <= room) {
-            if let Some(gain) = bucket.gain(true) {
+            if let Some(gain) = bucket.gain(true, self.total) {
                 stale.bytes += bucket.bytes;
                 stale.gain += gain;
             }
@@ -239,7 +243,7 @@ impl Census {
         (self.chosen_bytes, self.draft) = (0, None);
         for (number, bucket) in self.buckets.iter_mut().enumerate() {
             (bucket.chosen, bucket.unsliced) = (None, None);
-            if bucket.gain(allowance.is_short).is_some() {
+            if bucket.gain(allowance.is_short, self.total).is_some() {
                 let pages = bucket.base.iter().chain(&bucket.deltas);
                 let oldest = pages.map(|page| (page.segment, page.offset)).min();
                 worth.push((!bucket.is_spoiled, oldest, number));

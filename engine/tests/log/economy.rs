@@ -141,7 +141,7 @@ fn a_write_amplification_of_one_and_a_half_is_out_of_reach() {
 #[test]
 #[ignore = "takes a minute or more; run it to measure"]
 fn write_amplification_in_a_log_that_is_80_percent_full_is_known() {
-    let logs = [(80_000, 512, 3.4), (80_000, 256, 3.0), (160_000, 256, 2.8)];
+    let logs = [(80_000, 512, 3.25), (80_000, 256, 3.0), (160_000, 256, 2.8)];
     let found = logs.map(|(key_count, kib, _)| write_amplification(key_count, kib * 1024, 4));
     assert!(found.iter().zip(logs).all(|(found, (.., known))| *found <= known), "{found:?}");
 }

@@ -92,6 +92,23 @@ fn a_checkpoint_writes_anew_what_fits_beside_the_room_for_deletes() {
 }
 
 #[test]
+fn many_small_deltas_are_borne_longer_while_room_is_short() {
+    let count_until_due = |(is_short, size)| {
+        let mut log = Log::new(2, 20);
+        for count in 1.. {
+            log = log.needs(1..2, size).with_page(1);
+            log.store.choose_bases(Allowance { room: u64::MAX, usual: u64::MAX, is_short });
+            if log.store.change_bytes() != 0 {
+                return count;
+            }
+        }
+        unreachable!("there is no end to counting")
+    };
+    assert_eq!([(false, 256), (true, 256)].map(count_until_due), [16, 64]);
+    assert_eq!(count_until_due((true, 250)), 16, "the index is more than an eighth of all");
+}
+
+#[test]
 fn a_page_that_cannot_be_read_needs_room_for_its_bucket() {
     let Log { mut store, .. } = Log::new(4, 20).needs(2..4, 100).with_page(64);
     assert_eq!(repair_size(&store, 50, SEGMENT), 100);
