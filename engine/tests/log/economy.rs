@@ -136,6 +136,48 @@ fn a_write_amplification_of_one_and_a_half_is_out_of_reach() {
     );
 }
 
+/// What is written at least for each value put, by who knows of a value only how old it is: with any number of lanes.
+///
+/// A value is moved at the ages that make its writes, and its room at `price`, least; they are found from the greatest age
+/// backwards. Any price gives a bound, once the `room` that there is has been taken off. Ages are in writes for each key,
+/// room in values for each key.
+fn written_by_age_at_least(groups: &[(f64, f64)], room: f64) -> f64 {
+    let key_count: f64 = groups.iter().map(|(count, _)| count).sum();
+    let next = |age: &f64| Some(age + (age * 0.03).clamp(0.001, 0.1)).filter(|age| *age < 250.0);
+    let ages: Vec<f64> = std::iter::successors(Some(0.0), next).collect();
+    let alive_at = |age: &f64| {
+        groups.iter().map(|(count, rate)| count * rate * (-rate * key_count * age).exp()).sum()
+    };
+    let alive: Vec<f64> = ages.iter().map(alive_at).collect();
+    let bound = |price: f64| {
+        let mut costs = vec![0.0; ages.len()];
+        for from in (0..ages.len() - 1).rev() {
+            let cost =
+                |to: usize| alive[from] * (1.0 + price * (ages[to] - ages[from])) + costs[to];
+            costs[from] = (from + 1..ages.len().min(from + 200)).map(cost).fold(f64::MAX, f64::min);
+        }
+        costs[0] - price * room
+    };
+    (10..=25).map(|fifths| bound(f64::from(fifths) / 5.0)).fold(0.0, f64::max)
+}
+
+/// Goal: know what lanes by age or by generation can give, and what is left of the best bound where pages, padding and
+/// the segments that are held back take a twentieth of the log.
+#[test]
+fn neither_ages_nor_rates_bring_one_and_a_half_within_reach() {
+    let least = [80_000, 10_000_000, 30_000_000].map(|key_count| {
+        let groups = groups(key_count);
+        let by_age = written_by_age_at_least(&groups, 1.0 / 0.8);
+        let by_rate = moved_at_least(&groups, key_count as f64 / 0.8 * 0.95, 0.0);
+        println!("{key_count} keys: by age {by_age:.3}, by rate in 95 % of the log {by_rate:.3}");
+        [by_age, by_rate]
+    });
+    let known = [2.11, 1.74, 1.90, 1.54, 1.86, 1.51];
+    assert!(
+        least.as_flattened().iter().zip(known).all(|(least, known)| (least - known).abs() < 0.01)
+    );
+}
+
 /// Goal: know the write amplification in logs that are 80 % full, under Zipf 0.99. What bounds it is in
 /// `docs/decisions/0023-many-segments-before-many-lanes.md`.
 #[test]
