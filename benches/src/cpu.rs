@@ -49,6 +49,18 @@ fn run_ns(path: &str) -> Result<u64, BenchError> {
     first.ok_or_else(|| BenchError::Broken(format!("`{path}` says `{}`", text.trim())))
 }
 
+/// The most that a process has had in memory, its program included.
+///
+/// # Errors
+/// It is gone.
+pub(crate) fn resident_bytes_max(process: u32) -> Result<u64, BenchError> {
+    let path = format!("/proc/{process}/status");
+    let text = fs::read_to_string(&path).map_err(BenchError::file(&path))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    let kib = line.and_then(|kib| kib.trim().parse::<u64>().ok());
+    kib.map(|kib| kib << 10).ok_or_else(|| BenchError::Broken(format!("`{path}` has no `VmHWM`")))
+}
+
 /// The processes that a process started and that still run, in the order of their numbers.
 pub(crate) fn children(parent: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();

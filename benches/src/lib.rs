@@ -21,6 +21,7 @@ pub use crate::expiry::ExpiryArguments;
 pub use crate::failover::FailoverArguments;
 pub use crate::hit_ratio::HitRatioArguments;
 pub use crate::idle::IdleArguments;
+pub use crate::keys::KeysArguments;
 pub use crate::load::LoadArguments;
 pub use crate::overflow::OverflowArguments;
 pub use crate::pauses::PausesArguments;
@@ -45,6 +46,7 @@ mod expiry;
 mod failover;
 mod hit_ratio;
 mod idle;
+mod keys;
 mod ledger;
 mod load;
 mod overflow;
@@ -77,6 +79,8 @@ pub enum Experiment {
     AtRest(AtRestArguments),
     /// A cache larger than its memory, without a server: hits, reads and writes of its disk, in counts.
     Overflow(OverflowArguments),
+    /// More keys than memory has names for, beside the same where it has: bytes a key, device reads, rates.
+    Keys(KeysArguments),
     /// Kill servers that have many keys, and start them again: how long until they answer.
     Restart(RestartArguments),
     /// Ask a server all the time while it has something large to do: the longest wait.
@@ -105,6 +109,7 @@ pub fn run(experiment: &Experiment) -> Result<(), BenchError> {
         Experiment::HitRatio(arguments) => hit_ratio::run(arguments),
         Experiment::AtRest(arguments) => at_rest::run(arguments),
         Experiment::Overflow(arguments) => overflow::run(arguments),
+        Experiment::Keys(arguments) => keys::run(arguments),
         Experiment::Restart(arguments) => restart::run(arguments),
         Experiment::Pauses(arguments) => pauses::run(arguments),
         Experiment::Idle(arguments) => idle::run(arguments),

@@ -80,6 +80,10 @@ pub enum Bug {
     MisdirectedWriteAccepted,
     /// Chunks are written before the superblock says that the log may get so far (`log::reach`).
     ReachNotAwaited,
+    /// A key is shelved that no page has as it is (`store::shelving`).
+    ChangedKeyShelved,
+    /// A shelved key is taken for whatever a page says first of one with its tag (`store::shelving`).
+    StaleNameUnshelved,
 }
 
 impl Bug {
@@ -117,6 +121,8 @@ impl Bug {
         Bug::OrderMissesSplit,
         Bug::MisdirectedWriteAccepted,
         Bug::ReachNotAwaited,
+        Bug::ChangedKeyShelved,
+        Bug::StaleNameUnshelved,
     ];
 
     /// Whether clients of a cluster can run into it. The others need more keys or more memory than a
@@ -173,6 +179,8 @@ impl Bug {
             Bug::OrderMissesSplit => "order-misses-split",
             Bug::MisdirectedWriteAccepted => "misdirected-write-accepted",
             Bug::ReachNotAwaited => "reach-not-awaited",
+            Bug::ChangedKeyShelved => "changed-key-shelved",
+            Bug::StaleNameUnshelved => "stale-name-unshelved",
         }
     }
 }

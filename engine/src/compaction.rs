@@ -319,9 +319,11 @@ fn renewal(situation: &Situation, store: &Store, owed: u64) -> Option<Plan> {
 /// however few keys that has changed, and also in the middle of a cycle.
 ///
 /// Every sixteenth checkpoint may write all of the index anew. So a large index is allowed half its own size: its pages
-/// cost an eighth of the log at most, and a restart takes time by the number of keys, not by that of writes.
+/// cost an eighth of the log at most, and a restart takes time by the number of keys, not by that of writes. But
+/// what is replayed waits in memory: no more than half of the budget.
 pub fn is_replay_long(engine: &Engine, store: &Store) -> bool {
-    REPLAY_WEIGHT_MAX.max(store.live_total().index_bytes / 2) < engine.replay_weight()
+    let index_bytes = store.live_total().index_bytes.min(store.memory_bytes_max());
+    REPLAY_WEIGHT_MAX.max(index_bytes / 2) < engine.replay_weight()
 }
 
 /// The same with what is worth emptying: one segment. `checkpoint` is what the next one takes.
@@ -413,9 +415,10 @@ pub fn relocate(
     for (index, operation) in (0..).zip(batch.operations()) {
         let Operation::Put { key, value, .. } = operation else { continue };
         let (slot, from) = (slot_of(key), (location, index));
-        if !slots.contains(&slot) || store.home(slot, key) != Some(from) {
+        if !slots.contains(&slot) || !store.refers_to(slot, key, from) {
             continue;
         }
+        store.unshelve(slot, key, value.len(), record.position, from);
         bytes += copy_aside(engine, store, record.stream, slot, (key, value), from)?;
     }
     Ok(bytes)
@@ -428,7 +431,7 @@ pub fn relocate(
 /// `Busy`, `Full`, `Failed`: nothing has changed.
 ///
 /// # Panics
-/// The key's place is not `from`.
+/// The key's place is not `from`, or it is shelved.
 pub fn copy_aside(
     engine: &mut Engine,
     store: &mut Store,

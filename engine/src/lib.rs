@@ -27,9 +27,9 @@ pub use self::error::{AreaName, EngineError, ReadError};
 pub use self::format::record::Folded;
 pub use self::histogram::Histogram;
 pub use self::identity::Identity;
-pub use self::location::Location;
+pub use self::location::{Location, Vicinity};
 pub use self::log::{
-    Checkpoint, DamagedRange, Engine, EngineStatus, Event, Mark, Opened, Options, Piece, Pin,
-    ReadTicket, ScanTicket,
+    Checkpoint, DamagedRange, Engine, EngineStatus, Event, Located, Mark, Opened, Options, Piece,
+    Pin, ReadTicket, ScanTicket,
 };
 pub use self::record::{Record, RecordKind, Replay, Sequence};

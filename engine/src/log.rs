@@ -23,16 +23,14 @@ use std::future::poll_fn;
 use std::mem;
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
-
 use self::conversation::Conversation;
 pub use self::errand::Checkpoint;
 use self::errand::Errand;
 use self::gather::Gather;
 use self::keyring::Keyring;
-use self::reads::Reads;
+use self::reads::{Reads, Sought};
 pub use self::report::{
-    DamagedRange, EngineStatus, Event, Opened, Options, ReadTicket, ScanTicket,
+    DamagedRange, EngineStatus, Event, Located, Opened, Options, ReadTicket, ScanTicket,
 };
 pub use self::scan::Piece;
 use self::scan::Scans;
@@ -48,7 +46,7 @@ use crate::limits::{
     RECORD_WEIGHT,
 };
 use crate::record::{Record, RecordKind, Replay, Sequence};
-use crate::{Identity, Location};
+use crate::{Identity, Location, Vicinity};
 
 mod commit;
 pub(crate) mod conversation;
@@ -322,24 +320,33 @@ impl Engine {
     /// Asks for a record's payload; `Event::Read` answers. From memory if the record is not durable
     /// yet, else with one device read; verified either way.
     pub fn read(&mut self, location: Location) -> ReadTicket {
+        self.seek(Sought::At(location))
+    }
+
+    /// As `read`, of a record with a value whose place is not known to the byte; `Event::Located` answers.
+    pub fn locate(&mut self, vicinity: Vicinity) -> ReadTicket {
+        self.seek(Sought::Near(vicinity))
+    }
+
+    fn seek(&mut self, sought: Sought) -> ReadTicket {
         self.read_ticket += 1;
         let ticket = ReadTicket(self.read_ticket);
-        let in_memory = self.log.gather.read(location);
-        if let Some(payload) = in_memory.or_else(|| self.aside.gather.read(location)) {
+        let in_memory = self.log.gather.read(sought);
+        if let Some(located) = in_memory.or_else(|| self.aside.gather.read(sought)) {
             self.status.memory_reads += 1;
-            self.events.push(Event::Read { ticket, result: Ok(payload) });
+            self.events.push(sought.event(ticket, Ok(located)));
         } else {
-            let Location { segment, offset, size } = location;
-            let end = u64::from(offset) + u64::from(size);
-            let there = self.segments.exists(segment) && end <= self.segments.size(segment);
-            match self.segments.incarnation(segment).filter(|_| there && size != 0) {
-                Some(incarnation) => {
+            let segment = sought.start().0;
+            let span = sought.span(self.segments.size(segment));
+            let span = span.filter(|_| self.segments.exists(segment));
+            match span.zip(self.segments.incarnation(segment)) {
+                Some((span, incarnation)) => {
                     let key = self.keyring.key(segment, Some(incarnation)).cloned();
-                    self.reads.add(ticket, location, incarnation, key);
+                    self.reads.add(ticket, (sought, span), incarnation, key);
                 }
                 None => {
-                    let cause = "there is no such place in the log".to_owned();
-                    self.end_read(ticket, Err(ReadError::Damaged { segment, offset, cause }));
+                    let error = sought.damaged("there is no such place in the log".to_owned());
+                    self.end_read(ticket, sought, Err(error));
                 }
             }
         }
@@ -438,7 +445,7 @@ impl Engine {
     /// Foreground reads first, then commits, then what nobody waits for.
     fn start_work(&mut self) {
         while let Some((read, operation)) = self.reads.next() {
-            let size = read.location.size as usize;
+            let size = read.span.size as usize;
             let ticket = self.conversation.submit(operation);
             self.reads.submitted(ticket, read);
             self.scans.give_way(size);
@@ -476,8 +483,8 @@ impl Engine {
             if let Some((ticket, piece)) = self.scans.complete(&mut completion) {
                 self.status.scan_bytes += piece.size() as u64;
                 self.events.push(Event::Scanned { ticket, piece });
-            } else if let Some((ticket, result)) = self.reads.complete(completion) {
-                self.end_read(ticket, result);
+            } else if let Some((read, result)) = self.reads.complete(completion) {
+                self.end_read(read.ticket, read.sought, result);
             }
             return Ok(());
         };
@@ -525,8 +532,8 @@ impl Engine {
         Ok(())
     }
 
-    fn end_read(&mut self, ticket: ReadTicket, result: Result<Bytes, ReadError>) {
+    fn end_read(&mut self, ticket: ReadTicket, sought: Sought, result: Result<Located, ReadError>) {
         self.status.read_errors += u64::from(result.is_err());
-        self.events.push(Event::Read { ticket, result });
+        self.events.push(sought.event(ticket, result));
     }
 }

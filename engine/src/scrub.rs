@@ -8,8 +8,8 @@
 //!
 //! A segment is judged by what the index says of it, not by its chunks alone: of a file that had another
 //! life, a chunk whose header was destroyed looks like something that never was. That needs no list of
-//! what must be where: the sum of what was found must be what `Store::live` says. Only if it is
-//! less, or a chunk does not hold, the keys are gone through, which costs a walk over the index.
+//! what must be where: as many keys and pages must have been found as `Store::live` says. Only if they are
+//! fewer, or a chunk does not hold, the keys are gone through, which costs a walk over the index.
 //!
 //! A torn tail looks damaged too, for as long as its segment is there; nothing is lost with it, as the
 //! walk finds out. And what dies in a segment while it is being looked at can hide as much that is lost
@@ -20,8 +20,9 @@ use std::ops::Range;
 
 use crate::batch::{Batch, Operation};
 use crate::bugs::{Bug, planted};
+use crate::location::GRANULE_SIZE;
 use crate::log::Piece;
-use crate::store::{Rank, Store};
+use crate::store::{Named, Rank, Shelved, Store};
 use crate::{Engine, Location, Record, RecordKind, Sequence};
 
 /// One time through the log.
@@ -46,7 +47,7 @@ pub struct Look {
     end: u64,
     /// Where the records are that the index refers to and that hold, in order.
     sound: Vec<u32>,
-    /// Their sum, as `Store::live` counts it.
+    /// How many keys and pages they are.
     live: u64,
     /// Chunks that do not hold, and places where one must have been.
     damaged: u64,
@@ -194,9 +195,9 @@ impl Look {
 
     /// Whether less was found than the index refers to.
     pub fn is_short(&self, store: &Store) -> bool {
-        let live = store.live().get(&self.segment).map_or(0, |live| live.bytes);
+        let live = store.live().get(&self.segment).map_or(0, |live| live.count);
         let drafted = store.drafted().iter().filter(|page| page.segment == self.segment);
-        !self.is_open && self.live < live + drafted.map(|page| u64::from(page.size)).sum::<u64>()
+        !self.is_open && self.live < live + drafted.count() as u64
     }
 
     /// Whether something may be missing: then each slot is to be asked for what is `lost_in` it.
@@ -206,9 +207,15 @@ impl Look {
 
     /// Whether the record at this place was found, or was not looked for.
     pub fn has(&self, location: Location) -> bool {
-        location.segment != self.segment
-            || self.is_open && self.end <= u64::from(location.offset)
-            || self.sound.binary_search(&location.offset).is_ok()
+        self.has_within(location.segment, location.offset, 1)
+    }
+
+    /// The same of one that begins in so many bytes from there on.
+    fn has_within(&self, segment: u32, offset: u32, size: u32) -> bool {
+        let next = || self.sound.get(self.sound.partition_point(|sound| *sound < offset));
+        segment != self.segment
+            || self.is_open && self.end <= u64::from(offset)
+            || next().is_some_and(|next| next - offset < size)
     }
 
     /// The values of a slot's keys that should have been found in this segment. One that can be read all
@@ -216,26 +223,37 @@ impl Look {
     /// came since are among them. That costs a copy.)
     ///
     /// Of some `count` keys from a rank on: a `{tag}` may have millions. With them, where the rest begins.
+    ///
+    /// # Errors
+    /// One of them is shelved: ask again when it is not.
     pub fn lost_in(
         &self,
         store: &Store,
         (slot, first): (u16, Rank),
         count: usize,
-    ) -> (Vec<Lost>, Option<Rank>) {
+    ) -> Result<(Vec<Lost>, Option<Rank>), Shelved> {
         let (mut lost, mut last) = (Vec::new(), None);
-        for (index, (rank, key, version, home)) in store.homes_from(slot, first).enumerate() {
+        for (index, (rank, known)) in store.all_from(slot, first).enumerate() {
             if last.replace(rank).is_some_and(|last| last != rank) && count <= index {
-                return (lost, Some(rank));
+                return Ok((lost, Some(rank)));
             }
-            if !self.has(home.0) {
-                lost.push(Lost { slot, key: key.into(), version, home });
+            match known {
+                Ok(Named { key, found, home }) if !self.has(home.0) => {
+                    lost.push(Lost { slot, key: key.into(), version: found.version, home });
+                }
+                Err(shelved @ Shelved { vicinity, .. })
+                    if !self.has_within(vicinity.segment, vicinity.offset, GRANULE_SIZE) =>
+                {
+                    return Err(shelved);
+                }
+                Ok(_) | Err(_) => (),
             }
         }
-        (lost, None)
+        Ok((lost, None))
     }
 }
 
-/// How much of this record the index refers to, as `Store::live` counts it.
+/// For how many keys and pages the index refers to this record.
 fn live_in(
     store: &Store,
     record: &Record<'_>,
@@ -247,7 +265,7 @@ fn live_in(
         RecordKind::State => return 0,
         RecordKind::Page => {
             let is_needed = store.has_page(slots, location) || store.drafted().contains(&location);
-            return if is_needed { u64::from(location.size) } else { 0 };
+            return is_needed.into();
         }
         RecordKind::Entry | RecordKind::Item | RecordKind::Moved => (),
     }
@@ -256,8 +274,8 @@ fn live_in(
     for (index, operation) in (0..).zip(batch.operations()) {
         if let Operation::Put { key, .. } = operation {
             let slot = slot_of(key);
-            let here = slots.contains(&slot).then(|| store.weight_at(slot, key, (location, index)));
-            live += here.flatten().unwrap_or(0);
+            live +=
+                u64::from(slots.contains(&slot) && store.refers_to(slot, key, (location, index)));
         }
     }
     live

@@ -9,19 +9,21 @@
 //! The index is arranged by hash slot: a shard's keys can be walked, moved and cleared without touching
 //! the others. A `MemoryOnly` store drops keys when its budget is full, and which ones is the policy's
 //! decision; a `BackedByLog` store drops only their bytes and keeps where the log has them, so it never
-//! forgets a key.
+//! forgets a key. Where even names take too much, those go as well, and a word of the index is all that is left
+//! (`shelving`): see to that before asking about a key that `may_be_shelved`, or changing it.
 //!
 //! Invariant: `bytes_used` stays within the budget after every call, as far as there are bytes that
 //! may be dropped, and the process holds at most `BASE_BYTES` more for it, and what is noted for the
 //! next checkpoint (`census`: some MiB). There is no clock in here: whoever asks knows the time, and
 //! compares deadlines.
 
-use self::arena::{Arena, Effort, QUEUES, Queue, SLACK_BYTES};
+use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::census::Census;
 use self::deadlines::Deadlines;
 use self::item::{HEADER_SIZE_MAX, Header, Home};
 use self::order::Order;
 use self::policy::Policy;
+use self::shelves::Shelves;
 use crate::Location;
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::histogram::Histogram;
@@ -33,7 +35,8 @@ pub use self::deadlines::Due;
 pub use self::order::KeyRange;
 pub use self::pages::Append;
 pub use self::policy::Eviction;
-pub use self::walk::Rank;
+pub use self::shelving::Shelved;
+pub use self::walk::{Named, Rank};
 pub use self::warm::Hint;
 
 mod arena;
@@ -44,6 +47,8 @@ mod item;
 mod order;
 mod pages;
 pub(crate) mod policy;
+mod shelves;
+mod shelving;
 mod walk;
 mod warm;
 
@@ -155,6 +160,7 @@ pub struct Store {
     hash_mask: u64,
     index: Index,
     arena: Arena,
+    shelves: Shelves,
     policy: Policy,
     deadlines: Deadlines,
     /// How many keys have a deadline.
@@ -187,6 +193,7 @@ impl Store {
             hash_mask: if whim(Whim::SameTags) { index::TWO_TAGS_MASK } else { u64::MAX },
             index: Index::new(usize::from(SLOT_COUNT)),
             arena: Arena::new(tier),
+            shelves: Shelves::default(),
             policy: Policy::of(eviction),
             deadlines: Deadlines::default(),
             volatile: 0,
@@ -221,7 +228,7 @@ impl Store {
     pub fn get(&mut self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
         let hash = self.hash(key);
         self.policy.seen(hash);
-        let mut place = self.find(slot, Tag::of(hash), key);
+        let mut place = self.find_surely(slot, Tag::of(hash), key);
         if self.policy.samples(hash) {
             self.tell_auto(hash, place);
             if self.is_over() {
@@ -233,7 +240,7 @@ impl Store {
             self.stats.misses += 1;
             return None;
         };
-        if self.arena.queue(place) != Queue::Keys {
+        if self.arena.queue(place).has_values() {
             self.stats.hits += 1;
             self.used(place);
         }
@@ -242,10 +249,15 @@ impl Store {
 
     /// Finds a key and leaves no trace: neither the order of use nor the counters change.
     pub fn peek(&self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
+        self.find_surely(slot, Tag::of(self.hash(key)), key).map(|place| self.found(place))
+    }
+
+    /// As `peek`, for whoever can do without: `None` of a key that is shelved, too.
+    pub fn peek_named(&self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
         self.find(slot, Tag::of(self.hash(key)), key).map(|place| self.found(place))
     }
 
-    /// Where the log has a key's value, in memory or not. `None` in a `MemoryOnly` store.
+    /// Where the log has a named key's value, in memory or not. `None` in a `MemoryOnly` store.
     pub fn home(&self, slot: u16, key: &[u8]) -> Option<(Location, u32)> {
         if self.tier == Tier::MemoryOnly {
             return None;
@@ -280,7 +292,7 @@ impl Store {
             assert!(slot == (self.slot_of)(key), "a key has one slot");
         }
         let hash = self.hash(key);
-        let old = self.find(slot, Tag::of(hash), key);
+        let old = self.find_surely(slot, Tag::of(hash), key);
         if old.is_some() {
             self.policy.seen(hash); // A newcomer was asked for before, and counted then.
         }
@@ -318,7 +330,7 @@ impl Store {
         assert!(key.len() <= KEY_SIZE_MAX, "the doors refuse keys over the limit");
         assert!(self.tier == Tier::BackedByLog, "there must be a log that has the value");
         let hash = self.hash(key);
-        let old = self.find(slot, Tag::of(hash), key);
+        let old = self.find_surely(slot, Tag::of(hash), key);
         let home = Home { location, operation };
         let mut header = Header::new(key, value_size as usize, version, expires_at_ms, home);
         header.is_changed = self.census.is_tracking();
@@ -332,7 +344,7 @@ impl Store {
         let hash = self.hash(key);
         let Some(place) = self.find(slot, Tag::of(hash), key) else { return };
         let header = self.header(place);
-        let is_away = self.arena.queue(place) == Queue::Keys;
+        let is_away = !self.arena.queue(place).has_values();
         if header.version == version && is_away && self.fits(key.len(), value.len()) {
             assert!(value.len() == header.value_size as usize, "one version has one value");
             self.replace(slot, hash, place, header, key, Some(value));
@@ -344,7 +356,7 @@ impl Store {
     /// Forgets a key. False if it was not there.
     pub fn remove(&mut self, slot: u16, key: &[u8]) -> bool {
         let tag = Tag::of(self.hash(key));
-        let found = self.find(slot, tag, key);
+        let found = self.find_surely(slot, tag, key);
         if let Some(place) = found {
             self.drop_key(slot, tag, place);
             self.census.gone(slot, key);
@@ -358,7 +370,7 @@ impl Store {
     /// `remove`, counted as an expiry if the key's deadline is at or before `now_ms`.
     pub fn remove_expired(&mut self, slot: u16, key: &[u8], now_ms: u64) -> bool {
         let tag = Tag::of(self.hash(key));
-        let found = self.find(slot, tag, key);
+        let found = self.find_surely(slot, tag, key);
         if let Some(place) = found {
             self.drop_expired(slot, tag, place, now_ms);
         }
@@ -402,9 +414,9 @@ impl Store {
     pub fn footprint(&self, slot: u16, key: &[u8]) -> Option<u64> {
         let place = self.find(slot, Tag::of(self.hash(key)), key)?;
         let header = self.header(place);
-        let size = header.item_size(self.tier, self.arena.queue(place) != Queue::Keys) as u64;
+        let size = header.item_size(self.tier, self.arena.queue(place).has_values()) as u64;
         let deadline = if header.expires_at_ms == 0 { 0 } else { deadlines::ENTRY_BYTES };
-        let shared = self.index.bytes() + self.order_bytes();
+        let shared = self.index_bytes() + self.order_bytes();
         Some(size + deadline + shared.div_ceil(self.index.len() as u64))
     }
 }

@@ -36,6 +36,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("rotation of keys", |seed| at_rest::check_rotation(seed).map(drop)),
     ("room for what is compressed", at_rest::check_room),
     ("scrubbing", |seed| keep::scrub::check_scrub(Dress::of(seed), seed).map(drop)),
+    ("shelved keys", |seed| keep::shelves::check_shelves(Dress::of(seed), seed).map(drop)),
     ("a log that is full", a_full_log),
     ("a disk that was full", |seed| room::check_full_disk(Dress::of(seed), seed)),
 ];

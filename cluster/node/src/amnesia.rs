@@ -131,12 +131,14 @@ impl Node {
         }
     }
 
-    /// Ends when what lies behind the holes is needed no more: all of it has come again, or it needs the room for that.
+    /// Ends when what lies behind the holes is needed no more: all of it has come again, or it needs the room for that, or the memory.
     pub(crate) async fn wait_for_repair(&self) {
         let mut told_us = runtime::clock::monotonic_us();
         while !self.closing.get() {
             let count = self.count_votes(Group::is_deaf);
-            let needs_room = self.is_low_on_room() || self.crowding.is_making_way();
+            let needs_room = self.is_low_on_room()
+                || self.crowding.is_making_way()
+                || self.store.borrow().wants_pages();
             if self.repair_count() == 0 {
                 return tracing::info!("the log is repaired: this node votes again");
             } else if count == 0 && needs_room {

@@ -306,6 +306,8 @@ pub struct NodeStatus {
     pub full_refusals: u64,
     /// Writes refused since the start because the keys of `default` take more than its memory.
     pub memory_refusals: u64,
+    /// Keys of `default` whose names have left memory.
+    pub shelving: ShelvingStatus,
     /// Flushes since the start.
     pub flushes: u64,
     /// Reads from the device since the start, recovery excepted.
@@ -405,4 +407,23 @@ pub struct KeyspaceStatus {
     /// How long after their deadlines: half of them at most so late, 99 of 100, all; milliseconds. In
     /// `default` it is the time until the removal was proposed.
     pub expiry_lag_ms: [u64; 3],
+}
+
+/// Keys of `default` whose names have left memory, and what that has cost since the start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ShelvingStatus {
+    /// How many there are.
+    pub keys: u64,
+    /// What the index of all keys takes of memory, in bytes: of these nothing else is there.
+    pub index_bytes: u64,
+    /// See `Store::shelves_left`.
+    pub shelves_left: u64,
+    /// Records that were read for names.
+    pub record_reads: u64,
+    /// Names that came so, and were not of the keys that were asked for.
+    pub strangers: u64,
+    /// How often all names of a part of the index were read.
+    pub bucket_reads: u64,
+    /// How often a write that was chosen had to wait for a name.
+    pub stalls: u64,
 }

@@ -313,8 +313,7 @@ impl Node {
     async fn next_part(self: &Rc<Node>, backup: &Backup) -> Result<Reply, String> {
         let mut part = PartBuilder::new(backup.group - 1);
         while part.count() == 0 {
-            let frozen = backup.cut.next(&self.store.borrow(), PART_SIZE);
-            let Some(frozen) = frozen else {
+            let Some(frozen) = self.next_of(&backup.cut, PART_SIZE).await else {
                 return Err(gone("the shard has changed too much since it was begun"));
             };
             if frozen.is_empty() && backup.cut.is_over() {

@@ -141,6 +141,14 @@ pub enum Bug {
     LeaderDespiteHoles,
     /// `node`: applied entries stay in memory for a follower that may lack them, however many.
     TailKeptForEver,
+    /// `views`: a key that has no name in memory is not there.
+    ShelvedTakenForAbsent,
+    /// `sweep`: a scan passes over buckets whose names are not in memory.
+    ShelvedNotScanned,
+    /// `group`: a leader answers by its lease while what is chosen waits for names.
+    StalledLeaseServed,
+    /// `stall`: a read that is confirmed does not wait for what is chosen.
+    StalledReadAnswered,
 }
 
 impl Bug {
@@ -212,9 +220,14 @@ impl Bug {
         Bug::LostPromiseBroken,
         Bug::LeaderDespiteHoles,
         Bug::TailKeptForEver,
+        Bug::ShelvedTakenForAbsent,
+        Bug::ShelvedNotScanned,
+        Bug::StalledLeaseServed,
+        Bug::StalledReadAnswered,
     ];
 
     /// As people type it.
+    #[expect(clippy::too_many_lines, reason = "a table")]
     pub fn name(self) -> &'static str {
         match self {
             Bug::VouchBeforeFlush => "vouch-before-flush",
@@ -283,6 +296,10 @@ impl Bug {
             Bug::LostPromiseBroken => "lost-promise-broken",
             Bug::LeaderDespiteHoles => "leader-despite-holes",
             Bug::TailKeptForEver => "tail-kept-for-ever",
+            Bug::ShelvedTakenForAbsent => "shelved-taken-for-absent",
+            Bug::ShelvedNotScanned => "shelved-not-scanned",
+            Bug::StalledLeaseServed => "stalled-lease-served",
+            Bug::StalledReadAnswered => "stalled-read-answered",
         }
     }
 }

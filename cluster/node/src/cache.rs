@@ -171,7 +171,11 @@ impl Node {
                 Reply::OK
             }
             Command::KeyRange(range) => self.cache_range(store, range, now_ms),
-            _ => sweep::evaluate(command, store, 0..SLOT_COUNT, now_ms).0,
+            _ => {
+                sweep::evaluate(command, store, 0..SLOT_COUNT, now_ms, None)
+                    .expect("no key of a cache is shelved")
+                    .0
+            }
         }
     }
 
@@ -272,7 +276,10 @@ fn cached<'a>(store: &'a mut Store, key: &[u8]) -> Option<&'a [u8]> {
 /// Notes that the values of a command's keys were asked for, and whether they were there.
 pub(crate) fn use_keys(store: &mut Store, command: &Command<'_>) {
     for key in command::keys(command) {
-        let _found = store.get(slots::slot(key), key);
+        let slot = slots::slot(key);
+        if !store.may_be_shelved(slot, key) {
+            let _found = store.get(slot, key);
+        }
     }
 }
 

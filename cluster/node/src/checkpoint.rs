@@ -21,6 +21,7 @@ use crate::driver::state_record;
 use crate::entry;
 use crate::group::{Group, PLACEMENT_GROUP, slots_of};
 use crate::node::Node;
+use crate::shelving::Hold;
 use crate::space::WAIT;
 use crate::state::{self, CheckpointState, State};
 use crate::whims::{Whim, whim};
@@ -86,6 +87,9 @@ impl Node {
             if !victims.is_empty() {
                 let with_pages = self.page_segments(number);
                 victims.retain(|victim| !with_pages.contains(victim) && !is_named(*victim));
+            }
+            if whim(Whim::ShelveAll) {
+                self.shelve_all();
             }
             runtime::yield_now().await;
             if self.stopping.get() {
@@ -199,7 +203,7 @@ impl Node {
     }
 
     /// Writes what is large of a group's pages: see the module's text.
-    async fn write_ahead(&self, number: u32) {
+    async fn write_ahead(self: &Rc<Node>, number: u32) {
         if number == PLACEMENT_GROUP {
             return;
         }
@@ -216,6 +220,12 @@ impl Node {
                 continue;
             }
             let some = slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
+            // Nothing is shelved again of a bucket that is chosen.
+            let nameless = self.store.borrow().nameless_base(&some);
+            if let Some(slot) = nameless {
+                self.unshelve_around(slot, &mut Hold::default()).await;
+                continue;
+            }
             let mut is_slice = false;
             let written = self.write_pages(number, |store, append| {
                 let slice = store.write_slice(&some, page_count, append)?;

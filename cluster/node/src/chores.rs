@@ -41,6 +41,7 @@ impl Node {
                 self.notice_removal();
                 self.clear_out();
                 self.remember();
+                self.look_after_names();
                 self.bound_histories(HELD_COUNT_MAX);
             }
         }

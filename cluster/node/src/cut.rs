@@ -33,6 +33,7 @@ use crate::bugs::{Bug, planted};
 use crate::group::Group;
 use crate::mend::Asked;
 use crate::node::Node;
+use crate::shelving::Hold;
 use crate::whims::{Whim, whim};
 
 /// What a key takes beside its name and value, in bytes, at most, in anything that carries it.
@@ -75,6 +76,8 @@ pub(crate) struct Cut {
     note_bytes: Cell<usize>,
     note_bytes_max: usize,
     is_broken: Cell<bool>,
+    /// Of the bucket that it has last waited for.
+    hold: RefCell<Hold>,
 }
 
 impl Frozen {
@@ -98,12 +101,13 @@ impl Cut {
             note_bytes: Cell::new(0),
             note_bytes_max,
             is_broken: Cell::new(false),
+            hold: RefCell::default(),
         }
     }
 
     /// The next keys: as many as fit into so many bytes with their values, or one that does not. There may be none
     /// before it `is_over`: let others have their turn then. `None`: it is broken.
-    pub(crate) fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<Frozen>> {
+    fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<Frozen>> {
         if self.is_broken.get() {
             return None;
         }
@@ -112,6 +116,7 @@ impl Cut {
         loop {
             while rest.is_empty()
                 && !self.left.borrow().is_empty()
+                && self.nameless(store).is_none()
                 && looked_at < PART_SLICES_MAX * self.slice_count
             {
                 looked_at += self.refill(&mut rest, store);
@@ -123,6 +128,11 @@ impl Cut {
             }
             taken.extend(rest.pop_front());
         }
+    }
+
+    /// The slot that comes next, if it cannot be walked through.
+    fn nameless(&self, store: &Store) -> Option<u16> {
+        self.left.borrow().clone().next().filter(|slot| store.shelved_around(*slot) != 0)
     }
 
     /// Whether all of it has been given out.
@@ -219,6 +229,22 @@ impl Group {
 }
 
 impl Node {
+    /// As `Cut::next`, which gets no further than names are in memory. `None` too if the node ends.
+    pub(crate) async fn next_of(
+        self: &Rc<Node>,
+        cut: &Cut,
+        bytes_max: usize,
+    ) -> Option<Vec<Frozen>> {
+        let nameless = cut.nameless(&self.store.borrow());
+        if let Some(slot) = nameless {
+            drop(cut.hold.take());
+            let mut hold = Hold::default();
+            self.unshelve_around(slot, &mut hold).await?;
+            cut.hold.replace(hold);
+        }
+        cut.next(&self.store.borrow(), bytes_max)
+    }
+
     /// Hands the values that these keys had to `take`, in no particular order: from memory if they are
     /// still what they were, else from the log. An engine's pin must be older than the cut.
     ///
@@ -234,7 +260,7 @@ impl Node {
         {
             let store = self.store.borrow();
             for frozen in frozen {
-                match store.peek(frozen.slot, &frozen.key) {
+                match store.peek_named(frozen.slot, &frozen.key) {
                     Some(Found { version, value: Value::Memory(value), .. })
                         if version == frozen.version =>
                     {

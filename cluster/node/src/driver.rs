@@ -25,6 +25,7 @@ use crate::node::Node;
 use crate::observe::{Fact, digest, observe, observed};
 use crate::reply;
 use crate::state::{self, State};
+use crate::values::ReadSender;
 use crate::whims::{Whim, whim};
 
 /// So many chosen entries have their keys fetched side by side: more would not stay close to the processor.
@@ -86,7 +87,14 @@ impl Node {
             Effect::Persist { token, hard_state, entries, commit } => {
                 let is_again = entries.first().is_some_and(|entry| group.unapplied.has(entry.slot));
                 let persist = || self.persist(group, token, hard_state, &entries, commit);
-                if is_again { self.with_room_for_open(persist) } else { persist() }
+                if is_again {
+                    self.with_room_for_open(persist)
+                } else {
+                    persist()
+                }
+                if entries.iter().any(|entry| self.lacks_names(&entry.payload)) {
+                    self.fetch_names(group);
+                }
             }
             Effect::Send { to, message, after } => match after {
                 Some(token) if group.persisted < token && !planted(Bug::VouchBeforeFlush) => {
@@ -95,8 +103,12 @@ impl Node {
                 Some(_) | None => self.peers.consensus(to, group.number, message),
             },
             Effect::Commit(upto) => {
-                self.apply(group, upto);
-                inputs.push_back(Input::Applied(upto));
+                let was_stalled = group.is_stalled();
+                group.stall.chosen = upto;
+                if !was_stalled {
+                    self.apply(group);
+                    inputs.push_back(Input::Applied(group.machine.applied));
+                }
             }
             Effect::Proposed(_, slot, _) => group.proposed = Some(Proposed::At(slot)),
             Effect::Refused(_, refusal) => {
@@ -106,12 +118,7 @@ impl Node {
                 };
                 group.proposed = Some(Proposed::Refused { leader, busy });
             }
-            Effect::ReadReady(id, slot, _) => {
-                assert!(slot <= group.machine.applied, "what is chosen here is applied at once");
-                if let Some(sender) = group.reads.remove(&id) {
-                    let _gone = sender.send(ReadOutcome::Ready);
-                }
-            }
+            Effect::ReadReady(id, slot, _) => group.allow_read(id, slot),
             Effect::ReadRefused(id, _) => {
                 if let Some(sender) = group.reads.remove(&id) {
                     let _gone = sender.send(ReadOutcome::Refused);
@@ -212,14 +219,22 @@ impl Node {
         appended.last().expect("there is at least one part")
     }
 
-    /// Applies everything chosen up to `upto`, and tells who waits.
-    fn apply(self: &Rc<Node>, group: &mut Group, upto: Slot) {
-        while group.machine.applied < upto {
-            let piece = upto.min(Slot(group.machine.applied.0 + APPLIED_ABREAST));
-            self.warm_chosen(group, piece);
-            while group.machine.applied < piece {
-                self.apply_next(group);
+    /// Applies what is chosen, as far as it can be (`stall`), and tells who waits.
+    pub(crate) fn apply(self: &Rc<Node>, group: &mut Group) {
+        let mut warm = group.machine.applied;
+        while group.is_stalled() {
+            let next = group.core.entry(group.machine.applied.next());
+            if next.is_some_and(|next| self.lacks_names(&next.payload)) {
+                count(&self.shelving.stalls);
+                tracing::debug!(group = group.number, leads = group.is_leader(), "stalled");
+                self.fetch_names(group);
+                break;
             }
+            if warm == group.machine.applied {
+                warm = group.stall.chosen.min(Slot(warm.0 + APPLIED_ABREAST));
+                self.warm_chosen(group, warm);
+            }
+            self.apply_next(group);
         }
         group.clock.hear(group.machine.time_ms, now().0);
         group.has_moved();
@@ -340,10 +355,12 @@ impl Node {
                         return;
                     }
                     Event::Read { ticket, result } => {
-                        self.disk_read.set(now());
-                        if let Some((sender, since)) = self.disk_reads.borrow_mut().remove(&ticket)
-                        {
-                            self.metrics.device_read_us.borrow_mut().record(now().since(since).0);
+                        if let Some(ReadSender::Payload(sender)) = self.end_read(ticket) {
+                            let _gone = sender.send(result);
+                        }
+                    }
+                    Event::Located { ticket, result } => {
+                        if let Some(ReadSender::Record(sender)) = self.end_read(ticket) {
                             let _gone = sender.send(result);
                         }
                     }

@@ -22,7 +22,7 @@ use crate::reply_size::refuse_transaction;
 use crate::request::{Request, Task};
 use crate::sessions::SAVED_REPLY_SIZE_MAX;
 use crate::sweep;
-use crate::views::{Fetched, GroupView, Write};
+use crate::views::{Fetched, GroupView, Lacking, Write};
 
 /// The values that one transaction makes on its way, in bytes: everybody waits while it is evaluated.
 const MADE_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
@@ -41,62 +41,24 @@ pub(crate) struct Evaluated {
 }
 
 impl Node {
-    /// `Err`: the bytes of these keys have to be fetched first.
+    /// `Err`: this has to be fetched first.
     pub(crate) fn evaluate_task(
         &self,
         group: &Group,
         request: &Request,
         fetched: &Fetched,
         now_ms: u64,
-    ) -> Result<Evaluated, Vec<Bytes>> {
+    ) -> Result<Evaluated, Lacking> {
         let store = self.store.borrow();
         let overlay = request.stamp.is_some().then_some(&group.overlay);
         let view = GroupView::new(&store, overlay, fetched);
         let view = view.with_ttl_jitter(self.config.default_ttl_jitter_percent);
         let mut view = view.at(now_ms, group.machine.time_ms);
-        let slots = self.slots_of(group.number);
-        let mut draft = Draft { store: &store, slots, now_ms, writes: vec![], conditions: vec![] };
-        let reply = match &request.task {
-            Task::Command(owned) => draft.run(owned, &view)?,
-            Task::Flush { upto, from } => {
-                let slots = draft.slots.clone();
-                let (reply, deletes) = flush::step(&store, &group.overlay, slots, *upto, *from);
-                draft.writes = deletes;
-                reply
-            }
-            Task::Versions(keys) => {
-                let version = |key: &Bytes| {
-                    Reply::Integer(view.token(&group.machine.vanished, key, now_ms) as i64)
-                };
-                Reply::Array(keys.iter().map(version).collect())
-            }
-            Task::Transaction { commands, watches } => {
-                let changed = |(key, token): &(Bytes, u64)| {
-                    view.token(&group.machine.vanished, key, now_ms) != *token
-                };
-                if watches.iter().any(changed) {
-                    Reply::NullArray
-                } else if let Some(refusal) =
-                    refuse_transaction(commands, |key| view.get(key).size())
-                {
-                    refusal
-                } else {
-                    draft.conditions.extend(watches.iter().rev().cloned());
-                    draft.run_all(commands, &mut view)?
-                }
-            }
-            Task::OpenSession { .. }
-            | Task::Range { .. }
-            | Task::Place(_)
-            | Task::Transfer(_)
-            | Task::Describe
-            | Task::Progress
-            | Task::BackupBegin { .. }
-            | Task::BackupNext { .. }
-            | Task::BackupEnd { .. }
-            | Task::Value { .. } => unreachable!("answered before anything is evaluated"),
-        };
-        let Draft { writes, mut conditions, .. } = draft;
+        let (store, slots) = (&*store, self.slots_of(group.number));
+        let mut draft = Draft { store, fetched, slots, now_ms, writes: vec![], conditions: vec![] };
+        let reply = draft.run_task(group, &request.task, &mut view);
+        view.check()?;
+        let (reply, Draft { writes, mut conditions, .. }) = (reply?, draft);
         // Of one key what was relied on first counts, and of its watches the last.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
@@ -154,6 +116,7 @@ impl Node {
 /// What the commands of one request write and rely on, so far.
 struct Draft<'a> {
     store: &'a Store,
+    fetched: &'a Fetched,
     /// Those of the group.
     slots: Range<u16>,
     now_ms: u64,
@@ -162,13 +125,56 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
+    fn run_task(
+        &mut self,
+        group: &Group,
+        task: &Task,
+        view: &mut GroupView<'_>,
+    ) -> Result<Reply, Lacking> {
+        let now_ms = self.now_ms;
+        let token = |key: &Bytes| view.token(&group.machine.vanished, key, now_ms);
+        match task {
+            Task::Command(owned) => self.run(owned, view),
+            Task::Flush { upto, from } => {
+                let reply;
+                (reply, self.writes) =
+                    flush::step(self.store, &group.overlay, self.slots.clone(), *upto, *from)?;
+                Ok(reply)
+            }
+            Task::Versions(keys) => {
+                Ok(Reply::Array(keys.iter().map(|key| Reply::Integer(token(key) as i64)).collect()))
+            }
+            Task::Transaction { commands, watches } => {
+                // Each is looked at: all that may be shelved come back together.
+                if watches.iter().filter(|(key, was)| token(key) != *was).count() != 0 {
+                    return Ok(Reply::NullArray);
+                }
+                if let Some(refusal) = refuse_transaction(commands, |key| view.get(key).size()) {
+                    return Ok(refusal);
+                }
+                self.conditions.extend(watches.iter().rev().cloned());
+                self.run_all(commands, view)
+            }
+            Task::OpenSession { .. }
+            | Task::Range { .. }
+            | Task::Place(_)
+            | Task::Transfer(_)
+            | Task::Describe
+            | Task::Progress
+            | Task::BackupBegin { .. }
+            | Task::BackupNext { .. }
+            | Task::BackupEnd { .. }
+            | Task::Value { .. } => unreachable!("answered before anything is evaluated"),
+        }
+    }
+
     /// Evaluates the commands of a transaction, each on top of those before. A few bytes may write a megabyte: so it
     /// is refused as soon as it does not fit an entry.
     fn run_all(
         &mut self,
         commands: &[OwnedCommand],
         view: &mut GroupView<'_>,
-    ) -> Result<Reply, Vec<Bytes>> {
+    ) -> Result<Reply, Lacking> {
         let mut replies = Vec::with_capacity(commands.len());
         let (mut puts, mut missing) = (Puts::default(), BTreeSet::new());
         for owned in commands {
@@ -176,7 +182,8 @@ impl Draft<'_> {
             match self.run(owned, view) {
                 Ok(reply) => replies.push(reply),
                 // Going on finds out what else is missing: all of it is read side by side.
-                Err(keys) => missing.extend(keys),
+                Err(Lacking::Values(keys)) => missing.extend(keys),
+                Err(lacking) => return Err(lacking),
             }
             view.write(&self.writes[earlier..], self.now_ms);
             match puts.add(&mut self.writes, earlier) {
@@ -189,7 +196,7 @@ impl Draft<'_> {
             return Ok(Reply::Array(replies));
         }
         let size_of = |key: &Bytes| self.store.peek(slots::slot(key), key).map(|found| found.size);
-        let size = view.fetched_bytes()
+        let size = self.fetched.bytes()
             + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();
         if FETCHED_BYTES_MAX < size {
             return Ok(self.refuse(Reply::error(format!(
@@ -197,7 +204,7 @@ impl Draft<'_> {
                  {FETCHED_BYTES_MAX} are possible: split it"
             ))));
         }
-        Err(missing.into_iter().collect())
+        Err(Lacking::Values(missing.into_iter().collect()))
     }
 
     /// Nothing is written, and nothing relied on.
@@ -208,7 +215,7 @@ impl Draft<'_> {
     }
 
     /// Evaluates one command.
-    fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Vec<Bytes>> {
+    fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Lacking> {
         let arguments = owned.arguments();
         let command = match parse(&arguments) {
             Ok(command) => command,
@@ -216,13 +223,14 @@ impl Draft<'_> {
         };
         if sweep::is_sweep(&command) {
             let time_ms = view.time_for_all(&self.slots);
-            let (reply, swept) = sweep::evaluate(&command, self.store, self.slots.clone(), time_ms);
+            let (slots, random) = (self.slots.clone(), self.fetched.random);
+            let (reply, swept) = sweep::evaluate(&command, self.store, slots, time_ms, random)?;
             self.writes.extend(swept);
             return Ok(reply);
         }
         match command::evaluate(&command, view, self.now_ms) {
             Evaluation::NeedValues { keys } => {
-                Err(keys.into_iter().map(Bytes::copy_from_slice).collect())
+                Err(Lacking::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
             }
             Evaluation::Done { reply, writes, reads } => {
                 let relied_on = reads.into_iter().map(|(key, version)| (owned.share(key), version));

@@ -25,8 +25,8 @@ use crate::node::Node;
 use crate::order::Caller;
 use crate::replica::Told;
 use crate::request::Task;
-use crate::sweep::invalid_cursor;
-use crate::views::Write;
+use crate::sweep::{invalid_cursor, named};
+use crate::views::{Lacking, Write};
 use crate::whims::{Whim, whim};
 
 /// How many keys one entry deletes at most.
@@ -81,18 +81,18 @@ pub(crate) fn step(
     slots: Range<u16>,
     upto: Slot,
     from: Option<u64>,
-) -> (Reply, Vec<Write>) {
+) -> Result<(Reply, Vec<Write>), Lacking> {
     let mut old = Deletes::default();
-    let is_full = from.is_none_or(|from| from == 0) && !old.take_old(store, slots.clone(), upto);
-    let Some(from) = from else { return (old.count(), old.writes) };
-    let Some(start) = Place::of(from) else { return (invalid_cursor(), Vec::new()) };
+    let is_full = from.is_none_or(|from| from == 0) && !old.take_old(store, slots.clone(), upto)?;
+    let Some(from) = from else { return Ok((old.count(), old.writes)) };
+    let Some(start) = Place::of(from) else { return Ok((invalid_cursor(), Vec::new())) };
     let (deletes, next) = match is_full {
         true => (old, Some(from)),
         false if planted(Bug::RewrittenKeySpared) => (old, None),
-        false => from_place(store, overlay, start.slot.max(slots.start)..slots.end, start),
+        false => from_place(store, overlay, start.slot.max(slots.start)..slots.end, start)?,
     };
     let next = next.map(|next| Reply::Integer(next as i64));
-    (Reply::Array([deletes.count()].into_iter().chain(next).collect()), deletes.writes)
+    Ok((Reply::Array([deletes.count()].into_iter().chain(next).collect()), deletes.writes))
 }
 
 /// All keys from a place on, applied or only proposed; and the cursor of the first one that does not fit.
@@ -101,12 +101,13 @@ fn from_place(
     overlay: &Overlay,
     slots: Range<u16>,
     start: Place,
-) -> (Deletes, Option<u64>) {
+) -> Result<(Deletes, Option<u64>), Lacking> {
     let mut proposed: Vec<(u16, &[u8])> =
         overlay.puts().map(|key| (slots::slot(key), key)).collect();
     proposed.sort_unstable();
     let mut deletes = Deletes::default();
     for slot in slots {
+        named(store, slot)?;
         let here = proposed[proposed.partition_point(|(other, _)| *other < slot)..].iter();
         let here = here.take_while(|(other, _)| *other == slot).map(|(_, key)| *key);
         let all = store.keys_in(slot).map(|(key, _)| key).chain(here);
@@ -115,10 +116,10 @@ fn from_place(
         keys.sort_unstable();
         keys.dedup();
         if let Some((place, _)) = keys.into_iter().find(|(_, key)| !deletes.take(key)) {
-            return (deletes, Some(place.cursor()));
+            return Ok((deletes, Some(place.cursor())));
         }
     }
-    (deletes, None)
+    Ok((deletes, None))
 }
 
 /// What one entry deletes.
@@ -141,9 +142,15 @@ impl Deletes {
     }
 
     /// The keys that were written up to a slot of the log; whether all of them fit.
-    fn take_old(&mut self, store: &Store, slots: Range<u16>, upto: Slot) -> bool {
-        let all = slots.flat_map(|slot| store.keys_in(slot));
-        all.filter(|(_, found)| found.version <= upto.0).all(|(key, _)| self.take(key))
+    fn take_old(&mut self, store: &Store, slots: Range<u16>, upto: Slot) -> Result<bool, Lacking> {
+        for slot in slots {
+            named(store, slot)?;
+            let mut old = store.keys_in(slot).filter(|(_, found)| found.version <= upto.0);
+            if !old.all(|(key, _)| self.take(key)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn count(&self) -> Reply {

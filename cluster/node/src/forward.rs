@@ -229,7 +229,7 @@ impl Node {
             }
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
             Attempt::Later(receiver) => Attempt::Later(receiver),
-            Attempt::Fetch(keys) => Attempt::Fetch(keys),
+            Attempt::Fetch(lacking) => Attempt::Fetch(lacking),
             Attempt::Part(receiver) => Attempt::Part(receiver),
         };
         let sight = self.sight(&asked.request, &attempt);

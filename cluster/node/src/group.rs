@@ -27,6 +27,7 @@ use crate::machine::{Machine, Outcome, Overlay};
 use crate::peers::Promise;
 use crate::replica::Following;
 use crate::request::Request;
+use crate::stall::Stall;
 use crate::unapplied::{Unapplied, UnappliedBytes};
 
 /// The group that decides the placement map. Shard `n` is group `n + 1`.
@@ -44,6 +45,7 @@ pub(crate) struct Group {
     pub(crate) leading: Leading,
     /// Where the log keeps the entries that are not applied yet.
     pub(crate) unapplied: Unapplied,
+    pub(crate) stall: Stall,
     /// Messages that vouch for something the disk has not reported yet, in token order.
     pub(crate) held: VecDeque<(Token, ReplicaId, Message)>,
     pub(crate) persisted: Token,
@@ -150,6 +152,7 @@ impl Group {
             role,
             leading: Leading::default(),
             unapplied,
+            stall: Stall::default(),
             held: VecDeque::new(),
             persisted: Token::default(),
             proposed: None,
@@ -184,6 +187,7 @@ impl Group {
             "it was no leader, and all is on disk"
         );
         self.unapplied.forget_all();
+        self.stall.chosen = Slot(0);
         self.break_cuts();
         self.following.forget();
         self.role = core.status().role;
@@ -219,7 +223,9 @@ impl Group {
     /// Whether a read may be answered from the applied state at this very moment.
     pub(crate) fn lease_holds(&self, now: Micros) -> bool {
         let set_back_us = if planted(Bug::LeaseByWallClock) { self.clock.set_back_us() } else { 0 };
-        self.is_leader() && self.core.lease_holds(Micros(now.0.saturating_sub(set_back_us)))
+        self.is_leader()
+            && (!self.is_stalled() || planted(Bug::StalledLeaseServed))
+            && self.core.lease_holds(Micros(now.0.saturating_sub(set_back_us)))
     }
 
     pub(crate) fn next_proposal(&mut self) -> ProposalId {
@@ -256,6 +262,7 @@ impl Group {
     /// More has been applied.
     pub(crate) fn has_moved(&mut self) {
         self.following.has_moved();
+        self.release_reads();
         if self.muddle <= self.machine.applied {
             for sender in self.behind.drain(..) {
                 let _gone = sender.send(());

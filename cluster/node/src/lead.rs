@@ -25,7 +25,7 @@ use crate::driver::now;
 use crate::entry::{Conditions, SessionStamp, WriteContext};
 use crate::evaluate::Evaluated;
 use crate::group::{Asker, Fate, Group, Proposed, ReadOutcome, Waiter};
-use crate::machine::{ABSENT, Outcome, PendingWrite};
+use crate::machine::{Outcome, PendingWrite, VERSION_OF_NONE};
 use crate::metrics::count;
 use crate::node::Node;
 use crate::observe::{Fact, observe};
@@ -33,10 +33,7 @@ use crate::order::Order;
 use crate::reply;
 use crate::request::{NotHere, Request, Task};
 use crate::sessions::Seen;
-use crate::views::{Fetched, Write, is_over};
-
-/// A version that no key has: no log gets that far.
-const VERSION_OF_NONE: u64 = ABSENT - 1;
+use crate::views::{Fetched, Lacking, Write, is_over};
 
 /// One try at a request, as far as it gets without waiting.
 pub(crate) enum Attempt<P = oneshot::Receiver<Fate>> {
@@ -51,8 +48,8 @@ pub(crate) enum Attempt<P = oneshot::Receiver<Fate>> {
     Confirming(oneshot::Receiver<ReadOutcome>),
     /// What others rely on has come to nothing, and so will they: try again when that is over.
     Later(oneshot::Receiver<()>),
-    /// The bytes of these keys are in the log: fetch them, then try again.
-    Fetch(Vec<Bytes>),
+    /// This is in the log: fetch it, then try again.
+    Fetch(Lacking),
     /// Something is being read from the log: it is the reply.
     Part(oneshot::Receiver<Reply>),
     NotHere(NotHere),
@@ -102,7 +99,7 @@ pub(crate) struct Known {
 impl Default for Known {
     /// Nothing: it is tried for the first time.
     fn default() -> Known {
-        Known { confirmed: false, fetched: Fetched::new(), since_ms: u64::MAX }
+        Known { confirmed: false, fetched: Fetched::default(), since_ms: u64::MAX }
     }
 }
 
@@ -127,6 +124,9 @@ impl Node {
             false => self.time_as_replica(&group, order)?,
         };
         let mut store = self.store.borrow_mut();
+        if store.may_be_shelved(slot, key) {
+            return None;
+        }
         let value = match store.get(slot, key) {
             None => None,
             Some(found) if is_over(found.expires_at_ms, group.machine.time_ms) => None,
@@ -164,9 +164,9 @@ impl Node {
             match attempt {
                 Attempt::Answered(reply) => return Ok(reply),
                 Attempt::NotHere(not_here) => return Err(not_here),
-                Attempt::Fetch(keys) => {
+                Attempt::Fetch(lacking) => {
                     // On the heap: every request that waits would be as large.
-                    Box::pin(self.fetch_while_leading(request.group, keys, &mut known.fetched))
+                    Box::pin(self.fetch_while_leading(request.group, lacking, &mut known.fetched))
                         .await?;
                 }
                 Attempt::Part(receiver) => {
@@ -193,14 +193,14 @@ impl Node {
     async fn fetch_while_leading(
         self: &Rc<Node>,
         number: u32,
-        keys: Vec<Bytes>,
+        lacking: Lacking,
         fetched: &mut Fetched,
     ) -> Result<(), NotHere> {
         // It may have been deposed between the first try and the task that goes on from it.
         let group = &self.groups[number as usize];
         let deposed = group.borrow().is_leader().then(|| Rc::clone(&group.borrow().deposed));
         let deposed = deposed.ok_or(NotHere::Leader(None))?;
-        match runtime::either(self.fetch(keys, fetched), deposed.notified()).await {
+        match runtime::either(self.fetch(lacking, fetched), deposed.notified()).await {
             Either::Left(result) => result,
             Either::Right(()) => Err(NotHere::Leader(None)),
         }
@@ -233,7 +233,7 @@ impl Node {
             Attempt::Answered(reply) => Attempt::Answered(reply),
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
             Attempt::Later(receiver) => Attempt::Later(receiver),
-            Attempt::Fetch(keys) => Attempt::Fetch(keys),
+            Attempt::Fetch(lacking) => Attempt::Fetch(lacking),
             Attempt::Part(receiver) => Attempt::Part(receiver),
             Attempt::NotHere(not_here) => Attempt::NotHere(not_here),
         }
@@ -293,7 +293,7 @@ impl Node {
         };
         let evaluated = match self.evaluate_task(group, request, fetched, now_ms) {
             Ok(evaluated) => evaluated,
-            Err(keys) => return Attempt::Fetch(keys),
+            Err(lacking) => return Attempt::Fetch(lacking),
         };
         if evaluated.writes.is_empty() && !self.needs_log(request, &evaluated) {
             if !self.may_tell(request, &evaluated) {
@@ -438,14 +438,14 @@ impl Node {
     }
 
     /// What the applied state says to a request that only reads, at this time. `None`: that a key is over by
-    /// then, its leader has to say. `Err`: the bytes of these keys have to be fetched first.
+    /// then, its leader has to say. `Err`: this has to be fetched first.
     pub(crate) fn read(
         &self,
         group: &Group,
         request: &Request,
         fetched: &Fetched,
         now_ms: u64,
-    ) -> Result<Option<Reply>, Vec<Bytes>> {
+    ) -> Result<Option<Reply>, Lacking> {
         assert!(request.stamp.is_none(), "what is numbered may write");
         let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
         Ok(self.may_tell(request, &evaluated).then_some(evaluated.reply))
@@ -455,7 +455,7 @@ impl Node {
     pub(crate) fn note_use(&self, request: &Request, fetched: &Fetched) {
         let Task::Command(owned) = &request.task else { return };
         // What was fetched has just come into memory, and was counted then.
-        if fetched.is_empty()
+        if fetched.values.is_empty()
             && let Ok(command) = parse(&owned.arguments())
             && command::is_use(&command)
         {
@@ -483,7 +483,7 @@ impl Node {
     ) -> Attempt<Slot> {
         let Proposal { payload, writes, reply, is_sure } = proposal;
         // The others may be a quorum without this node's disk, and would go on until its memory is full.
-        if self.is_backlogged() {
+        if self.is_backlogged() || self.is_far_behind(group) {
             if self.disk_hangs() {
                 // Without a write of its own the group would not notice.
                 self.step_group(group, Input::Transfer(None));

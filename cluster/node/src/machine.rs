@@ -23,6 +23,8 @@ pub(crate) type Vanished = BTreeMap<u16, u64>;
 
 /// Marks a token of a key that is not there.
 pub(crate) const ABSENT: u64 = 1 << 62;
+/// A version that no key has: no log gets that far. Nobody looks at the key of a condition with it.
+pub(crate) const VERSION_OF_NONE: u64 = ABSENT - 1;
 
 /// The state of one group, as of `applied`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -125,7 +127,9 @@ impl Machine {
         };
         // What was lost may have made it so.
         let may_hold = |(key, _): (&[u8], u64)| version_of(store, key, self.time_ms) < self.lost.0;
-        let holds = |condition| holds(condition) || may_hold(condition);
+        let holds = |condition @ (_, wanted)| {
+            wanted != VERSION_OF_NONE && (holds(condition) || may_hold(condition))
+        };
         let is_sound = write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
         if !is_sound || self.is_ghost(write.evaluated_in) {
             return Some(Outcome::ConditionFailed);

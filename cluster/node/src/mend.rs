@@ -9,6 +9,7 @@
 //! checkpoint may have said already where the key is, and that it is somewhere else now no record in the
 //! log's order says. (A write may move it: its entry is behind the checkpoint's mark.)
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,12 +32,15 @@ use crate::metrics::count;
 use crate::node::Node;
 use crate::observe::{Fact, observe};
 use crate::request::{NotHere, Request, Task};
-use crate::views::Fetched;
+use crate::shelving::Hold;
+use crate::views::{Fetched, Lacking};
 
 /// A replica that has not answered within this is not waited for.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// So many records are read side by side for one request.
 const FETCHED_COUNT_MAX: usize = 32;
+/// Values that come along with names are kept for who asked up to so many bytes: he may not want them.
+const ALONG_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// How long is waited for a checkpoint, or for room in the log, before looking again.
 const WAIT: Duration = Duration::from_millis(5);
 
@@ -61,8 +65,36 @@ pub(crate) enum Asked {
 }
 
 impl Node {
-    /// Reads the bytes of keys from the log, some of them side by side. Those that are in memory by now are left out.
+    /// Reads what a request lacks from the log.
     pub(crate) async fn fetch(
+        self: &Rc<Node>,
+        lacking: Lacking,
+        fetched: &mut Fetched,
+    ) -> Result<(), NotHere> {
+        let mut bytes = fetched.bytes();
+        let Fetched { values, hold, random: drawn } = fetched;
+        let mut take = |key: &[u8], version, value: &[u8]| {
+            self.store.borrow_mut().fill(slots::slot(key), key, version, value);
+            bytes += value.len();
+            if bytes <= ALONG_BYTES_MAX {
+                values
+                    .insert(Bytes::copy_from_slice(key), (version, Bytes::copy_from_slice(value)));
+            }
+        };
+        let named = match lacking {
+            Lacking::Values(keys) => return self.fetch_values(keys, fetched).await,
+            Lacking::Names(keys) => self.unshelve_keys(&keys, hold, &mut take).await,
+            Lacking::Bucket(slot) => Box::pin(self.unshelve_around(slot, hold)).await,
+            Lacking::Drawn { random, slot, rank } => {
+                *drawn = Some(random);
+                self.unshelve_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ()).await
+            }
+        };
+        named.ok_or(NotHere::Busy)
+    }
+
+    /// Some of them side by side. Those that are in memory by now are left out.
+    async fn fetch_values(
         self: &Rc<Node>,
         mut keys: Vec<Bytes>,
         fetched: &mut Fetched,
@@ -84,16 +116,16 @@ impl Node {
                         None => Box::pin(self.fetch_from_others(wanted)).await?,
                     };
                     self.store.borrow_mut().fill(slots::slot(&key), &key, version, &value);
-                    fetched.insert(key, (version, value));
+                    fetched.values.insert(key, (version, value));
                 }
             }
         }
     }
 
-    /// `None`: there is nothing to be read, since it is in memory, or gone.
+    /// `None`: there is nothing to be read, since it is in memory, or gone; or its name has to come first.
     fn away(&self, key: &[u8]) -> Option<Lost> {
         let (slot, store) = (slots::slot(key), self.store.borrow());
-        let found = store.peek(slot, key)?;
+        let found = store.peek_named(slot, key)?;
         let Value::Log(location, index) = found.value else { return None };
         Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
     }
@@ -116,12 +148,12 @@ impl Node {
             return Asked::Unsure; // Reads are given up then: nothing is known of the value.
         }
         let (Lost { slot, version, home, .. }, key) = (&wanted, &wanted.key);
-        let now = match self.store.borrow().peek(*slot, key) {
+        let now = match self.store.borrow().peek_named(*slot, key) {
             Some(found) if found.version == *version => match found.value {
                 Value::Memory(value) => return Asked::Value(Bytes::copy_from_slice(value)),
                 Value::Log(location, index) => Some((location, index)),
             },
-            Some(_) | None => None,
+            Some(_) | None => (!self.is_elsewhere(&wanted)).then_some(*home),
         };
         if now != Some(*home) {
             // It has moved on since the read was asked for, and its segment may be gone.
@@ -151,7 +183,7 @@ impl Node {
 
     /// Gives a value that was not found where it should be another place.
     pub(crate) async fn mend(self: &Rc<Node>, lost: &Lost) -> Mend {
-        let resident = match self.store.borrow().peek(lost.slot, &lost.key) {
+        let resident = match self.store.borrow().peek_named(lost.slot, &lost.key) {
             Some(Found { version, value: Value::Memory(value), .. }) if version == lost.version => {
                 Some(Bytes::copy_from_slice(value))
             }
@@ -191,9 +223,7 @@ impl Node {
 
     /// Whether the index does not refer to this place for this key any more.
     fn is_elsewhere(&self, lost: &Lost) -> bool {
-        let store = self.store.borrow();
-        let version = store.peek(lost.slot, &lost.key).map(|found| found.version);
-        version != Some(lost.version) || store.home(lost.slot, &lost.key) != Some(lost.home)
+        !self.store.borrow().refers_to(lost.slot, &lost.key, lost.home)
     }
 
     /// Asks the other replicas of the shard that can be reached, one after the other.
@@ -238,7 +268,7 @@ impl Node {
     /// What the index knows of a value does not speak against this one.
     fn may_be(&self, wanted: &Lost, value: &[u8]) -> bool {
         let store = self.store.borrow();
-        let found = store.peek(wanted.slot, &wanted.key);
+        let found = store.peek_named(wanted.slot, &wanted.key);
         let same = found.filter(|found| found.version == wanted.version);
         same.is_none_or(|found| found.size as usize == value.len())
     }
@@ -267,6 +297,7 @@ impl Node {
         }
         let group = group_of(lost.slot, self.config.cluster.shard_count);
         let (mut engine, mut store) = (self.engine.borrow_mut(), self.store.borrow_mut());
+        store.unshelve(lost.slot, &lost.key, value.len(), lost.version, lost.home);
         let entry = (&lost.key[..], value);
         compaction::copy_aside(&mut engine, &mut store, group, lost.slot, entry, lost.home)?;
         self.scrub.has_moved.set(true);
@@ -288,6 +319,11 @@ impl Node {
             return Some(Attempt::NotHere(NotHere::Busy)); // It will have it.
         }
         let store = self.store.borrow();
+        if store.may_be_shelved(slot, key) {
+            let (sender, receiver) = oneshot::channel();
+            drop(runtime::spawn(Rc::clone(self).tell_shelved(key.clone(), *version, sender)));
+            return Some(Attempt::Part(receiver));
+        }
         let found = store.peek(slot, key);
         let is_it =
             |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
@@ -311,6 +347,22 @@ impl Node {
             let _gone = sender.send(value.map_or(Reply::Null, Reply::Bulk));
         }));
         Some(Attempt::Part(receiver))
+    }
+
+    /// The same of a key that may be shelved. Where there is nothing to say, `sender` is dropped.
+    async fn tell_shelved(
+        self: Rc<Node>,
+        key: Bytes,
+        version: u64,
+        sender: oneshot::Sender<Reply>,
+    ) -> Option<()> {
+        self.unshelve_keys(&[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
+        let reply = match self.attempt_value(&Task::Value { key, version })? {
+            Attempt::Answered(reply) => reply,
+            Attempt::Part(receiver) => receiver.await.ok()?,
+            _ => return None,
+        };
+        sender.send(reply).ok()
     }
 }
 

@@ -51,6 +51,7 @@ use crate::peers::{Introduction, Peers};
 use crate::recovery::{RecoveredGroup, Recovery};
 use crate::salvage;
 use crate::scrub::Scrub;
+use crate::shelving::Shelving;
 use crate::snapshot::{Inbound, Outbound};
 use crate::state::{self, State};
 use crate::unapplied::{Unapplied, UnappliedBytes};
@@ -90,9 +91,9 @@ pub struct Node {
     /// When the disk last reported that anything is written.
     pub(crate) disk_reported: Cell<Micros>,
     pub(crate) durable_waiters: RefCell<Vec<(Sequence, oneshot::Sender<()>)>>,
-    /// Who waits for them, and since when.
     /// When a read last ended.
     pub(crate) disk_read: Cell<Micros>,
+    /// Who waits for them, and since when.
     pub(crate) disk_reads: RefCell<BTreeMap<ReadTicket, (ReadSender, Micros)>>,
     pub(crate) forwards: RefCell<BTreeMap<u64, PendingForward>>,
     pub(crate) next_forward: Cell<u64>,
@@ -113,6 +114,7 @@ pub struct Node {
     pub(crate) backups: RefCell<BTreeMap<u64, Rc<Backup>>>,
     pub(crate) scans: RefCell<BTreeMap<ScanTicket, oneshot::Sender<Piece>>>,
     pub(crate) scrub: Scrub,
+    pub(crate) shelving: Shelving,
     /// Shards whose keys are not in memory yet.
     pub(crate) sleepers: Sleepers,
     /// What all groups have in the log and not applied yet.
@@ -204,7 +206,7 @@ impl Node {
         let node = assemble(config, foundation, store);
         if node.engine.borrow().room() != u64::MAX {
             // Before all keys are there, nobody knows what may still be written.
-            node.wake_all().await;
+            node.wake_all_alone().await;
         }
         if let Some(CacheDisk { disk, options }) = cache_disk {
             // Before anybody can change a value: from here on no other process finds what was there.
@@ -450,13 +452,12 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
     peers.durable.set(engine.durable().0);
     peers.birthmarks.replace(birthmarks::among(&met));
     let origins = groups.iter().map(|_| Origin::default()).collect();
-    let cache = cache(&config);
     Rc::new(Node {
         replica,
         engine: RefCell::new(engine),
         groups,
         store: RefCell::new(store),
-        cache: RefCell::new(cache),
+        cache: RefCell::new(cache(&config)),
         overflow: Rc::default(),
         cache_versions: Cell::new(0),
         map: RefCell::new(map),
@@ -485,6 +486,7 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         backups: RefCell::default(),
         scans: RefCell::default(),
         scrub: Scrub::default(),
+        shelving: Shelving::default(),
         sleepers: Sleepers::new(sleeping, page_segments),
         unapplied_bytes,
         checkpointing: Cell::new(false),

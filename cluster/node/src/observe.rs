@@ -12,7 +12,7 @@ use evenkeel_core::consensus::{
 };
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
-use evenkeel_engine::store::Found;
+use evenkeel_engine::store::{Found, Named, Rank};
 
 use crate::forward::SERVED_COUNT_MAX;
 use crate::node::Node;
@@ -129,6 +129,15 @@ pub struct KeyState {
     pub size: u32,
 }
 
+/// The keys at one place of the index: mostly one.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Alike {
+    /// How many there are.
+    pub count: usize,
+    /// Those of them that are not shelved.
+    pub named: BTreeMap<Bytes, KeyState>,
+}
+
 impl Node {
     /// How often it has found that a peer's clock and its own differ by more than leases allow for.
     pub fn clock_alarms(&self) -> u64 {
@@ -150,15 +159,24 @@ impl Node {
 
     /// All keys of a shard's group as this replica has them, and the last slot that it has applied. Replicas that
     /// have applied the same slots have the same keys. Costs a walk over all of them.
-    pub fn keys_of(&self, group: u32) -> (Slot, BTreeMap<Bytes, KeyState>) {
+    pub fn keys_of(&self, group: u32) -> (Slot, BTreeMap<(u16, Rank), Alike>) {
         let (applied, store) =
             (self.groups[group as usize].borrow().machine.applied, self.store.borrow());
-        let keys = self.slots_of(group).flat_map(|slot| store.keys_in(slot));
-        let state = |(key, found): (&[u8], Found<'_>)| {
-            let Found { version, expires_at_ms, size, .. } = found;
-            (Bytes::copy_from_slice(key), KeyState { version, expires_at_ms, size })
-        };
-        (applied, keys.map(state).collect())
+        let mut keys: BTreeMap<(u16, Rank), Alike> = BTreeMap::new();
+        for slot in self.slots_of(group) {
+            for (rank, known) in store.all_from(slot, Rank::default()) {
+                let alike = keys.entry((slot, rank)).or_default();
+                alike.count += 1;
+                if let Ok(Named {
+                    key, found: Found { version, expires_at_ms, size, .. }, ..
+                }) = known
+                {
+                    let state = KeyState { version, expires_at_ms, size };
+                    alike.named.insert(Bytes::copy_from_slice(key), state);
+                }
+            }
+        }
+        (applied, keys)
     }
 
     /// The sequence up to which the engine says that all records of the log are durable.
@@ -186,7 +204,8 @@ impl Node {
         for group in &self.groups {
             let group = group.borrow();
             let Status { first, commit, last, role, .. } = group.core.status();
-            let (length, max) = ((commit.0 + 1).saturating_sub(first.0), self.config.retained_max);
+            let length = (group.machine.applied.min(commit).0 + 1).saturating_sub(first.0);
+            let max = self.config.retained_max;
             queues.push(Queue { what: "applied entries of a group in memory", length, max });
             if role == Role::Leader {
                 // What it found when it was elected, it could not refuse.

@@ -39,7 +39,7 @@ use crate::node::Node;
 use crate::order::Caller;
 use crate::request::{Request, Task};
 use crate::requests::gone;
-use crate::views::{ENDS_LATE_MS, Fetched, is_over};
+use crate::views::{ENDS_LATE_MS, Fetched, Lacking, is_over};
 
 /// Keys and values of one answer, in bytes, unless the first key has more.
 pub(crate) const ANSWER_SIZE_MAX: usize = 1024 * 1024;
@@ -148,7 +148,8 @@ pub(crate) fn look(
             part.rest = Some(key);
             return ControlFlow::Break(());
         }
-        let value = if range.with_values { value_of(&found, fetched.get(&key)) } else { None };
+        let value =
+            if range.with_values { value_of(&found, fetched.values.get(&key)) } else { None };
         if range.with_values && value.is_none() {
             missing.push(key.clone());
         }
@@ -211,7 +212,7 @@ impl Node {
         if !store.is_ordered() {
             return unordered(KEYSPACE_CACHE, &self.config.name);
         }
-        match look(store, range, usize::MAX, &Fetched::new(), |_| Some(now_ms)) {
+        match look(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {
             Ok(part) => part.reply(range),
             Err(_) => Reply::error("ERR a value in memory was not in memory"),
         }
@@ -256,7 +257,7 @@ impl Node {
         }
         let time_of = |slot| times.get(&self.group_of(slot)).copied();
         match look(&store, &range, LOOKED_COUNT_MAX, fetched, time_of) {
-            Err(keys) => Attempt::Fetch(keys),
+            Err(keys) => Attempt::Fetch(Lacking::Values(keys)),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {
                 Attempt::Answered(part.encode(groups.iter().copied(), &range))
             }

@@ -33,6 +33,9 @@ const APPLIED_KEPT_MAX: usize = 256;
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// For each byte of the checkpoint's pages so many more may wait: see `compaction::is_replay_long`.
 const WAITING_BYTES_PER_PAGE_BYTE: usize = 2;
+/// Pages are kept for their shard's turn up to one part in so many of the budget, or so many bytes; others are read again.
+const KEPT_PARTS: u64 = 4;
+const KEPT_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// How many entries are applied in one step.
 const ENTRIES_PER_STEP: usize = 64;
 
@@ -61,6 +64,8 @@ pub(crate) struct Recovery<'a> {
     /// The sum of `RecoveredGroup::waiting_bytes`.
     waiting_bytes: usize,
     waiting_bytes_max: usize,
+    /// So many bytes of pages more may be kept.
+    page_room: u64,
     /// Where the checkpoint's pages are: until another one is in effect, every replay fetches them first,
     /// whatever makes them superfluous later in the log.
     pub(crate) page_segments: BTreeSet<u32>,
@@ -85,8 +90,8 @@ pub(crate) struct RecoveredGroup {
     checkpoint: Parts,
     /// The checkpoint's pages, as long as nothing has taken their place.
     listed: BTreeSet<Location>,
-    /// Pages that are not in the index yet, in their order, and where they lie.
-    pages: VecDeque<(Location, Folded)>,
+    /// Pages that are not in the index yet, in their order: where they lie, and the bytes of those that were kept.
+    pages: VecDeque<(Location, Option<Folded>)>,
     /// What entries have come to since the last ones were applied.
     waiting_bytes: usize,
     /// Those of a state that is too large for one record.
@@ -111,8 +116,10 @@ impl<'a> Recovery<'a> {
     pub(crate) fn new(store: &'a mut Store, shard_count: u32, history_max: usize) -> Recovery<'a> {
         // Whoever comes back may have granted a lease in any group, before anything was written of it.
         let groups = (0..=shard_count).map(|number| (number, RecoveredGroup::default()));
+        let page_room = KEPT_BYTES_MIN.max(store.memory_bytes_max() / KEPT_PARTS);
         Recovery {
             groups: groups.collect(),
+            page_room: if whim(Whim::ShelveAll) { 0 } else { page_room },
             genesis: None,
             map: None,
             met: Vec::new(),
@@ -287,13 +294,19 @@ impl<'a> Recovery<'a> {
         if stream != PLACEMENT_GROUP && self.waiting_bytes <= self.waiting_bytes_max {
             return;
         }
+        if stream != PLACEMENT_GROUP {
+            self.page_room = u64::MAX;
+        }
+        if group.pages.iter().any(|(_, page)| page.is_none()) {
+            self.wanted.insert(stream, group.pages.drain(..).map(|(place, _)| place).collect());
+        }
         if self.wanted.contains_key(&stream) {
             self.are_needed = true; // What is behind the next record finds them here.
             return;
         }
         self.waiting_bytes -= std::mem::take(&mut group.waiting_bytes);
         while let Some((location, page)) = group.pages.pop_front() {
-            if restore(self.store, page).is_none() {
+            if page.and_then(|page| restore(self.store, page)).is_none() {
                 self.foreign.get_or_insert(location);
             }
         }
@@ -334,7 +347,8 @@ impl Replay for Recovery<'_> {
     fn fetched(&mut self, kind: RecordKind, stream: u32, payload: Folded, location: Location) {
         match self.groups.get_mut(&stream) {
             Some(group) if kind == RecordKind::Page => {
-                group.pages.push_back((location, payload));
+                self.page_room = self.page_room.saturating_sub(location.size.into());
+                group.pages.push_back((location, (self.page_room != 0).then_some(payload)));
             }
             Some(_) | None => {
                 self.foreign.get_or_insert(location);
@@ -382,6 +396,19 @@ fn restore(store: &mut Store, page: Folded) -> Option<()> {
 }
 
 impl RecoveredGroup {
+    /// Up to so many of the pages that come next, if they were not kept.
+    pub(crate) fn pages_to_read(&self, count_max: usize) -> Vec<Location> {
+        let next = self.pages.iter().take(count_max).take_while(|(_, page)| page.is_none());
+        next.map(|(location, _)| *location).collect()
+    }
+
+    /// The first so many of those have been read again.
+    pub(crate) fn take_pages(&mut self, read: Vec<Bytes>) {
+        for ((_, page), bytes) in self.pages.iter_mut().zip(read) {
+            *page = Some(Folded::from(bytes));
+        }
+    }
+
     /// Brings the index a step closer to what the log says of this group. `false`: all of it is there.
     ///
     /// # Errors
@@ -392,6 +419,7 @@ impl RecoveredGroup {
         history_count: usize,
     ) -> Result<bool, Location> {
         if let Some((location, page)) = self.pages.pop_front() {
+            let page = page.expect("what was not kept is read first");
             return restore(store, page).map(|()| true).ok_or(location);
         }
         let mut applied = (0..ENTRIES_PER_STEP).map(|_| self.apply_next(store, history_count));

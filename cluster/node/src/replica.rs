@@ -179,7 +179,7 @@ impl Node {
             None if planted(Bug::ReplicaAsksNobody) => 0,
             None => self.next_question(request.group)?.await.ok()?,
         };
-        let mut fetched = Fetched::new();
+        let mut fetched = Fetched::default();
         let reply = loop {
             let lacking = {
                 let group = self.groups[request.group as usize].borrow();
@@ -190,7 +190,7 @@ impl Node {
                 let now_ms = time_ms.max(group.machine.time_ms);
                 match self.read(&group, request, &fetched, now_ms) {
                     Ok(reply) => break reply?,
-                    Err(keys) => keys,
+                    Err(lacking) => lacking,
                 }
             };
             self.fetch(lacking, &mut fetched).await.ok()?;

@@ -64,14 +64,18 @@ impl Node {
         parse(&arguments).map_or(0, |command| self.reply_size(KEYSPACE_DEFAULT, &command))
     }
 
-    /// `None`: this node has no replica of it.
+    /// Of a shelved key, at most. `None`: this node has no replica of it.
     fn value_size(&self, keyspace: u8, key: &[u8]) -> Option<usize> {
         let slot = slots::slot(key);
         if keyspace == KEYSPACE_CACHE {
             let found = self.cache.borrow().peek(slot, key).map(|found| found.size as usize);
             return found.or_else(|| (!self.overflow.has(key)).then_some(0));
         }
-        let found = self.store.borrow().peek(slot, key).map(|found| found.size as usize);
+        let store = self.store.borrow();
+        let found = store.peek_named(slot, key).map(|found| found.size).or_else(|| {
+            store.shelved_at(slot, store.rank(key)).map(|shelved| shelved.value_size_max).max()
+        });
+        let found = found.map(|size| size as usize);
         found.or_else(|| self.is_voter(self.group_of(slot)).then_some(0))
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::scrub::{Look, Pass};
-use evenkeel_engine::store::Rank;
+use evenkeel_engine::store::{Rank, Shelved};
 use evenkeel_runtime as runtime;
 use tokio::sync::{Notify, oneshot};
 
@@ -21,6 +21,7 @@ use crate::api::ScrubStatus;
 use crate::group::PLACEMENT_GROUP;
 use crate::mend::Mend;
 use crate::node::Node;
+use crate::shelving::Hold;
 use crate::whims::{Whim, whim};
 
 /// What is read at most when somebody waits for it.
@@ -310,13 +311,21 @@ impl Node {
     async fn mend_all(self: &Rc<Node>, look: &Look) -> Option<(u64, u64, u64)> {
         let (mut sound, mut moved, mut left, mut keys) = (0, 0, 0, 0);
         self.scrub.left_in_a_row.set(0);
-        let mut next = (0, Rank::default());
+        let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
         while next.0 < SLOT_COUNT {
-            let (lost, rest) = {
+            let found = {
                 let store = self.store.borrow();
                 keys += store.len_in(next.0);
                 let count = if whim(Whim::KeyByKey) { 1 } else { KEYS_PER_TURN };
                 look.lost_in(&store, next, count)
+            };
+            let (lost, rest) = match found {
+                Ok(found) => found,
+                Err(Shelved { slot, .. }) => {
+                    drop(std::mem::take(&mut hold));
+                    self.unshelve_around(slot, &mut hold).await?;
+                    continue;
+                }
             };
             next = rest.map_or((next.0 + 1, Rank::default()), |rest| (next.0, rest));
             for lost in lost {

@@ -3,12 +3,13 @@
 //! Reads of one pipeline run side by side, and a later one must not tell of an older state. One whose value has to come
 //! from the disk is answered after those behind it: that does no harm, unless one of its keys was written meanwhile.
 
+use evenkeel_core::placement::slots;
 use evenkeel_wire::command::parse;
 
 use crate::command;
 use crate::driver::now;
 use crate::lead::Attempt;
-use crate::machine::token_of;
+use crate::machine::{ABSENT, token_of};
 use crate::node::Node;
 use crate::request::{Request, Task};
 
@@ -20,7 +21,25 @@ pub(crate) enum Sight {
     /// Somebody else may have led by then, or nobody knows what it is about: only its last look counts.
     Unsure,
     /// The versions of its keys, as `WATCH` has them: one that came and went is not as it was.
-    Versions(Box<[u64]>),
+    Versions(Box<[Version]>),
+}
+
+/// What is known of a key without asking the disk.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Version {
+    Is(u64),
+    /// It may be shelved: it is as it was when this slot was applied.
+    AsOf(u64),
+}
+
+impl Version {
+    fn may_differ_from(self, earlier: Version) -> bool {
+        match (earlier, self) {
+            (Version::Is(then), Version::Is(now)) => then != now,
+            (Version::AsOf(slot), Version::Is(now) | Version::AsOf(now)) => slot < now & !ABSENT,
+            (Version::Is(_), Version::AsOf(_)) => true,
+        }
+    }
 }
 
 impl Node {
@@ -45,8 +64,14 @@ impl Node {
         let arguments = owned.arguments();
         let Ok(command) = parse(&arguments) else { return Sight::Unsure };
         let (group, store) = (self.groups[request.group as usize].borrow(), self.store.borrow());
-        let version = |key| token_of(&store, &group.machine.vanished, key, group.machine.time_ms);
-        let versions: Box<[u64]> = command::keys(&command).map(version).collect();
+        let machine = &group.machine;
+        let is_unknown =
+            |slot, key| store.may_be_shelved(slot, key) && store.peek_named(slot, key).is_none();
+        let version = |key| match is_unknown(slots::slot(key), key) {
+            true => Version::AsOf(machine.applied.0),
+            false => Version::Is(token_of(&store, &machine.vanished, key, machine.time_ms)),
+        };
+        let versions: Box<[Version]> = command::keys(&command).map(version).collect();
         // Whoever asks for all keys names none.
         if versions.is_empty() { Sight::Unsure } else { Sight::Versions(versions) }
     }
@@ -57,7 +82,9 @@ impl Node {
             Sight::Enough => false,
             Sight::Unsure => true,
             Sight::Versions(then) => match self.look(request) {
-                Sight::Versions(now) => now != *then,
+                Sight::Versions(now) => {
+                    now.iter().zip(then).any(|(now, then)| now.may_differ_from(*then))
+                }
                 Sight::Enough | Sight::Unsure => false,
             },
         }

@@ -142,7 +142,7 @@ impl Node {
         }
         loop {
             let size = if whim(Whim::KeyByKey) { 1 } else { CHUNK_BYTES };
-            let frozen = cut.next(&self.store.borrow(), size)?;
+            let frozen = stream.keep_alive(self.next_of(&cut, size)).await??;
             if frozen.is_empty() {
                 if cut.is_over() {
                     break;
@@ -360,7 +360,8 @@ impl Node {
             return None;
         }
         let mut group = self.groups[number as usize].borrow_mut();
-        if mark.slot <= group.machine.applied || group.installing || group.is_leader() {
+        let chosen = group.machine.applied.max(group.stall.chosen);
+        if mark.slot <= chosen || group.installing || group.is_leader() {
             return None;
         }
         if checkpoints != group.checkpoints && !planted(Bug::SnapshotAcrossCheckpoint) {

@@ -21,6 +21,7 @@ use crate::metrics::count;
 use crate::node::Node;
 use crate::outbox::payload_size;
 use crate::views::Write;
+use crate::whims::{Whim, now_and_then};
 
 /// How often it is looked whether anything is to be done.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -68,7 +69,6 @@ impl Node {
             self.grant(&plan);
             self.note_cycle("begins", &plan.victims);
             for &victim in &plan.victims {
-                self.shorten_replay().await;
                 if !self.empty(victim).await {
                     break; // What is not empty is not given up.
                 }
@@ -115,11 +115,16 @@ impl Node {
         }
     }
 
-    /// Takes a checkpoint if a restart would have much to replay: between two cycles, and between two segments of one,
+    /// Takes a checkpoint if a restart would have much to replay, or many names wait for one to leave memory: between two cycles, and between two pieces of a segment,
     /// which takes seconds where clients write much. Compaction does not wait for a quiet moment for that, and where room
     /// is short it needs what there is.
     async fn shorten_replay(self: &Rc<Node>) {
-        let is_worth_it = compaction::is_replay_long(&self.engine.borrow(), &self.store.borrow());
+        let is_worth_it = {
+            let store = self.store.borrow();
+            compaction::is_replay_long(&self.engine.borrow(), &store)
+                || store.wants_pages()
+                || store.change_count() != 0 && now_and_then(Whim::ShelveAll)
+        };
         if is_worth_it && self.is_quiet() && !self.is_low_on_room() {
             self.checkpoint(Plan::default()).await;
         }
@@ -181,7 +186,9 @@ impl Node {
         let holds = |at: &u64| {
             *at < self.engine.borrow().durable_end(victim) && self.holds_live_bytes(victim)
         };
-        while let Some(offset) = next.filter(holds) {
+        loop {
+            self.shorten_replay().await;
+            let Some(offset) = next.filter(holds) else { return true };
             let (sender, receiver) = oneshot::channel();
             let ticket = self.engine.borrow_mut().scan(victim, offset);
             self.scans.borrow_mut().insert(ticket, sender);
@@ -202,7 +209,6 @@ impl Node {
             }
             next = piece.next;
         }
-        true
     }
 
     pub(crate) fn holds_live_bytes(&self, segment: u32) -> bool {
@@ -321,7 +327,7 @@ impl Node {
         first: Slot,
         payloads: &mut Vec<Payload>,
     ) {
-        if self.is_backlogged() {
+        if self.is_backlogged() || self.is_far_behind(&self.groups[number as usize].borrow()) {
             return payloads.clear();
         }
         if self.engine.borrow().room() == u64::MAX {

@@ -2,18 +2,23 @@
 
 use std::net::SocketAddr;
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use evenkeel_core::consensus::{Configuration, Consensus, ReplicaId};
 use evenkeel_engine::Histogram;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    KEYSPACE_NAMES, KeyspaceStatus, NodeStatus, Topology, TopologyMember, TopologyShard,
+    Execution, KEYSPACE_NAMES, KeyspaceStatus, NodeStatus, Topology, TopologyMember, TopologyShard,
 };
 use crate::config::ClusterMode;
 use crate::genesis::{founder_id, placement_voters};
 use crate::node::Node;
 use crate::origin::Origin;
+use crate::shelving::Hold;
 
 impl Node {
     /// Who serves what, as far as this node knows. Costs a walk over all shards.
@@ -88,6 +93,7 @@ impl Node {
             checkpoint_bytes: self.metrics.page_bytes.get(),
             full_refusals: self.metrics.full_refusals.get(),
             memory_refusals: self.metrics.memory_refusals.get(),
+            shelving: self.shelving_status(),
             flushes: engine.flushes,
             device_reads: engine.device_reads,
             commit_us: quantiles(&self.metrics.commit_us.borrow()),
@@ -133,23 +139,36 @@ impl Node {
         (0..self.groups.len() as u32).all(led)
     }
 
-    /// Keys of `default` on this node in one hash slot, at most `limit` of them, and how many there are.
-    pub fn keys_in_slot(
-        &self,
-        keyspace: u8,
-        slot: u16,
-        limit: usize,
-    ) -> (usize, Vec<bytes::Bytes>) {
-        let store = if keyspace == 0 { self.store.borrow() } else { self.cache.borrow() };
-        let keys = store.keys_in(slot).take(limit);
-        let keys = keys.map(|(key, _)| bytes::Bytes::copy_from_slice(key)).collect();
-        (store.len_in(slot), keys)
+    /// Keys on this node in one hash slot, at most `limit` of them: an array.
+    pub fn keys_in_slot(self: &Rc<Node>, keyspace: u8, slot: u16, limit: usize) -> Execution {
+        let list = move |store: &Store| {
+            Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
+        };
+        let store = self.store_of(keyspace).borrow();
+        if store.shelved_around(slot) == 0 {
+            return Execution::Done(list(&store));
+        }
+        let node = Rc::clone(self);
+        Execution::Pending(Box::pin(async move {
+            match node.unshelve_around(slot, &mut Hold::default()).await {
+                Some(()) => list(&node.store.borrow()),
+                None => Reply::error("TRYAGAIN this node is stopping: ask another one"),
+            }
+        }))
+    }
+
+    /// How many there are.
+    pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
+        self.store_of(keyspace).borrow().len_in(slot)
+    }
+
+    fn store_of(&self, keyspace: u8) -> &RefCell<Store> {
+        if keyspace == 0 { &self.store } else { &self.cache }
     }
 
     /// Changes the memory budget of a keyspace, in bytes; takes effect with the next write.
     pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
-        let store = if keyspace == 0 { &self.store } else { &self.cache };
-        store.borrow_mut().set_memory_bytes_max(bytes);
+        self.store_of(keyspace).borrow_mut().set_memory_bytes_max(bytes);
     }
 
     pub(crate) fn leader_of(&self, number: u32) -> Option<ReplicaId> {

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::Slot;
-use evenkeel_engine::store::{Due, Rank, Store};
+use evenkeel_engine::store::{Due, Named, Rank, Shelved, Store};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::glob;
@@ -23,7 +23,7 @@ use crate::machine::Overlay;
 use crate::node::Node;
 use crate::order::Caller;
 use crate::request::Task;
-use crate::views::{Write, is_over};
+use crate::views::{Lacking, Write, is_over};
 use crate::whims::{Whim, whim};
 
 /// The most slots that one call of `SCAN` looks at: an empty keyspace must not take a second.
@@ -98,39 +98,53 @@ pub(crate) fn is_sweep(command: &Command<'_>) -> bool {
     )
 }
 
-/// The reply for the keys in `slots`, and what it writes.
+/// The reply for the keys in `slots`, and what it writes. `random`: what an earlier try has drawn.
 pub(crate) fn evaluate(
     command: &Command<'_>,
     store: &Store,
     slots: Range<u16>,
     now_ms: u64,
-) -> (Reply, Vec<Write>) {
-    match *command {
+    random: Option<u64>,
+) -> Result<(Reply, Vec<Write>), Lacking> {
+    let reply = match *command {
         Command::Scan { cursor, pattern, count, kind } => {
-            let filter = Filter::new(pattern, kind);
-            (walk(store, slots, cursor, filter, count, now_ms), Vec::new())
+            walk(store, slots, cursor, Filter::new(pattern, kind), count, now_ms)?
         }
         Command::Keys { pattern } => {
-            let keys = slots.flat_map(|slot| live(store, slot, now_ms));
-            let keys = keys.filter(|key| glob::matches(pattern, key)).map(Reply::bulk);
-            (keys_reply(keys), Vec::new())
+            slots.clone().try_for_each(|slot| named(store, slot))?;
+            let keys = slots.flat_map(|slot| store.keys_in(slot));
+            let keys = keys.filter(|(_, found)| !is_over(found.expires_at_ms, now_ms));
+            let keys = keys.filter(|(key, _)| glob::matches(pattern, key));
+            keys_reply(keys.map(|(key, _)| Reply::bulk(key)))
         }
         Command::RandomKey => {
-            let key = random_key(store, slots, now_ms, runtime::random_u64());
-            (key.map_or(Reply::Null, Reply::bulk), Vec::new())
+            let random = random.unwrap_or_else(runtime::random_u64);
+            match random_key(store, slots, now_ms, random) {
+                Some(Ok(Named { key, .. })) => Reply::bulk(key),
+                Some(Err(Shelved { slot, rank, .. })) => {
+                    return Err(Lacking::Drawn { random, slot, rank });
+                }
+                None => Reply::Null,
+            }
         }
         Command::DbSize => {
             let due = store.due(Due::default(), now_ms).filter(|due| slots.contains(&due.slot()));
             let over: usize = due.map(|due| store.keys_due(due).count()).sum();
             let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - over;
-            (Reply::Integer(count as i64), Vec::new())
+            Reply::Integer(count as i64)
         }
         // Asked by an older release.
         Command::FlushDb | Command::FlushAll => {
-            flush::step(store, &Overlay::default(), slots, Slot(u64::MAX), None)
+            return flush::step(store, &Overlay::default(), slots, Slot(u64::MAX), None);
         }
-        _ => (Reply::error("ERR not a command about all keys"), Vec::new()),
-    }
+        _ => Reply::error("ERR not a command about all keys"),
+    };
+    Ok((reply, Vec::new()))
+}
+
+/// `Err`: the keys of this slot cannot be walked through yet.
+pub(crate) fn named(store: &Store, slot: u16) -> Result<(), Lacking> {
+    if store.shelved_around(slot) == 0 { Ok(()) } else { Err(Lacking::Bucket(slot)) }
 }
 
 fn walk(
@@ -140,8 +154,8 @@ fn walk(
     filter: Filter<'_>,
     count: u64,
     now_ms: u64,
-) -> Reply {
-    let Some(start) = Place::of(cursor) else { return invalid_cursor() };
+) -> Result<Reply, Lacking> {
+    let Some(start) = Place::of(cursor) else { return Ok(invalid_cursor()) };
     let start = start.max(Place::start(slots.start)); // It may have skipped other nodes' shards.
     let end = slots.end.min(start.slot.saturating_add(SCANNED_SLOTS_MAX)).max(start.slot);
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(SCANNED_COUNT_MAX);
@@ -149,6 +163,13 @@ fn walk(
     let mut first = Rank::from_number(start.hash).unwrap_or_default();
     let (mut keys, mut looked_at, mut size, mut steps) = (Vec::new(), 0, 0, 0);
     for slot in start.slot..end {
+        match named(store, slot) {
+            Ok(()) => (),
+            Err(_) if planted(Bug::ShelvedNotScanned) => continue,
+            Err(lacking) if looked_at == 0 => return Err(lacking),
+            // One bucket's names at a time.
+            Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
+        }
         let enough = if whim(Whim::KeyByKey) { 1 } else { count.max(looked_at + SCANNED_TOGETHER) };
         let mut last = None;
         for (rank, key, found) in store.keys_from(slot, std::mem::take(&mut first)) {
@@ -157,10 +178,8 @@ fn walk(
             if is_full && last != Some(rank) {
                 let next = Place { slot, hash: rank.number().into() };
                 let skips = last.is_some() && planted(Bug::RestOfSlotSkipped);
-                return scan::reply(
-                    if skips { Place::start(slot + 1) } else { next }.cursor(),
-                    keys,
-                );
+                let next = if skips { Place::start(slot + 1) } else { next };
+                return Ok(scan::reply(next.cursor(), keys));
             }
             (last, looked_at, steps) = (Some(rank), looked_at + 1, steps + filter.cost(key));
             if !is_over(found.expires_at_ms, now_ms) && filter.shows(key) {
@@ -169,10 +188,10 @@ fn walk(
             }
         }
         if count <= looked_at {
-            return scan::reply(Place::start(slot + 1).cursor(), keys);
+            return Ok(scan::reply(Place::start(slot + 1).cursor(), keys));
         }
     }
-    scan::reply(Place::start(end).cursor(), keys)
+    Ok(scan::reply(Place::start(end).cursor(), keys))
 }
 
 /// So many keys as fit into a reply, or a refusal.
@@ -201,17 +220,22 @@ pub(crate) fn invalid_cursor() -> Reply {
 }
 
 /// Some key of the first slot that has any, from a random one on.
-fn random_key(store: &Store, slots: Range<u16>, now_ms: u64, random: u64) -> Option<&[u8]> {
+fn random_key(
+    store: &Store,
+    slots: Range<u16>,
+    now_ms: u64,
+    random: u64,
+) -> Option<Result<Named<'_>, Shelved>> {
+    let is_gone = |named: Named<'_>| is_over(named.found.expires_at_ms, now_ms);
+    let live = |slot| {
+        let all = store.all_from(slot, Rank::default()).map(|(_, known)| known);
+        all.filter(|known| !known.is_ok_and(is_gone))
+    };
     let first = slots.start + (random % slots.len().max(1) as u64) as u16;
     (first..slots.end).chain(slots.start..first).find_map(|slot| {
         let passed = (random >> 32) as usize % store.len_in(slot).clamp(1, SCANNED_COUNT_MAX);
-        live(store, slot, now_ms).nth(passed).or_else(|| live(store, slot, now_ms).next())
+        live(slot).nth(passed).or_else(|| live(slot).next())
     })
-}
-
-fn live(store: &Store, slot: u16, now_ms: u64) -> impl Iterator<Item = &[u8]> {
-    let there = store.keys_in(slot).filter(move |(_, found)| !is_over(found.expires_at_ms, now_ms));
-    there.map(|(key, _)| key)
 }
 
 #[cfg(test)]

@@ -9,17 +9,22 @@ use bytes::Bytes;
 use evenkeel_core::bugs::{Bug, planted};
 use evenkeel_core::consensus::Input;
 use evenkeel_engine::batch::{Batch, Operation};
-use evenkeel_engine::{Location, ReadError};
+use evenkeel_engine::{Located, Location, ReadError, ReadTicket, Vicinity};
 use tokio::sync::oneshot;
 
 use crate::driver::now;
 use crate::node::Node;
 
 /// A record on its way from the disk.
-pub(crate) type PendingRead = oneshot::Receiver<Result<Bytes, ReadError>>;
-pub(crate) type ReadSender = oneshot::Sender<Result<Bytes, ReadError>>;
+pub(crate) type PendingRead<T = Bytes> = oneshot::Receiver<Result<T, ReadError>>;
 
-/// The same, and who wants which of its operations.
+/// Who waits for one.
+pub(crate) enum ReadSender {
+    Payload(oneshot::Sender<Result<Bytes, ReadError>>),
+    Record(oneshot::Sender<Result<Located, ReadError>>),
+}
+
+/// A record on its way, and who wants which of its operations.
 pub(crate) struct SharedRead<T> {
     location: Location,
     read: PendingRead,
@@ -37,8 +42,24 @@ impl Node {
     pub(crate) fn begin_read(&self, location: Location) -> PendingRead {
         let (sender, receiver) = oneshot::channel();
         let ticket = self.engine.borrow_mut().read(location);
-        self.disk_reads.borrow_mut().insert(ticket, (sender, now()));
+        self.disk_reads.borrow_mut().insert(ticket, (ReadSender::Payload(sender), now()));
         receiver
+    }
+
+    /// The same for that of a shelved key.
+    pub(crate) fn begin_locate(&self, vicinity: Vicinity) -> PendingRead<Located> {
+        let (sender, receiver) = oneshot::channel();
+        let ticket = self.engine.borrow_mut().locate(vicinity);
+        self.disk_reads.borrow_mut().insert(ticket, (ReadSender::Record(sender), now()));
+        receiver
+    }
+
+    /// The disk has answered: who is to hear of that.
+    pub(crate) fn end_read(&self, ticket: ReadTicket) -> Option<ReadSender> {
+        self.disk_read.set(now());
+        let (sender, since) = self.disk_reads.borrow_mut().remove(&ticket)?;
+        self.metrics.device_read_us.borrow_mut().record(now().since(since).0);
+        Some(sender)
     }
 
     /// Hands over the shards whose requests wait for a disk that answers nothing. Their cores would notice only if they
@@ -54,7 +75,7 @@ impl Node {
             return;
         }
         for (number, group) in (0..).zip(&self.groups) {
-            if 1 < Rc::strong_count(&group.borrow().deposed) {
+            if 1 < Rc::strong_count(&group.borrow().deposed) || group.borrow().is_stalled() {
                 self.step(number, Input::Transfer(None));
             }
         }
@@ -93,7 +114,8 @@ impl<T> SharedRead<T> {
     }
 }
 
-async fn payload(read: PendingRead) -> Option<Bytes> {
+/// `None`: it is damaged.
+pub(crate) async fn payload<T>(read: PendingRead<T>) -> Option<T> {
     read.await.ok()?.inspect_err(|error| tracing::error!(%error, "a value on disk is damaged")).ok()
 }
 

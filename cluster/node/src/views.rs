@@ -1,17 +1,19 @@
 //! What a command sees when it is evaluated: applied state, or the leader's state to be.
 
 use std::borrow::Cow;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_engine::store::{Store, Value};
+use evenkeel_engine::store::{Found, Rank, Store, Value};
 use evenkeel_wire::command::OwnedCommand;
 
+use crate::bugs::{Bug, planted};
 use crate::command::{self, Seen, View};
 use crate::machine::{ABSENT, Overlay, Vanished, token_of};
+use crate::shelving::Hold;
 
 /// Whoever asks for all keys may be told of one that has been over for so long: it is about to be deleted.
 pub(crate) const ENDS_LATE_MS: u64 = 50;
@@ -53,8 +55,36 @@ impl Write {
     }
 }
 
-/// Values by key, with the version they belong to.
-pub(crate) type Fetched = BTreeMap<Bytes, (u64, Bytes)>;
+/// What has to come from the log before a request can be evaluated.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Lacking {
+    /// The values of these keys.
+    Values(Vec<Bytes>),
+    /// Whether there are such keys: they may be shelved.
+    Names(Vec<Bytes>),
+    /// All names in the bucket of this slot.
+    Bucket(u16),
+    /// That of the key which this random number has drawn.
+    Drawn { random: u64, slot: u16, rank: Rank },
+}
+
+/// What has come for it.
+#[derive(Default)]
+pub(crate) struct Fetched {
+    /// By key, with the version they belong to.
+    pub(crate) values: BTreeMap<Bytes, (u64, Bytes)>,
+    /// Names are in the store, and stay.
+    pub(crate) hold: Hold,
+    /// See `Lacking::Drawn`.
+    pub(crate) random: Option<u64>,
+}
+
+impl Fetched {
+    /// Of the values.
+    pub(crate) fn bytes(&self) -> usize {
+        self.values.values().map(|(_, value)| value.len()).sum()
+    }
+}
 
 /// The state as applied here, with the writes of the same transaction on top.
 ///
@@ -74,6 +104,8 @@ pub(crate) struct GroupView<'a> {
     said_ms: u64,
     /// Whether a key was seen that is over by now, and not by what the entries say.
     ends: Cell<bool>,
+    /// Keys that may be shelved, and were taken for absent: unless there are none, what was seen means nothing.
+    unknown: RefCell<Vec<Bytes>>,
 }
 
 struct Scratch {
@@ -97,6 +129,7 @@ impl<'a> GroupView<'a> {
             now_ms: 0,
             said_ms: 0,
             ends: Cell::new(false),
+            unknown: RefCell::default(),
         }
     }
 
@@ -126,9 +159,23 @@ impl<'a> GroupView<'a> {
         self.ends.get()
     }
 
-    /// Of the values that were read from the log for it.
-    pub(crate) fn fetched_bytes(&self) -> usize {
-        self.fetched.values().map(|(_, value)| value.len()).sum()
+    /// `Err`: what it was asked, it could not know.
+    pub(crate) fn check(&self) -> Result<(), Lacking> {
+        let unknown = self.unknown.take();
+        if unknown.is_empty() { Ok(()) } else { Err(Lacking::Names(unknown)) }
+    }
+
+    fn knows(&self, key: &[u8]) -> bool {
+        let knows =
+            self.store.shelved_len() == 0 || !self.store.may_be_shelved(slots::slot(key), key);
+        if !knows && !planted(Bug::ShelvedTakenForAbsent) {
+            self.unknown.borrow_mut().push(Bytes::copy_from_slice(key));
+        }
+        knows
+    }
+
+    fn peek(&self, key: &[u8]) -> Option<Found<'a>> {
+        self.knows(key).then(|| self.store.peek(slots::slot(key), key))?
     }
 
     pub(crate) fn was_speculative(&self) -> bool {
@@ -148,6 +195,7 @@ impl<'a> GroupView<'a> {
     pub(crate) fn token(&self, vanished: &Vanished, key: &[u8], now_ms: u64) -> u64 {
         assert!(self.scratch.is_empty(), "what is watched is looked at before anything is written");
         match self.overlay.and_then(|overlay| overlay.newest(key)) {
+            None if !self.knows(key) => ABSENT,
             None => {
                 let token = token_of(self.store, vanished, key, now_ms);
                 let vanishing = self.overlay.and_then(|all| all.vanishing(slots::slot(key)));
@@ -182,7 +230,7 @@ impl<'a> GroupView<'a> {
                 None => 0,
             };
         }
-        match self.store.peek(slots::slot(key), key) {
+        match self.peek(key) {
             Some(found) if is_over(found.expires_at_ms, now_ms) => 0,
             Some(found) => found.version,
             None => 0,
@@ -207,15 +255,17 @@ impl View for GroupView<'_> {
             self.speculative.set(true);
             return present(pending.value.as_ref(), pending.slot.0);
         }
-        let Some(found) = self.store.peek(slots::slot(key), key) else { return Seen::Absent };
+        let Some(found) = self.peek(key) else { return Seen::Absent };
         let (version, expires_at_ms) = (found.version, found.expires_at_ms);
         if is_over(expires_at_ms, self.now_ms) && !is_over(expires_at_ms, self.said_ms) {
             self.ends.set(true);
         }
         match found.value {
             Value::Memory(value) => Seen::Present { version, expires_at_ms, value },
-            Value::Log(..) if self.fetched.get(key).is_some_and(|(of, _)| *of == version) => {
-                Seen::Present { version, expires_at_ms, value: &self.fetched[key].1 }
+            Value::Log(..)
+                if self.fetched.values.get(key).is_some_and(|(of, _)| *of == version) =>
+            {
+                Seen::Present { version, expires_at_ms, value: &self.fetched.values[key].1 }
             }
             Value::Log(..) => Seen::PresentElsewhere { version, expires_at_ms, size: found.size },
         }

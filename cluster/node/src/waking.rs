@@ -1,7 +1,7 @@
 //! Shards on their way back into memory.
 //!
-//! After a restart the log has been read, and all of it that an index is made of is in memory, checked: see
-//! `recovery`. A shard needs no more than its own part to serve. So the node serves at once, and its shards
+//! After a restart the log has been read, and all of it that an index is made of is checked, and in memory unless there
+//! is too much of it: see `recovery`. A shard needs no more than its own part to serve. So the node serves at once, and its shards
 //! wake one after the other; one that somebody waits for goes before all others, also before one that is half awake.
 //!
 //! **Invariant.** A shard that sleeps hears nothing, as if the network had lost it. And as long as one does, the
@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{Configuration, Input, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_engine::Location;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
@@ -25,6 +26,11 @@ use crate::genesis::placement_voters;
 use crate::group::PLACEMENT_GROUP;
 use crate::node::{Node, revive};
 use crate::recovery::RecoveredGroup;
+use crate::shelving::{RETRY_COUNT_MAX, RETRY_PAUSE};
+use crate::values::payload;
+
+/// So many pages that were not kept are read side by side.
+const READ_COUNT_MAX: usize = 32;
 
 /// See the module's text.
 #[derive(Default)]
@@ -53,6 +59,10 @@ impl Sleepers {
         self.groups.borrow().len()
     }
 
+    pub(crate) fn has(&self, number: u32) -> bool {
+        self.groups.borrow().contains_key(&number)
+    }
+
     /// Those of them that do not know what they have lost.
     pub(crate) fn with_amnesia(&self) -> Vec<u32> {
         let groups = self.groups.borrow();
@@ -62,7 +72,7 @@ impl Sleepers {
 
     /// Somebody waits for this group. Whether it sleeps.
     pub(crate) fn want(&self, number: u32) -> bool {
-        let sleeps = self.groups.borrow().contains_key(&number);
+        let sleeps = self.has(number);
         if sleeps {
             self.wanted.borrow_mut().insert(number);
         }
@@ -78,6 +88,11 @@ impl Sleepers {
     fn next(&self) -> Option<u32> {
         let wanted = self.wanted.borrow().first().copied();
         wanted.or_else(|| self.groups.borrow().keys().next().copied())
+    }
+
+    fn pages_to_read(&self, number: u32) -> Vec<Location> {
+        let groups = self.groups.borrow();
+        groups.get(&number).map_or(Vec::new(), |group| group.pages_to_read(READ_COUNT_MAX))
     }
 
     /// Brings a group a step closer to being awake; with the last one it leaves.
@@ -102,12 +117,38 @@ impl Sleepers {
 impl Node {
     /// Wakes all shards, in small steps, with requests in between. Then it is known what of the log is needed.
     pub(crate) async fn wake_all(self: &Rc<Node>) {
+        self.wake_each(false).await;
+    }
+
+    /// The same before the node runs.
+    pub(crate) async fn wake_all_alone(self: &Rc<Node>) {
+        self.wake_each(true).await;
+    }
+
+    async fn wake_each(self: &Rc<Node>, is_alone: bool) {
         let (count, begun_us) = (self.sleepers.count(), runtime::clock::monotonic_us());
         while let Some(number) = self.sleepers.next() {
+            if !self.sleepers.pages_to_read(number).is_empty() {
+                match is_alone {
+                    true => drop(
+                        runtime::either(self.read_again(number), Rc::clone(self).run_engine())
+                            .await,
+                    ),
+                    false => self.read_again(number).await,
+                }
+                if self.closing.get() {
+                    return;
+                }
+                continue;
+            }
             let awake =
                 self.sleepers.step(number, &mut self.store.borrow_mut(), self.history_max());
             match awake {
-                Some(awake) => self.take_part(number, awake),
+                Some(awake) => {
+                    self.take_part(number, awake);
+                    let lens = self.slots_of(number).map(|slot| self.store.borrow().len_in(slot));
+                    self.shelve(2 * lens.sum::<usize>()).await;
+                }
                 None => runtime::yield_now().await,
             }
             if self.closing.get() {
@@ -121,10 +162,40 @@ impl Node {
         });
         if 0 < count {
             let ms = (runtime::clock::monotonic_us() - begun_us) / 1_000;
-            tracing::info!(keys = store.len(), ms, "all keys are in memory");
+            tracing::info!(keys = store.len(), ms, "all keys are in the index");
         }
         drop(store);
         self.grant_room();
+    }
+
+    /// Reads the next pages of a group, which were not kept. They were sound a moment ago; if they are no more, the next
+    /// start knows what to do.
+    async fn read_again(&self, number: u32) {
+        for _ in 0..RETRY_COUNT_MAX {
+            let wanted = self.sleepers.pages_to_read(number);
+            let reads: Vec<_> = wanted.iter().map(|page| self.begin_read(*page)).collect();
+            let mut pages = Vec::new();
+            for read in reads {
+                let Some(page) = payload(read).await else { break };
+                pages.push(page);
+            }
+            // Two tasks may wake shards.
+            if self.closing.get()
+                || wanted.is_empty()
+                || wanted != self.sleepers.pages_to_read(number)
+            {
+                return;
+            }
+            if !pages.is_empty() {
+                let mut groups = self.sleepers.groups.borrow_mut();
+                return groups.get_mut(&number).expect("it has pages").take_pages(pages);
+            }
+            runtime::sleep(RETRY_PAUSE).await;
+        }
+        let shard = number - 1;
+        runtime::process::fail_now(format!(
+            "the disk failed: the index of shard {shard} cannot be read"
+        ));
     }
 
     /// All that the log says of this group is in the index.

@@ -39,6 +39,9 @@ pub enum Whim {
     AnswerLate = 1 << 10,
     /// `replica`: of reads that have waited together the first gives up, and the others take their time.
     FirstGivesUp = 1 << 11,
+    /// `shelving`: every key is shelved that may be, however much memory there is; for that, now and then a checkpoint is
+    /// taken. `recovery`: no page is kept for its shard's turn.
+    ShelveAll = 1 << 12,
 }
 
 impl Whim {
@@ -56,6 +59,7 @@ impl Whim {
         (Whim::SentTwice, "sent-twice"),
         (Whim::AnswerLate, "answer-late"),
         (Whim::FirstGivesUp, "first-gives-up"),
+        (Whim::ShelveAll, "shelve-all"),
     ];
 }
 

@@ -107,6 +107,13 @@ pub struct Folded {
     plain_size: Option<usize>,
 }
 
+impl From<Bytes> for Folded {
+    /// Of one that is open already.
+    fn from(stored: Bytes) -> Folded {
+        Folded { stored, plain_size: None }
+    }
+}
+
 impl Folded {
     /// What was appended. `None`: nothing that was ever appended is stored so.
     pub fn open(self) -> Option<Bytes> {

@@ -5,13 +5,13 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
+use super::Located;
+use super::reads::Sought;
 use crate::Location;
 use crate::disk::{Area, Buffer, Operation};
 use crate::format::pack::{Counts, Packer};
 use crate::format::{Place, chunk, record};
-use crate::keys::{DataKey, Salt};
+use crate::keys::Salt;
 use crate::limits::{
     ASIDE_GROUP_SIZE_MAX, CHUNK_HEADER_SIZE, GROUP_SIZE_MAX, SPARE_COUNT_MAX, SPARE_SIZE_MAX,
     SPARE_SIZE_MIN,
@@ -276,13 +276,13 @@ impl Gather {
         self.spares.keep_buffer(buffer);
     }
 
-    /// The payload of a record that is still in here.
-    pub(super) fn read(&self, location: Location) -> Option<Bytes> {
+    /// A record that is still in here.
+    pub(super) fn read(&self, sought: Sought) -> Option<Located> {
         let written = self.written.iter().map(|chunk| (chunk.place, &chunk.payload));
         let filling = self.filling.iter().map(|chunk| (chunk.place, &chunk.payload));
         for (place, payload) in written.chain(filling) {
-            if let Some(start) = within(place, payload.len(), location) {
-                return payload_at(payload, start, place, location, self.packer.key());
+            if let Some(start) = within(place, payload.len(), sought.start()) {
+                return sought.find(&payload[start..], place.incarnation, self.packer.key()).ok();
             }
         }
         None
@@ -328,25 +328,10 @@ fn record_offset(chunk: Place, start: usize) -> u32 {
 }
 
 /// Where in the chunk's payload the record starts.
-fn within(chunk: Place, payload_size: usize, location: Location) -> Option<usize> {
-    if chunk.segment != location.segment {
+fn within(chunk: Place, payload_size: usize, (segment, offset): (u32, u32)) -> Option<usize> {
+    if chunk.segment != segment {
         return None;
     }
-    let start = location.offset.checked_sub(record_offset(chunk, 0))? as usize;
+    let start = offset.checked_sub(record_offset(chunk, 0))? as usize;
     (start < payload_size).then_some(start)
-}
-
-fn payload_at(
-    payload: &[u8],
-    start: usize,
-    chunk: Place,
-    location: Location,
-    key: Option<&DataKey>,
-) -> Option<Bytes> {
-    let place = Place { offset: location.offset, ..chunk };
-    let frame = record::decode(&payload[start..], place).ok()?;
-    if frame.size != location.size as usize {
-        return None;
-    }
-    Some(frame.open(key).ok()?.into_bytes())
 }

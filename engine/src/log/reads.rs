@@ -3,24 +3,35 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use bytes::Bytes;
-
-use super::ReadTicket;
-use crate::Location;
+use super::{Event, Located, ReadTicket};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Completion, Operation, Ticket};
 use crate::error::ReadError;
 use crate::format::{Place, record};
 use crate::keys::DataKey;
-use crate::limits::READ_COUNT_MAX;
+use crate::limits::{CHUNK_HEADER_SIZE, READ_COUNT_MAX};
+use crate::location::GRANULE_SIZE;
+use crate::{Location, Vicinity};
 
 /// Buffers of this size are used again, in bytes: a record smaller than a block lies in one or two.
 const SPARE_SIZE: usize = 2 * BLOCK_SIZE;
+
+// A granule that a record begins in has nothing of its chunk's header.
+const _: () = assert!(CHUNK_HEADER_SIZE.is_multiple_of(GRANULE_SIZE as usize));
+
+/// Which record is wanted.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Sought {
+    At(Location),
+    Near(Vicinity),
+}
 
 /// A read that the device is to answer.
 #[derive(Debug, Clone)]
 pub(super) struct Read {
     pub(super) ticket: ReadTicket,
-    pub(super) location: Location,
+    pub(super) sought: Sought,
+    /// The bytes that have it.
+    pub(super) span: Location,
     /// Whose record it must be.
     pub(super) incarnation: u64,
     /// What opens it, in a folder that is encrypted.
@@ -38,15 +49,80 @@ pub(super) struct Reads {
     pub(super) retries: u64,
 }
 
+impl Sought {
+    /// Its segment, and where in that it begins at the earliest.
+    pub(super) fn start(self) -> (u32, u32) {
+        match self {
+            Sought::At(Location { segment, offset, .. })
+            | Sought::Near(Vicinity { segment, offset, .. }) => (segment, offset),
+        }
+    }
+
+    /// The bytes that have it. `None`: a segment of this size has no such.
+    pub(super) fn span(self, segment_size: u64) -> Option<Location> {
+        let (segment, offset) = self.start();
+        let left = segment_size.checked_sub(offset.into())?;
+        let size = match self {
+            Sought::At(location) => u64::from(location.size),
+            Sought::Near(near) => left.min(u64::from(near.size_max) + u64::from(GRANULE_SIZE - 1)),
+        };
+        (1..=left).contains(&size).then_some(Location { segment, offset, size: size as u32 })
+    }
+
+    /// The record, out of the bytes from its `start` on.
+    pub(super) fn find(
+        self,
+        bytes: &[u8],
+        incarnation: u64,
+        key: Option<&DataKey>,
+    ) -> Result<Located, ReadError> {
+        let (segment, first) = self.start();
+        let decode = |skipped: u32| {
+            let (bytes, offset) = (bytes.get(skipped as usize..).unwrap_or(&[]), first + skipped);
+            record::decode(bytes, Place { incarnation, segment, offset })
+                .map(|frame| (offset, frame))
+        };
+        let (offset, frame) = match self {
+            Sought::At(location) => match decode(0) {
+                Ok(found @ (_, frame)) if frame.size == location.size as usize => found,
+                Ok(_) => return Err(self.damaged("another record lies here".to_owned())),
+                Err(error) => return Err(self.damaged(error.to_string())),
+            },
+            // From behind: what is before the record a client has chosen, and it may look like one.
+            Sought::Near(_) => (0..GRANULE_SIZE)
+                .rev()
+                .find_map(|skipped| decode(skipped).ok())
+                .filter(|(_, frame)| GRANULE_SIZE as usize <= frame.size)
+                .ok_or_else(|| self.damaged("no record begins here".to_owned()))?,
+        };
+        let location = Location { segment, offset, size: frame.size as u32 };
+        let position = frame.stored().position;
+        let opened = frame.open(key).map_err(|error| self.damaged(error.to_string()))?;
+        Ok(Located { location, position, payload: opened.into_bytes() })
+    }
+
+    pub(super) fn damaged(self, cause: String) -> ReadError {
+        let (segment, offset) = self.start();
+        ReadError::Damaged { segment, offset, cause }
+    }
+
+    pub(super) fn event(self, ticket: ReadTicket, result: Result<Located, ReadError>) -> Event {
+        match self {
+            Sought::At(_) => Event::Read { ticket, result: result.map(|found| found.payload) },
+            Sought::Near(_) => Event::Located { ticket, result },
+        }
+    }
+}
+
 impl Reads {
     pub(super) fn add(
         &mut self,
         ticket: ReadTicket,
-        location: Location,
+        (sought, span): (Sought, Location),
         incarnation: u64,
         key: Option<Rc<DataKey>>,
     ) {
-        self.waiting.push_back(Read { ticket, location, incarnation, key, retried: false });
+        self.waiting.push_back(Read { ticket, sought, span, incarnation, key, retried: false });
     }
 
     /// Whether whoever can wait may read.
@@ -57,7 +133,7 @@ impl Reads {
     /// Whether somebody is about to read in this segment.
     pub(super) fn touches(&self, segment: u32) -> bool {
         let mut all = self.waiting.iter().chain(self.flying.values());
-        all.any(|read| read.location.segment == segment)
+        all.any(|read| read.span.segment == segment)
     }
 
     /// What to submit next, if anything may be.
@@ -66,11 +142,11 @@ impl Reads {
             return None;
         }
         let read = self.waiting.pop_front()?;
-        let (start, size) = span(read.location);
+        let (start, size) = blocks(read.span);
         let spare = self.spares.pop_if(|_| size <= SPARE_SIZE);
         let buffer = spare.unwrap_or_else(|| Buffer::zeroed(size.max(SPARE_SIZE)));
         let buffer = buffer.resized(size).expect("either has room for it");
-        let area = Area::Segment(read.location.segment);
+        let area = Area::Segment(read.span.segment);
         Some((read, Operation::Read { area, offset: start, buffer }))
     }
 
@@ -82,7 +158,7 @@ impl Reads {
     pub(super) fn complete(
         &mut self,
         completion: Completion,
-    ) -> Option<(ReadTicket, Result<Bytes, ReadError>)> {
+    ) -> Option<(Read, Result<Located, ReadError>)> {
         let read = self.flying.remove(&completion.ticket)?;
         let result = verified(&read, &completion);
         self.spares.extend(completion.buffer.filter(|buffer| buffer.capacity() == SPARE_SIZE));
@@ -91,28 +167,19 @@ impl Reads {
             self.waiting.push_front(Read { retried: true, ..read });
             return None;
         }
-        Some((read.ticket, result))
+        Some((read, result))
     }
 }
 
-fn verified(read: &Read, completion: &Completion) -> Result<Bytes, ReadError> {
-    let Location { segment, offset, size } = read.location;
-    let damaged = |cause: String| ReadError::Damaged { segment, offset, cause };
-    completion.result.as_ref().map_err(|error| damaged(error.to_string()))?;
+fn verified(read: &Read, completion: &Completion) -> Result<Located, ReadError> {
+    completion.result.as_ref().map_err(|error| read.sought.damaged(error.to_string()))?;
     let buffer = completion.buffer.as_ref().expect("a read gives its buffer back");
-    let start = offset as usize % BLOCK_SIZE;
-    let place = Place { incarnation: read.incarnation, segment, offset };
-    let bytes = &buffer[start..start + size as usize];
-    let frame = record::decode(bytes, place).map_err(|error| damaged(error.to_string()))?;
-    if frame.size != size as usize {
-        return Err(damaged("another record lies here".to_owned()));
-    }
-    let opened = frame.open(read.key.as_deref()).map_err(|error| damaged(error.to_string()))?;
-    Ok(opened.into_bytes())
+    let bytes = &buffer[read.span.offset as usize % BLOCK_SIZE..][..read.span.size as usize];
+    read.sought.find(bytes, read.incarnation, read.key.as_deref())
 }
 
 /// The blocks that hold a record.
-fn span(location: Location) -> (u64, usize) {
+fn blocks(location: Location) -> (u64, usize) {
     let start = location.offset as usize / BLOCK_SIZE * BLOCK_SIZE;
     let end = location.offset as usize + location.size as usize;
     (start as u64, end.next_multiple_of(BLOCK_SIZE) - start)

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::Engine;
 use super::scan::Piece;
 use crate::Identity;
+use crate::Location;
 use crate::error::ReadError;
 use crate::keys::{Encryption, KeyId};
 use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_DEFAULT};
@@ -114,6 +115,13 @@ pub enum Event {
         /// The record's payload.
         result: Result<Bytes, ReadError>,
     },
+    /// The same of a record whose place was not known to the byte.
+    Located {
+        /// As given by `Engine::locate`.
+        ticket: ReadTicket,
+        /// The record.
+        result: Result<Located, ReadError>,
+    },
     /// A scan has ended.
     Scanned {
         /// As given by `Engine::scan`.
@@ -125,6 +133,17 @@ pub enum Event {
     Housekeeping,
     /// The clean stop that was asked for is noted: the engine does nothing more.
     Closed,
+}
+
+/// A record that was read back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Located {
+    /// Where it lies.
+    pub location: Location,
+    /// As in `Record`.
+    pub position: u64,
+    /// As in `Record`.
+    pub payload: Bytes,
 }
 
 /// For people and metrics. Counted since the engine was opened.

@@ -58,7 +58,7 @@ fn what_is_lost_is_found_a_few_keys_at_a_time() {
     (0..10).for_each(|key| store.put_away(0, &[key], 0, 1, 0, (home, 0)));
     let (mut next, mut steps, mut keys) = (Some(Rank::default()), Vec::new(), BTreeSet::new());
     while let Some(first) = next {
-        let (lost, rest) = look(0).lost_in(&store, (0, first), 4);
+        let (lost, rest) = look(0).lost_in(&store, (0, first), 4).unwrap();
         steps.push(lost.len());
         keys.extend(lost.into_iter().map(|lost| lost.key));
         next = rest;

@@ -1,4 +1,4 @@
-//! Where items lie: segments of 64 KiB, filled from the front, in three chains by age.
+//! Where items lie: segments of 64 KiB, filled from the front, in four chains by age.
 //!
 //! ```text
 //! chain   oldest ─► segment ─► segment ─► … ─► newest
@@ -13,8 +13,8 @@
 //! Invariant: `bytes` of a chain counts every byte between its tail and its end, dead ones included;
 //! what is allocated beyond that is at most `SLACK_BYTES`.
 
-use super::Tier;
 use super::item::{self, Header};
+use super::{Tier, shelves};
 use crate::bugs::{Bug, planted};
 use crate::index::Place;
 
@@ -24,7 +24,7 @@ const SEGMENT_BYTES: usize = 64 * 1024;
 const SHARED_ITEM_BYTES_MAX: usize = 8 * 1024;
 /// What may be allocated and is not counted in any chain's `bytes`: room in the newest segment, what
 /// is consumed of the oldest, and what `squeeze` fills and empties, of each chain.
-pub(super) const SLACK_BYTES: u64 = 3 * 4 * SEGMENT_BYTES as u64;
+pub(super) const SLACK_BYTES: u64 = QUEUES.len() as u64 * 4 * SEGMENT_BYTES as u64;
 /// What `squeeze` does for a segment to empty.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
@@ -37,7 +37,8 @@ pub(super) struct Effort {
 const OFFSET_BITS: u32 = 16;
 const NONE: u32 = u32::MAX;
 
-/// What is left of a place's 40 bits. With large items only, that is 128 GiB of memory at least.
+/// What is left of a place's 40 bits. With large items only, that is 128 GiB of memory at least; half as much where
+/// shelves have the upper half of the places.
 const SEGMENT_COUNT_MAX: usize = 1 << 24;
 /// So many are kept for items that have to move, and for one that comes before others go.
 pub(super) const SEGMENTS_KEPT: usize = 1 << 10;
@@ -51,12 +52,14 @@ pub(super) enum Queue {
     Young = 0,
     /// The others.
     Main = 1,
-    /// Keys whose values only the log has: never evicted.
+    /// Keys whose values only the log has: never evicted, but shelved.
     Keys = 2,
+    /// The same with deadlines: not even shelved.
+    Volatile = 3,
 }
 
 /// All of them.
-pub(super) const QUEUES: [Queue; 3] = [Queue::Young, Queue::Main, Queue::Keys];
+pub(super) const QUEUES: [Queue; 4] = [Queue::Young, Queue::Main, Queue::Keys, Queue::Volatile];
 
 /// See the module's text.
 pub(super) struct Arena {
@@ -64,9 +67,8 @@ pub(super) struct Arena {
     segments: Vec<Segment>,
     /// Numbers of segments that are not used.
     vacant: Vec<u32>,
-    /// `SEGMENT_COUNT_MAX`, but for tests.
     segment_count_max: usize,
-    chains: [Chain; 3],
+    chains: [Chain; QUEUES.len()],
 }
 
 struct Segment {
@@ -102,11 +104,25 @@ struct Chain {
 const EMPTY: Chain =
     Chain { oldest: NONE, newest: NONE, bytes: 0, dead: 0, len: 0, cursor: NONE, output: NONE };
 
+impl Queue {
+    /// That of a key without its value.
+    pub(super) fn of_name(header: &Header) -> Queue {
+        if header.expires_at_ms == 0 { Queue::Keys } else { Queue::Volatile }
+    }
+
+    pub(super) fn has_values(self) -> bool {
+        matches!(self, Queue::Young | Queue::Main)
+    }
+}
+
 impl Arena {
     pub(super) fn new(tier: Tier) -> Arena {
         let (segments, vacant) = (Vec::new(), Vec::new());
-        let segment_count_max = SEGMENT_COUNT_MAX;
-        Arena { tier, segments, vacant, segment_count_max, chains: [EMPTY; 3] }
+        let segment_count_max = match tier {
+            Tier::MemoryOnly => SEGMENT_COUNT_MAX,
+            Tier::BackedByLog => (shelves::FIRST_PLACE >> OFFSET_BITS) as usize,
+        };
+        Arena { tier, segments, vacant, segment_count_max, chains: [EMPTY; _] }
     }
 
     /// The same with fewer places.
@@ -131,9 +147,19 @@ impl Arena {
         self.chains[queue as usize].dead
     }
 
+    /// How many items of a chain are alive.
+    pub(super) fn len(&self, queue: Queue) -> usize {
+        self.chains[queue as usize].len
+    }
+
+    /// Whether a place of the index is an item's, and not on a shelf.
+    pub(super) fn has(&self, place: Place) -> bool {
+        (split(place).0 as usize) < self.segments.len()
+    }
+
     /// How many items have their value in memory.
     pub(super) fn resident_len(&self) -> usize {
-        self.chains[Queue::Young as usize].len + self.chains[Queue::Main as usize].len
+        self.len(Queue::Young) + self.len(Queue::Main)
     }
 
     /// What the system was asked for, in bytes. Looks at every segment.
@@ -179,7 +205,7 @@ impl Arena {
         let (number, offset) = split(place);
         let segment = &mut self.segments[number as usize];
         let header = Header::read(self.tier, &segment.items[offset..]);
-        let size = header.item_size(self.tier, segment.queue != Queue::Keys);
+        let size = header.item_size(self.tier, segment.queue.has_values());
         item::kill(&mut segment.items[offset..]);
         segment.dead += size as u32;
         let queue = segment.queue;
@@ -210,7 +236,7 @@ impl Arena {
             if !header.is_dead {
                 return Some(join(number, offset));
             }
-            self.consume(queue, header.item_size(self.tier, queue != Queue::Keys));
+            self.consume(queue, header.item_size(self.tier, queue.has_values()));
         }
     }
 
@@ -228,7 +254,7 @@ impl Arena {
     pub(super) fn renew(&mut self, place: Place, to: Queue, usage: u8) -> Place {
         let (number, offset) = split(place);
         let header = Header::read(self.tier, self.item(place));
-        let size = header.item_size(self.tier, self.queue(place) != Queue::Keys);
+        let size = header.item_size(self.tier, self.queue(place).has_values());
         let target = self.room(to, size);
         self.chains[to as usize].add(size);
         let at = self.segments[target as usize].items.len();
@@ -260,7 +286,7 @@ impl Arena {
         let mut offset = segment.consumed as usize;
         while offset < items.len() {
             let header = Header::read(self.tier, &items[offset..]);
-            let size = header.item_size(self.tier, queue != Queue::Keys);
+            let size = header.item_size(self.tier, queue.has_values());
             if !header.is_dead {
                 let item = &items[offset..offset + size];
                 let output = self.output(queue, number, size);

@@ -32,6 +32,8 @@ pub struct Live {
     pub bytes: u64,
     /// Bytes that the next checkpoint would take to say where the copies are, at most.
     pub index_bytes: u64,
+    /// Keys and pages. Always exact, where bytes are not for a while after shelved keys were cleared.
+    pub count: u64,
 }
 
 /// Buckets that would take less if they were written anew.
@@ -84,6 +86,8 @@ pub(super) struct Bucket {
     pub(super) deltas: Vec<Location>,
     /// One of the pages cannot be read any more: all of it is to be written anew.
     pub(super) is_spoiled: bool,
+    /// How many of its keys have no name in memory.
+    pub(super) shelved: usize,
     /// What a base would take now, in bytes, at most.
     bytes: u64,
     /// The next checkpoint writes a base of so many bytes at most.
@@ -180,7 +184,7 @@ fn gone_count(key: &[u8]) -> usize {
 }
 
 /// What a copy of the key and its value takes in the log, about: the same for the same sizes and place.
-pub(super) fn weight(header: &Header) -> u64 {
+fn weight(header: &Header) -> u64 {
     let size = header.key_size as usize + header.value_size as usize + COPY_OVERHEAD;
     // The record that has them now may have more than them, or have them compressed.
     let stored = header.home.location.size as usize;
@@ -272,6 +276,16 @@ impl Census {
         &self.buckets[number]
     }
 
+    /// The one that a slot belongs to.
+    pub(super) fn bucket_at(&self, slot: u16) -> Option<&Bucket> {
+        self.bucket_of(slot).map(|number| &self.buckets[number])
+    }
+
+    pub(super) fn shelved_mut(&mut self, slot: u16) -> &mut usize {
+        let number = self.bucket_of(slot).expect("keys are shelved where they have pages");
+        &mut self.buckets[number].shelved
+    }
+
     /// What is written of a bucket's base is no part of it any more.
     pub(super) fn take_draft(&mut self, number: usize) -> Option<Draft> {
         self.draft.take_if(|draft| draft.bucket == number)
@@ -349,14 +363,18 @@ impl Census {
     /// A key of so many bytes is there no more.
     pub(super) fn vanished(&mut self, slot: u16, key_size: usize) {
         if let Some(number) = self.bucket_of(slot) {
-            let before = self.buckets[number].bytes;
-            let after = before - entry_size(key_size);
-            self.buckets[number].bytes = after;
-            let low = self.bucket_bytes_max / 16 * 15;
-            if after < low && low <= before {
-                let sizes = self.buckets.iter().map(|bucket| bucket.bytes);
-                self.bucket_bytes_max = sizes.max().unwrap_or(0);
-            }
+            self.shrink(number, entry_size(key_size));
+        }
+    }
+
+    fn shrink(&mut self, number: usize, bytes: u64) {
+        let before = self.buckets[number].bytes;
+        let after = before - bytes;
+        self.buckets[number].bytes = after;
+        let low = self.bucket_bytes_max / 16 * 15;
+        if after < low && low <= before {
+            let sizes = self.buckets.iter().map(|bucket| bucket.bytes);
+            self.bucket_bytes_max = sizes.max().unwrap_or(0);
         }
     }
 
@@ -378,6 +396,7 @@ impl Census {
             if self.buckets[number].slots.end <= slots.end {
                 drop(self.take_changes(number));
                 self.set_pages(number, Vec::new(), Vec::new());
+                self.shrink(number, self.buckets[number].bytes); // Of shelved keys nobody knew the size.
                 self.buckets[number].is_spoiled = false;
                 self.take_draft(number);
             }
@@ -464,7 +483,7 @@ impl Census {
         self.total.add(live);
     }
 
-    fn subtract(&mut self, segment: u32, live: Live) {
+    pub(super) fn subtract(&mut self, segment: u32, live: Live) {
         let left = self.live.get_mut(&segment).expect("what went came before");
         left.subtract(live);
         if *left == Live::default() {
@@ -481,23 +500,25 @@ impl Live {
         8 * self.index_bytes <= self.bytes
     }
 
-    fn of(header: &Header) -> Live {
-        Live { bytes: weight(header), index_bytes: entry_size(header.key_size as usize) }
+    pub(super) fn of(header: &Header) -> Live {
+        Live { bytes: weight(header), index_bytes: entry_size(header.key_size as usize), count: 1 }
     }
 
     fn of_page(page: &Location) -> Live {
-        Live { bytes: u64::from(page.size), index_bytes: 0 }
+        Live { bytes: u64::from(page.size), index_bytes: 0, count: 1 }
     }
 
-    fn add(&mut self, other: Live) {
+    pub(super) fn add(&mut self, other: Live) {
         self.bytes += other.bytes;
         self.index_bytes += other.index_bytes;
+        self.count += other.count;
     }
 
-    fn subtract(&mut self, other: Live) {
+    pub(super) fn subtract(&mut self, other: Live) {
         let is_less = other.bytes <= self.bytes && other.index_bytes <= self.index_bytes;
         assert!(is_less, "what went came before");
         self.bytes -= other.bytes;
         self.index_bytes -= other.index_bytes;
+        self.count -= other.count;
     }
 }

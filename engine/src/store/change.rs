@@ -17,9 +17,21 @@ impl Store {
     }
 
     pub(super) fn find(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<Place> {
-        self.index
-            .candidates(slot, tag)
-            .find(|place| self.key(*place) == key || planted(Bug::TagTakenForKey))
+        self.items(slot, tag).find(|place| self.key(*place) == key || planted(Bug::TagTakenForKey))
+    }
+
+    /// As `find`; `None` says that the key is absent.
+    pub(super) fn find_surely(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<Place> {
+        let place = self.find(slot, tag, key);
+        if place.is_none() {
+            self.assert_absent(slot, tag);
+        }
+        place
+    }
+
+    /// The places of the named keys with this tag.
+    pub(super) fn items(&self, slot: u16, tag: Tag) -> impl Iterator<Item = Place> {
+        self.index.candidates(slot, tag).filter(|place| self.arena.has(*place))
     }
 
     pub(super) fn key(&self, place: Place) -> &[u8] {
@@ -34,7 +46,9 @@ impl Store {
         let item = self.arena.item(place);
         let header = Header::read(self.tier, item);
         let value = match self.arena.queue(place) {
-            Queue::Keys => Value::Log(header.home.location, header.home.operation),
+            Queue::Keys | Queue::Volatile => {
+                Value::Log(header.home.location, header.home.operation)
+            }
             Queue::Young | Queue::Main => Value::Memory(header.value(item)),
         };
         let Header { version, expires_at_ms, value_size, .. } = header;
@@ -50,7 +64,7 @@ impl Store {
 
     /// A key of `auto`'s sample was asked for.
     pub(super) fn tell_auto(&mut self, hash: u64, place: Option<Place>) {
-        let resident = place.filter(|place| self.arena.queue(*place) != Queue::Keys);
+        let resident = place.filter(|place| self.arena.queue(*place).has_values());
         let size = resident.map(|place| self.header(place).item_size(self.tier, true) as u32);
         self.policy.asked(hash, size, self.arena.resident_len(), self.memory_bytes_max);
     }
@@ -83,7 +97,7 @@ impl Store {
         value: Option<&[u8]>,
     ) {
         let tag = Tag::of(hash);
-        let queue = self.queue_for(hash, value.is_some());
+        let queue = self.queue_for(hash, &header, value.is_some());
         let place = self.push(queue, &header, key, value);
         let _moved = self.index.insert(slot, tag, place);
         self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] += 1;
@@ -118,11 +132,11 @@ impl Store {
         let old_queue = self.arena.queue(place);
         let queue = match (old_queue, value.is_some()) {
             (Queue::Young | Queue::Main, true) => old_queue,
-            (_, is_resident) => self.queue_for(hash, is_resident),
+            (_, is_resident) => self.queue_for(hash, &header, is_resident),
         };
         // The same version elsewhere was moved by compaction: that is no use.
         let is_moved = old.version == header.version && old.home != header.home;
-        if old_queue != Queue::Keys && value.is_some() && !is_moved {
+        if old_queue.has_values() && value.is_some() && !is_moved {
             header.usage = self.policy.rule().used(old.usage);
         }
         if old.expires_at_ms != header.expires_at_ms {
@@ -148,16 +162,22 @@ impl Store {
         self.arena.kill(place);
     }
 
-    fn push(&mut self, queue: Queue, header: &Header, key: &[u8], value: Option<&[u8]>) -> Place {
+    pub(super) fn push(
+        &mut self,
+        queue: Queue,
+        header: &Header,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Place {
         let tier = self.tier;
         let size = header.item_size(tier, value.is_some());
         let value = value.unwrap_or_default();
         self.arena.push(queue, size, |items| header.write(tier, key, value, items))
     }
 
-    fn queue_for(&mut self, hash: u64, is_resident: bool) -> Queue {
+    fn queue_for(&mut self, hash: u64, header: &Header, is_resident: bool) -> Queue {
         if !is_resident {
-            return Queue::Keys;
+            return Queue::of_name(header);
         }
         let (len, filled) = (self.arena.resident_len(), self.filled());
         self.policy.admit(hash, len, filled, self.memory_bytes_max)
@@ -181,7 +201,7 @@ impl Store {
             return;
         }
         self.volatile -= 1;
-        let is_shared = self.index.candidates(slot, tag).any(|other| {
+        let is_shared = self.items(slot, tag).any(|other| {
             other != place && {
                 let other_ms = self.header(other).expires_at_ms;
                 other_ms != 0 && Deadlines::is_same_time(other_ms, expires_at_ms)
@@ -205,10 +225,14 @@ impl Store {
         if let Some(count) = self.vanished.get_mut(usize::from(slot)) {
             *count = count.wrapping_add(1);
         }
-        let found = self.index.remove(slot, tag, place);
-        assert!(found, "every item is in the index");
-        self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] -= 1;
+        self.drop_word(slot, tag, place);
         self.arena.kill(place);
+    }
+
+    pub(super) fn drop_word(&mut self, slot: u16, tag: Tag, place: Place) {
+        let found = self.index.remove(slot, tag, place);
+        assert!(found, "every key is in the index");
+        self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] -= 1;
     }
 
     /// `drop_key`, counted as an expiry if it is one.
@@ -307,7 +331,7 @@ impl Store {
         let mut key = std::mem::take(&mut self.scratch);
         key.clear();
         key.extend_from_slice(self.key(place));
-        let new = self.push(Queue::Keys, &header, &key, None);
+        let new = self.push(Queue::of_name(&header), &header, &key, None);
         self.scratch = key;
         let found = self.index.replace(slot, tag, place, new);
         assert!(found, "every item is in the index");
@@ -349,7 +373,7 @@ impl Store {
     /// Squeezes one segment of the chain with the most dead bytes.
     fn squeeze(&mut self, effort: Effort) -> bool {
         let dead = |queue: &Queue| self.arena.dead(*queue);
-        let queue = QUEUES.into_iter().max_by_key(dead).expect("there are three");
+        let queue = QUEUES.into_iter().max_by_key(dead).expect("there are some");
         let (tier, slot_of, hash_mask) = (self.tier, self.slot_of, self.hash_mask);
         let index = &mut self.index;
         self.arena.squeeze(queue, effort, |item, old, new| {

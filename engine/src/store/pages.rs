@@ -44,6 +44,14 @@ const TAG_EXPIRING: u8 = 2;
 /// Puts a page into the log.
 pub type Append<'a> = dyn FnMut(&[u8]) -> Result<Location, EngineError> + 'a;
 
+/// What a page says of a key.
+pub(super) struct Entry<'a> {
+    pub(super) slot: u16,
+    pub(super) key: &'a [u8],
+    /// `None`: it is gone.
+    pub(super) header: Option<Header>,
+}
+
 impl Store {
     /// From now on the store notes what changes, for `write_pages`; `shards` are the ranges of slots
     /// that checkpoints are taken of.
@@ -235,6 +243,9 @@ impl Store {
         let mut bytes = 0;
         for &(slot, tag) in hints {
             for place in self.index.candidates(slot, tag) {
+                if !self.arena.has(place) {
+                    continue;
+                }
                 let header = self.header(place);
                 if header.is_changed {
                     bytes += census::entry_size(header.key_size as usize);
@@ -253,6 +264,7 @@ impl Store {
         page_count: usize,
         append: &mut Append<'_>,
     ) -> Result<(Vec<Location>, Option<Cursor>), EngineError> {
+        assert!(self.census.bucket(number).shelved == 0, "a base is made of names");
         let (slots, lowest) = (&self.census.bucket(number).slots, Tag::from_number(0));
         let (first_slot, first_tag) = first.unwrap_or((slots.start, lowest));
         let (mut writer, mut last) = (Writer::new(append), None);
@@ -285,14 +297,14 @@ impl Store {
         writer.finish()
     }
 
-    /// Unless it is back: then it is marked as changed.
+    /// Unless it is back: then it is marked as changed, and so it is not shelved.
     fn tell_gone(
         &self,
         writer: &mut Writer<'_, '_>,
         slot: u16,
         key: &[u8],
     ) -> Result<(), EngineError> {
-        if self.peek(slot, key).is_none() && !planted(Bug::TombstoneForgotten) {
+        if self.peek_named(slot, key).is_none() && !planted(Bug::TombstoneForgotten) {
             writer.gone(slot, key)?;
         }
         Ok(())
@@ -303,7 +315,7 @@ impl Store {
         writer: &mut Writer<'_, '_>,
         (slot, tag): (u16, Tag),
     ) -> Result<(), EngineError> {
-        for place in self.index.candidates(slot, tag) {
+        for place in self.items(slot, tag) {
             let header = self.header(place);
             if header.is_changed {
                 writer.there(slot, self.key(place), &header)?;
@@ -348,32 +360,15 @@ impl Store {
 
     /// Takes the keys of a page over. `None` if it is not a page.
     pub fn restore_page(&mut self, mut page: &[u8]) -> Option<()> {
-        while let Some((&tag, rest)) = page.split_first() {
-            page = rest;
-            let slot = u16::try_from(varint::read(&mut page)?).ok()?;
-            let key_size = usize::try_from(varint::read(&mut page)?).ok()?;
-            let key = page.split_off(..key_size)?;
-            if batch::KEY_SIZE_MAX < key_size || slot != (self.slot_of)(key) {
-                return None; // Nobody would ever find it.
-            }
+        while !page.is_empty() {
+            let Entry { slot, key, header } = entry(&mut page, self.slot_of)?;
             let hash = self.hash(key);
-            let index_tag = Tag::of(hash);
-            if let Some(place) = self.find(slot, index_tag, key) {
-                self.drop_key(slot, index_tag, place);
+            if let Some(place) = self.find_surely(slot, Tag::of(hash), key) {
+                self.drop_key(slot, Tag::of(hash), place);
             }
-            match tag {
-                TAG_GONE => continue,
-                TAG_THERE | TAG_EXPIRING => (),
-                _ => return None,
+            if let Some(header) = header {
+                self.insert(slot, hash, header, key, None);
             }
-            let version = varint::read(&mut page)?;
-            let expires_at_ms = if tag == TAG_EXPIRING { varint::read(&mut page)? } else { 0 };
-            let mut field = || u32::try_from(varint::read(&mut page)?).ok();
-            let location = Location { segment: field()?, offset: field()?, size: field()? };
-            let home = Home { location, operation: field()? };
-            let value_size = field()? as usize;
-            let header = Header::new(key, value_size, version, expires_at_ms, home);
-            self.insert(slot, hash, header, key, None);
         }
         self.evict(); // Shards that woke earlier may have filled the budget with values.
         while self.tidy() {}
@@ -438,6 +433,29 @@ impl Store {
         self.tidy();
         true
     }
+}
+
+/// Takes the first entry off a page. `None` if there is none.
+pub(super) fn entry<'a>(page: &mut &'a [u8], slot_of: fn(&[u8]) -> u16) -> Option<Entry<'a>> {
+    let tag = *page.split_off_first()?;
+    let slot = u16::try_from(varint::read(page)?).ok()?;
+    let key_size = usize::try_from(varint::read(page)?).ok()?;
+    let key = page.split_off(..key_size)?;
+    if batch::KEY_SIZE_MAX < key_size || slot != slot_of(key) {
+        return None; // Nobody would ever find it.
+    }
+    match tag {
+        TAG_GONE => return Some(Entry { slot, key, header: None }),
+        TAG_THERE | TAG_EXPIRING => (),
+        _ => return None,
+    }
+    let version = varint::read(page)?;
+    let expires_at_ms = if tag == TAG_EXPIRING { varint::read(page)? } else { 0 };
+    let mut field = || u32::try_from(varint::read(page)?).ok();
+    let location = Location { segment: field()?, offset: field()?, size: field()? };
+    let home = Home { location, operation: field()? };
+    let header = Header::new(key, field()? as usize, version, expires_at_ms, home);
+    Some(Entry { slot, key, header: Some(header) })
 }
 
 fn locations(list: &mut &[u8]) -> Option<Vec<Location>> {

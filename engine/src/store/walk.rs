@@ -8,7 +8,7 @@ use super::deadlines::{Deadlines, Due};
 use super::item::Home;
 use super::order::{KeyRange, Order};
 use super::{
-    Eviction, Found, QUEUES, SLOT_COUNT, SLOTS_PER_GROUP, Stats, Store, Tier, census, item,
+    Eviction, Found, QUEUES, SLOT_COUNT, SLOTS_PER_GROUP, Shelved, Stats, Store, Tier, item,
 };
 use crate::Location;
 use crate::histogram::Histogram;
@@ -21,7 +21,22 @@ const CLEARED_COUNT_MAX: usize = 8_192;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Rank(u32);
 
+/// A key whose name is in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Named<'a> {
+    /// The name.
+    pub key: &'a [u8],
+    /// What is known of it.
+    pub found: Found<'a>,
+    /// Where the log has its value, if the store is backed by one.
+    pub home: (Location, u32),
+}
+
 impl Rank {
+    pub(super) fn tag(self) -> Tag {
+        Tag::from_number(self.0)
+    }
+
     /// As a number below 2^24.
     pub fn number(self) -> u32 {
         self.0
@@ -35,8 +50,11 @@ impl Rank {
 
 impl Store {
     /// The keys of a slot, each once; the order depends only on the keys.
+    ///
+    /// # Panics
+    /// Keys are `shelved_around` it.
     pub fn keys_in(&self, slot: u16) -> impl Iterator<Item = (&[u8], Found<'_>)> {
-        self.index.places(slot).map(|place| (self.key(place), self.found(place)))
+        self.keys_from(slot, Rank::default()).map(|(_, key, found)| (key, found))
     }
 
     /// The same from a rank on, in order of their ranks: for whoever cannot look at all of a slot in one go.
@@ -45,7 +63,8 @@ impl Store {
         slot: u16,
         first: Rank,
     ) -> impl Iterator<Item = (Rank, &[u8], Found<'_>)> {
-        let words = self.index.words_from(slot, Tag::from_number(first.0));
+        assert!(self.shelved_around(slot) == 0, "a bucket is unshelved before it is walked");
+        let words = self.index.words_from(slot, first.tag());
         words.map(|(tag, place)| (Rank(tag.number()), self.key(place), self.found(place)))
     }
 
@@ -54,26 +73,21 @@ impl Store {
         Rank(Tag::of(self.hash(key)).number())
     }
 
-    /// As `keys_from`, with the versions of the keys and where the log has their values.
-    pub fn homes_from(
+    /// As `keys_from`, of keys that are named or not.
+    pub fn all_from(
         &self,
         slot: u16,
         first: Rank,
-    ) -> impl Iterator<Item = (Rank, &[u8], u64, (Location, u32))> {
-        let words = self.index.words_from(slot, Tag::from_number(first.0));
-        words.filter(|_| self.tier == Tier::BackedByLog).map(|(tag, place)| {
-            let header = self.header(place);
-            let Home { location, operation } = header.home;
-            (Rank(tag.number()), self.key(place), header.version, (location, operation))
+    ) -> impl Iterator<Item = (Rank, Result<Named<'_>, Shelved>)> {
+        self.index.words_from(slot, first.tag()).map(move |(tag, place)| {
+            let rank = Rank(tag.number());
+            if !self.arena.has(place) {
+                return (rank, Err(self.shelved(slot, rank, place)));
+            }
+            let Home { location, operation } = self.header(place).home;
+            let (key, found) = (self.key(place), self.found(place));
+            (rank, Ok(Named { key, found, home: (location, operation) }))
         })
-    }
-
-    /// What a key counts in `live`, if the index refers to this place for it.
-    pub fn weight_at(&self, slot: u16, key: &[u8], home: (Location, u32)) -> Option<u64> {
-        let place = self.find(slot, Tag::of(self.hash(key)), key)?;
-        let header = self.header(place);
-        let is_home = (header.home.location, header.home.operation) == home;
-        (is_home && self.tier == Tier::BackedByLog).then(|| census::weight(&header))
     }
 
     /// How many keys a slot has.
@@ -106,11 +120,16 @@ impl Store {
     /// is kept about them.
     pub fn bytes_used(&self) -> u64 {
         let items: u64 = QUEUES.map(|queue| self.arena.bytes(queue)).into_iter().sum();
-        let index = self.index.bytes() + self.order_bytes();
+        let index = self.index_bytes() + self.order_bytes();
         items + index + self.deadlines.bytes() + self.policy.bytes()
     }
 
-    /// Whether keys alone are in memory, which never leave it: then the budget may be too small for them.
+    /// What the index takes of that: all that a shelved key does.
+    pub fn index_bytes(&self) -> u64 {
+        self.index.bytes() + self.shelves.bytes()
+    }
+
+    /// Whether keys alone are in memory, which nothing evicts: then the budget may be too small for them.
     pub fn has_keys_only(&self) -> bool {
         self.tier == Tier::BackedByLog && self.arena.resident_len() == 0
     }
@@ -151,7 +170,7 @@ impl Store {
         &self.lag
     }
 
-    /// A key, each as likely as any other if `random` is. A few hundred steps.
+    /// A key, each as likely as any other if `random` is. A few hundred steps. None may be shelved.
     pub fn random_key(&self, random: u64) -> Option<(u16, &[u8])> {
         if self.is_empty() {
             return None;
@@ -229,6 +248,12 @@ impl Store {
             count_max -= words.len();
             // From the last one, so that no word has to move.
             for (tag, place) in words.into_iter().rev() {
+                if !self.arena.has(place) {
+                    assert!(!is_told, "shelved keys are cleared with all of their bucket");
+                    self.take_off_shelf(slot, place, None);
+                    self.drop_word(slot, tag, place);
+                    continue;
+                }
                 if is_told {
                     self.census.gone(slot, item::key(self.tier, self.arena.item(place)));
                 }
@@ -270,7 +295,7 @@ impl Store {
     }
 
     fn places_due(&self, due: Due) -> impl Iterator<Item = Place> {
-        self.index.candidates(due.slot(), due.tag()).filter(move |place| {
+        self.items(due.slot(), due.tag()).filter(move |place| {
             let expires_at_ms = self.header(*place).expires_at_ms;
             expires_at_ms != 0 && Deadlines::is_same_time(expires_at_ms, due.time_ms())
         })

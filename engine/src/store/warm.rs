@@ -65,7 +65,7 @@ impl Store {
 
         let mut items = [&[][..]; ABREAST_COUNT];
         for (item, hint) in items.iter_mut().zip(hints) {
-            let place = self.index.candidates(hint.slot, Tag::of(hint.hash)).next();
+            let place = self.items(hint.slot, Tag::of(hint.hash)).next();
             *item = place.map_or(&[], |place| self.arena.item(place));
         }
         let items = &items[..hints.len()];

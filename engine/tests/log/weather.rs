@@ -65,6 +65,14 @@ fn a_scrubbed_log_has_everything_after_a_restart() {
 }
 
 #[test]
+fn names_that_have_left_memory_come_back() {
+    let check = |seed| keep::shelves::check_shelves(Dress::of(seed), seed);
+    let count: u64 =
+        (1..=32).map(|seed| check(seed).unwrap_or_else(|error| panic!("{error}"))).sum();
+    assert!(2_000 < count, "names leave, not {count}");
+}
+
+#[test]
 fn a_sound_log_is_not_suspect() {
     for seed in 1..=16 {
         let work = keep::scrub::check_sound(Dress::of(seed), seed);

@@ -18,6 +18,7 @@ use super::power::Pattern;
 use super::{Dress, Random, drive, identity, settle};
 
 pub(crate) mod scrub;
+pub(crate) mod shelves;
 
 const SHARDS: [Range<u16>; 2] = [0..40, 40..100];
 const KEY_COUNT: u64 = 24;
@@ -254,7 +255,7 @@ impl Keeper {
         let mut write = Write::new();
         for _ in 0..=random.below(3) {
             let key = vec![random.below(KEY_COUNT) as u8, b'k'];
-            if shard_of(&key) != number {
+            if shard_of(&key) != number || self.store.may_be_shelved(slot_of(&key), &key) {
                 continue;
             }
             if random.one_in(3) {
@@ -431,6 +432,7 @@ impl Keeper {
         let (mut upto, mut aside_upto) = (Sequence(0), 0);
         let allowance = Allowance { room: u64::MAX, usual: 2_000, is_short: random.one_in(2) };
         self.store.choose_bases(allowance);
+        self.unshelve_bases()?;
         for (number, slots) in SHARDS.iter().enumerate() {
             let engine = &mut self.engine;
             let mut append = |page: &[u8]| {

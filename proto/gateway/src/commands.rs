@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_node::api::{KEYSPACE_NAMES, PendingReply, slots};
+use evenkeel_node::api::{Execution, KEYSPACE_NAMES, PendingReply, slots};
+use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
@@ -216,8 +217,10 @@ fn cluster_command<S: Service>(scene: &Scene<'_, S>, command: &ClusterCommand<'_
         }
         ClusterCommand::GetKeysInSlot { slot, count } => {
             let count_max = usize::try_from(*count).unwrap_or(usize::MAX);
-            let keys = door.service.keys_in_slot(keyspace, *slot, count_max);
-            Outcome::Reply(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
+            match door.service.keys_in_slot(keyspace, *slot, count_max) {
+                Execution::Done(reply) => Outcome::Reply(reply),
+                Execution::Pending(reply) => Outcome::Later { reply, reply_size: REPLY_SIZE_MAX },
+            }
         }
         ClusterCommand::Replicas { node } => {
             match cluster::replicas(&door.service.topology(), node) {

@@ -96,12 +96,12 @@ impl Service for Node {
         Box::pin(Node::operate(Rc::clone(self), operation))
     }
 
-    fn keys_in_slot(&self, keyspace: u8, slot: u16, count_max: usize) -> Vec<Bytes> {
-        Node::keys_in_slot(self, keyspace, slot, count_max).1
+    fn keys_in_slot(self: &Rc<Self>, keyspace: u8, slot: u16, count_max: usize) -> Execution {
+        Node::keys_in_slot(self, keyspace, slot, count_max)
     }
 
     fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
-        Node::keys_in_slot(self, keyspace, slot, 0).0
+        Node::count_keys_in_slot(self, keyspace, slot)
     }
 
     /// A strong write has a majority before its client hears of it: half of the voters, rounded down,

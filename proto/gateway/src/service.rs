@@ -94,8 +94,8 @@ pub trait Service: 'static {
     /// Does what an operator asks for.
     fn operate(self: &Rc<Self>, operation: Operation) -> PendingOperation;
 
-    /// The keys of one slot that this node holds, in a stable order, at most `count_max`.
-    fn keys_in_slot(&self, keyspace: u8, slot: u16, count_max: usize) -> Vec<Bytes>;
+    /// The keys of one slot that this node holds, in a stable order, at most `count_max`: an array.
+    fn keys_in_slot(self: &Rc<Self>, keyspace: u8, slot: u16, count_max: usize) -> Execution;
 
     /// How many keys of one slot this node holds.
     fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize;

@@ -351,6 +351,15 @@ async fn attend_failures(world: Rc<World>) {
             world.fail("room", claim, Vec::new());
         }
         let host = &world.hosts[index];
+        let spoils_reads = |planned: &Planned| {
+            matches!(planned.fault, Fault::DiskErrors { .. } | Fault::DiskLies { .. })
+        };
+        let is_sound = !host.is_damaged.get() && !world.plan.faults.iter().any(spoils_reads);
+        if is_sound && failure.reason.contains("cannot be read") {
+            let claim =
+                format!("{} has a sound disk, and ends: {}", node_name(index), failure.reason);
+            world.fail("names", claim, Vec::new());
+        }
         host.is_outcast.set(failure.reason.contains("was removed from the cluster"));
         world.cut_power(index, Tearing::Shuffled);
         if simulated::is_running(failure.node) {

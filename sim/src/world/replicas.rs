@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_node::observe::Alike;
 use evenkeel_runtime::simulated;
 
 use super::finale::{SERVES_WITHIN, is_done_within};
@@ -35,25 +36,26 @@ fn compare(world: &World) -> Result<(), String> {
             let Some(running) = world.hosts[node].node.borrow().upgrade() else { continue };
             let (applied, keys) = running.keys_of(group);
             let (other, wanted, known) = first.get_or_insert_with(|| (node, applied, keys.clone()));
-            if applied != *wanted || keys == *known {
-                continue;
+            let (mut places, none) = (keys.keys().chain(known.keys()), Alike::default());
+            let both = |place| [&keys, &*known].map(|all| all.get(place).unwrap_or(&none));
+            let differs = places.find(|place| !may_be_same(both(place)));
+            if let Some([here, there]) = differs.filter(|_| applied == *wanted).map(both) {
+                let (shard, slot) = (group - 1, applied.0);
+                let (node, other) = (host_name(node), host_name(*other));
+                return Err(format!(
+                    "shard {shard}, slot {slot}: {node} has {here:?}, and {other} has {there:?}"
+                ));
             }
-            let mut names = keys.keys().chain(known.keys());
-            let differs = names.find(|name| keys.get(*name) != known.get(*name));
-            let name = differs.expect("they are not the same");
-            return Err(format!(
-                "shard {}, slot {}: of `{}` {} has {:?}, and {} has {:?}",
-                group - 1,
-                applied.0,
-                name.escape_ascii(),
-                host_name(node),
-                keys.get(name),
-                host_name(*other),
-                known.get(name),
-            ));
         }
     }
     Ok(())
+}
+
+/// Of a shelved key only its place is known; its value is asked for next.
+fn may_be_same([one, other]: [&Alike; 2]) -> bool {
+    let mut all = one.named.clone();
+    let agree = other.named.iter().all(|(key, it)| all.entry(key.clone()).or_insert(*it) == it);
+    agree && one.count == other.count && all.len() <= one.count
 }
 
 async fn look_at_all(world: &Rc<World>) {

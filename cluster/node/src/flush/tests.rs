@@ -70,7 +70,7 @@ fn whoever_writes_all_the_time_does_not_hold_a_flush_up() {
         let node = node().await;
         set_many(&node, "new", 2 * COUNT_MAX + 5).await;
         let (store, overlay) = (node.store.borrow(), Overlay::default());
-        let ask = |from| step(&store, &overlay, node.slots_of(1), Slot(0), from);
+        let ask = |from| step(&store, &overlay, node.slots_of(1), Slot(0), from).unwrap();
         let (mut keys, mut from, mut step_count) = (Vec::new(), Some(0), 0);
         while from.is_some() {
             let (Reply::Array(said), writes) = ask(from) else { panic!("it has a cursor") };

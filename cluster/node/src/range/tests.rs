@@ -26,7 +26,7 @@ fn page(store: &Store, range: &KeyRange<'_>, looked_count_max: usize) -> Part {
     let mut whole = Part::default();
     for leader in 0..3 {
         let time_of = |slot| (slot % 3 == leader).then_some(1);
-        let part = look(store, range, looked_count_max, &Fetched::new(), time_of).unwrap();
+        let part = look(store, range, looked_count_max, &Fetched::default(), time_of).unwrap();
         let (groups, sent) = Part::decode(part.clone().encode([5, 7].into_iter(), range), range)
             .expect("what one node says another one reads");
         assert_eq!((groups, &sent), (vec![5, 7], &part));
@@ -98,15 +98,15 @@ fn large_values_make_short_pages() {
     }
     let all =
         KeyRange { min: Unbounded, max: Unbounded, reverse: false, count: 10, with_values: true };
-    let part = look(&store, &all, 10, &Fetched::new(), |_| Some(1)).unwrap();
+    let part = look(&store, &all, 10, &Fetched::default(), |_| Some(1)).unwrap();
     assert_eq!((part.items.len(), part.rest.as_deref()), (2, Some(&b"c"[..])));
     let keys = KeyRange { with_values: false, ..all };
-    assert_eq!(look(&store, &keys, 10, &Fetched::new(), |_| Some(1)).unwrap().items.len(), 4);
+    assert_eq!(look(&store, &keys, 10, &Fetched::default(), |_| Some(1)).unwrap().items.len(), 4);
     // Each has two; two are what is kept of four.
-    let one = look(&store, &all, 10, &Fetched::new(), |slot| (slot % 2 == 0).then_some(1));
+    let one = look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 0).then_some(1));
     let mut whole = one.unwrap();
     whole.merge(
-        look(&store, &all, 10, &Fetched::new(), |slot| (slot % 2 == 1).then_some(1)).unwrap(),
+        look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 1).then_some(1)).unwrap(),
         &all,
     );
     assert_eq!(whole, part);

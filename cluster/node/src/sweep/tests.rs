@@ -14,7 +14,7 @@ fn store(keys: impl Iterator<Item = String>) -> Store {
 
 fn call(store: &Store, cursor: u64, pattern: &str) -> (u64, Vec<Reply>) {
     let filter = Filter::new(Some(pattern.as_bytes()), None);
-    scan::parts(walk(store, 0..SLOT_COUNT, cursor, filter, 10, 0)).unwrap()
+    scan::parts(walk(store, 0..SLOT_COUNT, cursor, filter, 10, 0).unwrap()).unwrap()
 }
 
 /// What each call shows that shows anything, with `between` any two.

@@ -219,12 +219,17 @@ fn a_replay_is_long_above_a_limit() {
     };
     assert_eq!(count_until_long(Log::new(0, 0), 0), 131_073);
     assert_eq!(count_until_long(Log::new(0, 0), 32_768 - 256), 1_025);
-    let mut large = Log::new(0, 0);
-    for number in 0..1_100_u32 {
-        let (key, home) = (number.to_le_bytes().repeat(16_377), Location::default());
-        large.store.put_away(0, &key, 0, 1, 0, (home, 0)); // 64 KiB in a page.
-    }
-    assert_eq!(count_until_long(large, 32_768 - 256), 1_101);
+    let large = |budget| {
+        let mut large = Log::new(0, 0);
+        large.store.set_memory_bytes_max(budget);
+        for number in 0..1_100_u32 {
+            let (key, home) = (number.to_le_bytes().repeat(16_377), Location::default());
+            large.store.put_away(0, &key, 0, 1, 0, (home, 0)); // 64 KiB in a page.
+        }
+        large
+    };
+    assert_eq!(count_until_long(large(1 << 30), 32_768 - 256), 1_101);
+    assert_eq!(count_until_long(large(1_050 << 16), 32_768 - 256), 1_051);
 }
 
 #[test]

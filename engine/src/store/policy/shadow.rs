@@ -127,7 +127,7 @@ impl Shadow {
     fn bytes_in(&mut self, queue: Queue) -> &mut u64 {
         match queue {
             Queue::Young => &mut self.filled.young,
-            Queue::Main | Queue::Keys => &mut self.filled.main,
+            Queue::Main | Queue::Keys | Queue::Volatile => &mut self.filled.main,
         }
     }
 }

@@ -175,7 +175,8 @@ impl Keeper {
         for slot in 0..100 {
             let mut next = Some(Rank::default());
             while let Some(first) = next {
-                let (some, rest) = look.lost_in(&self.store, (slot, first), 1);
+                let (some, rest) =
+                    look.lost_in(&self.store, (slot, first), 1).expect("none is shelved");
                 lost.extend(some);
                 next = rest;
             }

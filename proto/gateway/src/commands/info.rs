@@ -321,6 +321,13 @@ fn log(text: &mut Text, status: &NodeStatus) {
     text.line("checkpoint_bytes", status.checkpoint_bytes);
     text.line("full_refusals", status.full_refusals);
     text.line("memory_refusals", status.memory_refusals);
+    text.line("index_bytes", status.shelving.index_bytes);
+    text.line("shelved_keys", status.shelving.keys);
+    text.line("shelves_left", status.shelving.shelves_left);
+    text.line("shelved_record_reads", status.shelving.record_reads);
+    text.line("shelved_strangers", status.shelving.strangers);
+    text.line("shelved_bucket_reads", status.shelving.bucket_reads);
+    text.line("shelved_stalls", status.shelving.stalls);
     text.line("flushes", status.flushes);
     text.line("device_reads", status.device_reads);
     for (what, [p50, p99, max]) in

@@ -252,14 +252,16 @@ impl Service for Fake {
         })
     }
 
-    fn keys_in_slot(&self, keyspace: u8, slot: u16, count_max: usize) -> Vec<Bytes> {
+    fn keys_in_slot(self: &Rc<Self>, keyspace: u8, slot: u16, count_max: usize) -> Execution {
         let data = &self.data.borrow()[usize::from(keyspace)];
         // Who asks for a slot gets the keys of that length.
-        data.keys().filter(|key| key.len() == usize::from(slot)).take(count_max).cloned().collect()
+        let keys = data.keys().filter(|key| key.len() == usize::from(slot)).take(count_max);
+        Execution::Done(Reply::Array(keys.cloned().map(Reply::Bulk).collect()))
     }
 
     fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
-        self.keys_in_slot(keyspace, slot, usize::MAX).len()
+        let data = &self.data.borrow()[usize::from(keyspace)];
+        data.keys().filter(|key| key.len() == usize::from(slot)).count()
     }
 
     fn replicas_in_sync(&self, keyspace: u8) -> usize {
