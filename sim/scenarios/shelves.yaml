@@ -3,7 +3,8 @@ nodes: 3
 lasts: 12s
 clients: 5
 think: 10ms
-objects: [counter, text, register, register, register, register, register, register, register, register, register, register, register, register, register, register]
+objects: [counter, text, register, register, register, register, register, register]
+objects_times: 2
 knobs: { shard_count: 2, padding: 3000, segment_size: 262144, log_size_max: 6291456, history: 8, retained: 8, replica_readers: 2, whims: [node/shelve-all] }
 faults:
   - at: 2s..3s

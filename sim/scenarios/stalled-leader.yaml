@@ -3,7 +3,8 @@ nodes: 3
 lasts: 10s
 clients: 32
 think: 40ms
-objects: [register, register, register, register, register, register, register, register, register, register, register, register]
+objects: [register]
+objects_times: 12
 knobs: { replica_readers: 16, whims: [node/shelve-all] }
 faults:
   - at: 1500ms

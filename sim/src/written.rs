@@ -8,6 +8,7 @@
 //! clients: 5
 //! think: 5ms               # a client waits up to so long between two requests
 //! objects: [register, register, counter, text]
+//! objects_times: 10        # if there are to be many
 //! knobs: { heartbeat_us: 50000 }        # see `plan::Knobs`
 //! promises: { silence_max: 3s }         # see `Promises`
 //! faults:
@@ -59,6 +60,18 @@ pub struct Promises {
     /// Until then no shard that was led once is for longer without a leader whose lease holds and whose disk answers,
     /// whether clients ask or not. Only the simulated world looks.
     pub unled_max: Option<Duration>,
+    /// Until then every write finds room in the logs. Only the simulated world looks.
+    pub room: Option<RoomComes>,
+}
+
+/// When a write finds room.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RoomComes {
+    /// Compaction is always ahead.
+    AtOnce,
+    /// It may have to wait, and is not refused.
+    InTime,
 }
 
 impl Promises {
@@ -127,6 +140,8 @@ struct Content {
     clients: usize,
     think: Duration,
     objects: Vec<ObjectKind>,
+    /// All of them so many times.
+    objects_times: Option<usize>,
     #[serde(default)]
     knobs: Knobs,
     #[serde(default)]
@@ -200,7 +215,7 @@ impl ScenarioFile {
             victim,
             client_count: content.clients,
             think: content.think,
-            objects: content.objects,
+            objects: content.objects.repeat(content.objects_times.unwrap_or(1)),
             duration: content.lasts,
             knobs: content.knobs,
             clocks: vec![(0, 0); content.nodes],
@@ -240,7 +255,8 @@ fn check(content: &Content) -> Result<(), String> {
     };
     within("nodes", content.nodes, NODE_COUNT_MAX)?;
     within("clients", content.clients, CLIENT_COUNT_MAX)?;
-    within("objects", content.objects.len(), 1_000)?;
+    let times = content.objects_times.unwrap_or(1);
+    within("objects", content.objects.len().saturating_mul(times), 1_000)?;
     if let Some(name) = content.knobs.whims.iter().find(|name| !whims::names().contains(name)) {
         return Err(format!("no whim is `{name}`: there are {}", whims::names().join(", ")));
     }

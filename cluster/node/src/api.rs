@@ -304,6 +304,8 @@ pub struct NodeStatus {
     pub checkpoint_bytes: u64,
     /// Writes refused since the start because the disk is full.
     pub full_refusals: u64,
+    /// How often a write had to wait a moment for it instead: compaction was behind.
+    pub room_waits: u64,
     /// Writes refused since the start because the keys of `default` take more than its memory.
     pub memory_refusals: u64,
     /// Keys of `default` whose names have left memory.

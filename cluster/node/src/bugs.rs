@@ -149,6 +149,8 @@ pub enum Bug {
     StalledLeaseServed,
     /// `stall`: a read that is confirmed does not wait for what is chosen.
     StalledReadAnswered,
+    /// `space`: a write is refused as soon as compaction is behind.
+    RoomNotAwaited,
 }
 
 impl Bug {
@@ -224,6 +226,7 @@ impl Bug {
         Bug::ShelvedNotScanned,
         Bug::StalledLeaseServed,
         Bug::StalledReadAnswered,
+        Bug::RoomNotAwaited,
     ];
 
     /// As people type it.
@@ -300,6 +303,7 @@ impl Bug {
             Bug::ShelvedNotScanned => "shelved-not-scanned",
             Bug::StalledLeaseServed => "stalled-lease-served",
             Bug::StalledReadAnswered => "stalled-read-answered",
+            Bug::RoomNotAwaited => "room-not-awaited",
         }
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Metrics {
     pub(crate) page_bytes: Cell<u64>,
     /// Writes refused for want of room.
     pub(crate) full_refusals: Cell<u64>,
+    /// Tries of writes that were put off for it.
+    pub(crate) room_waits: Cell<u64>,
     pub(crate) memory_refusals: Cell<u64>,
     /// How long the disk took until what was appended to the log was durable, and for a read, in microseconds:
     /// the time that it waited for others included.

@@ -53,6 +53,7 @@ use crate::salvage;
 use crate::scrub::Scrub;
 use crate::shelving::Shelving;
 use crate::snapshot::{Inbound, Outbound};
+use crate::space::Shortage;
 use crate::state::{self, State};
 use crate::unapplied::{Unapplied, UnappliedBytes};
 use crate::values::ReadSender;
@@ -110,6 +111,7 @@ pub struct Node {
     /// A checkpoint waits for those that arrive: no more may begin.
     pub(crate) awaits_snapshots: Cell<bool>,
     pub(crate) crowding: Crowding,
+    pub(crate) shortage: Shortage,
     /// Snapshots of shards that clients fetch from this replica, by their numbers.
     pub(crate) backups: RefCell<BTreeMap<u64, Rc<Backup>>>,
     pub(crate) scans: RefCell<BTreeMap<ScanTicket, oneshot::Sender<Piece>>>,
@@ -451,7 +453,6 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
     let peers = peers(&config, replica, &map);
     peers.durable.set(engine.durable().0);
     peers.birthmarks.replace(birthmarks::among(&met));
-    let origins = groups.iter().map(|_| Origin::default()).collect();
     Rc::new(Node {
         replica,
         engine: RefCell::new(engine),
@@ -476,12 +477,13 @@ fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node
         next_forward: Cell::new(runtime::random_u64()),
         served: Cell::new(0),
         held: RefCell::default(),
-        origins: RefCell::new(origins),
+        origins: RefCell::new((0..group_count).map(|_| Origin::default()).collect()),
         outbound: RefCell::default(),
         snapshot_turns: Semaphore::new(SNAPSHOT_COUNT_MAX),
         recall_turns: Semaphore::new(RECALL_COUNT_MAX),
         inbound: RefCell::default(),
         crowding: Crowding::default(),
+        shortage: Shortage::default(),
         awaits_snapshots: Cell::new(false),
         backups: RefCell::default(),
         scans: RefCell::default(),

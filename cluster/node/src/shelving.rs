@@ -252,8 +252,8 @@ impl Node {
                 if bytes.and_then(|bytes| self.store.borrow_mut().unshelve_page(&bytes)).is_none() {
                     self.scrub.suspect(page.segment);
                 }
+                runtime::yield_now().await;
             }
-            runtime::yield_now().await;
         }
     }
 

@@ -4,6 +4,7 @@
 //! worth emptying, then a checkpoint makes everything before its mark superfluous for a restart. See
 //! `evenkeel_engine::compaction` for what that rests on.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,12 +30,23 @@ const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The same while nothing is written, and nobody is refused: else a full log would wear its disk out for nothing.
 const IDLE_PAUSE_MAX: Duration = Duration::from_secs(600);
+/// That of two cycles in a row that were in vain: one that writes the index anew gains nothing before the next.
+const HOPEFUL_PAUSE_MAX: Duration = PAUSE.saturating_mul(4);
 /// How long is waited for others before looking again.
 pub(crate) const WAIT: Duration = Duration::from_millis(5);
 /// So often is it looked whether what was emptied is free at last.
 const PIN_WAITS_MAX: u32 = 200;
 /// Keys may always take so much memory, in bytes, however small the keyspace's budget is.
 const KEYS_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
+/// Whether a write that finds no room had better wait for it.
+#[derive(Debug, Default)]
+pub(crate) struct Shortage {
+    /// Room is short and nothing is worth emptying, or many cycles in a row were in vain.
+    is_hopeless: Cell<bool>,
+    /// Since when no put has found room, on this node's monotonic clock.
+    since_us: Cell<Option<u64>>,
+}
 
 impl Node {
     /// Runs for as long as the node.
@@ -60,38 +72,55 @@ impl Node {
                 Some(plan) => plan,
                 None if self.scrub.wants_checkpoint.get() => self.repair(),
                 None => {
+                    self.shortage.is_hopeless.set(self.is_low_on_room());
                     self.shorten_replay().await;
                     continue;
                 }
             };
-            let (before, makes_way) = (self.own_room(), self.crowding.is_making_way());
-            let excess = self.engine.borrow().room_granted();
-            self.grant(&plan);
-            self.note_cycle("begins", &plan.victims);
-            for &victim in &plan.victims {
-                if !self.empty(victim).await {
-                    break; // What is not empty is not given up.
-                }
-                if self.holds_live_bytes(victim) {
-                    self.scrub.suspect(victim); // Something in it could not be copied.
-                }
-            }
-            if self.stopping.get() {
-                return; // Nothing may be appended to a log that is being closed.
-            }
-            self.scrub.wants_checkpoint.set(false); // Who wishes for one from here on needs the next.
             let is_short = plan.is_short;
-            self.checkpoint(plan).await;
-            // Large values leave ends of segments that look like room to be had, and are none.
-            let has_shrunk = self.engine.borrow().room_granted() < excess;
-            let is_in_vain = self.own_room() <= before && !has_shrunk;
-            if is_in_vain && makes_way {
-                self.crowding.note_futile();
-            }
+            let Some(is_in_vain) = self.cycle(plan).await else { return };
             pause = if is_in_vain && is_short { IDLE_PAUSE_MAX.min(2 * pause) } else { PAUSE };
+            self.shortage.is_hopeless.set(HOPEFUL_PAUSE_MAX < pause);
             has_cycled = true;
-            self.note_cycle("has ended", &[]);
         }
+    }
+
+    /// Whether it was in vain. `None`: the node stops.
+    async fn cycle(self: &Rc<Node>, plan: Plan) -> Option<bool> {
+        let (before, makes_way) = (self.own_room(), self.crowding.is_making_way());
+        let excess = self.engine.borrow().room_granted();
+        // Where room is not short yet, pages are worth it too: what they replace is room for the next cycle.
+        let is_ahead = !self.is_low_on_room();
+        let written = || {
+            let pages = if is_ahead { self.metrics.page_bytes.get() } else { 0 };
+            self.engine.borrow().status().chunk_bytes + pages
+        };
+        let written_before = written();
+        self.grant(&plan);
+        self.note_cycle("begins", &plan.victims);
+        for &victim in &plan.victims {
+            if !self.empty(victim).await {
+                break; // What is not empty is not given up.
+            }
+            if self.holds_live_bytes(victim) {
+                self.scrub.suspect(victim); // Something in it could not be copied.
+            }
+        }
+        if self.stopping.get() {
+            return None; // Nothing may be appended to a log that is being closed.
+        }
+        self.scrub.wants_checkpoint.set(false); // Who wishes for one from here on needs the next.
+        self.checkpoint(plan).await;
+        // Large values leave ends of segments that look like room to be had, and are none.
+        let has_shrunk = self.engine.borrow().room_granted() < excess;
+        let has_gained = |taken: u64| before < self.own_room().saturating_add(taken) || has_shrunk;
+        if makes_way && !has_gained(0) {
+            self.crowding.note_futile();
+        }
+        self.note_cycle("has ended", &[]);
+        // Clients may have taken what it gained; a little is the checkpoint's own.
+        let own = self.engine.borrow().segment_size() / 8;
+        Some(!has_gained((written() - written_before).saturating_sub(own)))
     }
 
     /// Waits for so long; for no more than `PAUSE_MAX` once there is anything that a cycle might help with.
@@ -243,20 +272,38 @@ impl Node {
         self.room().to_put < compaction::ROOM_LOW_SEGMENTS * self.engine.borrow().segment_size()
     }
 
-    /// Whether there is room for writes like these; if not, what the client hears.
-    pub(crate) fn refusal(&self, writes: &[Write]) -> Option<Reply> {
-        let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        if puts && let Some(refusal) = self.refusal_of_memory() {
-            return Some(refusal);
+    /// Whether writes like these find no room, and will soon: compaction is behind, and the log is not full. They wait for
+    /// half of their time at most, so that there is some left to refuse them in.
+    pub(crate) fn is_room_coming(&self, writes: &[Write]) -> bool {
+        if self.has_room_to_write(writes) {
+            self.shortage.since_us.update(|since_us| since_us.filter(|_| !has_puts(writes)));
+            return false;
         }
-        let engine = self.engine.borrow();
-        let (segments, room) = match (puts, self.room()) {
+        let now_us = runtime::clock::monotonic_us();
+        let since_us = self.shortage.since_us.get().unwrap_or(now_us);
+        self.shortage.since_us.set(Some(since_us));
+        let is_early = now_us - since_us < self.config.request_timeout.as_micros() as u64 / 2;
+        is_early && !self.shortage.is_hopeless.get() && !planted(Bug::RoomNotAwaited)
+    }
+
+    fn has_room_to_write(&self, writes: &[Write]) -> bool {
+        let (segments, room) = match (has_puts(writes), self.room()) {
             (true, room) => (compaction::ROOM_PUT_SEGMENTS, room.to_put),
             (false, room) => (compaction::ROOM_DELETE_SEGMENTS, room.to_move),
         };
-        if writes.is_empty() || segments * engine.segment_size() <= room {
+        writes.is_empty() || segments * self.engine.borrow().segment_size() <= room
+    }
+
+    /// Whether there is room for writes like these; if not, what the client hears.
+    pub(crate) fn refusal(&self, writes: &[Write]) -> Option<Reply> {
+        let puts = has_puts(writes);
+        if puts && let Some(refusal) = self.refusal_of_memory() {
+            return Some(refusal);
+        }
+        if self.has_room_to_write(writes) {
             return None;
         }
+        let engine = self.engine.borrow();
         count(&self.metrics.full_refusals);
         let (name, used, room) = (&self.config.name, engine.status().segment_bytes, engine.room());
         let (refused, way_out) = if puts {
@@ -434,6 +481,10 @@ impl Node {
         let more = segments * engine.segment_size();
         engine.grant_room(next + more);
     }
+}
+
+fn has_puts(writes: &[Write]) -> bool {
+    writes.iter().any(|write| matches!(write, Write::Put { .. }))
 }
 
 /// Whether a reply says that a write was refused for want of room.

@@ -92,6 +92,7 @@ impl Node {
             checkpoints: engine.checkpoints,
             checkpoint_bytes: self.metrics.page_bytes.get(),
             full_refusals: self.metrics.full_refusals.get(),
+            room_waits: self.metrics.room_waits.get(),
             memory_refusals: self.metrics.memory_refusals.get(),
             shelving: self.shelving_status(),
             flushes: engine.flushes,

@@ -53,6 +53,7 @@ const AT_HOME: &[(&str, &str)] = &[
     ("node/replica-half-installed", "read-while-replaced"),
     ("node/rest-of-slot-skipped", "flushes"),
     ("node/rewritten-key-spared", "flushes"),
+    ("node/room-not-awaited", "compaction-behind"),
     ("node/shelved-not-scanned", "shelves-flushed"),
     ("node/shelved-taken-for-absent", "shelves"),
     ("node/snapshot-across-checkpoint", "split-snapshot"),

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{Micros, Slot};
 use evenkeel_engine::store::BASE_BYTES;
-use evenkeel_node::api::KEYSPACE_NAMES;
+use evenkeel_node::api::{KEYSPACE_NAMES, NodeStatus};
 use evenkeel_node::observe::{Memory, Queue};
 use evenkeel_runtime::simulated::{self, clocks};
 
 use super::{World, host_name};
 use crate::fault::NodeIndex;
+use crate::written::RoomComes;
 
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -68,6 +69,7 @@ impl World {
             self.watch_service();
             self.watch_lag();
             self.watch_leaders();
+            self.watch_room();
         }
     }
 
@@ -162,6 +164,23 @@ impl World {
                 let claim =
                     format!("shard {} has had no leader that can serve for {max:?}", group - 1);
                 self.fail("leaders", claim, Vec::new());
+            }
+        }
+    }
+
+    /// If a promise depends on it.
+    fn watch_room(&self) {
+        let promised = self.plan.written.as_ref().and_then(|written| written.promises.room);
+        let Some(promised) = promised else { return };
+        for (index, host) in self.hosts.iter().enumerate() {
+            let Some(node) = host.node.borrow().upgrade() else { continue };
+            let NodeStatus { full_refusals, room_waits, .. } = node.status();
+            if full_refusals != 0 || room_waits != 0 && promised == RoomComes::AtOnce {
+                let claim = format!(
+                    "for want of room {} has refused {full_refusals} writes, and had {room_waits} wait",
+                    host_name(index)
+                );
+                self.fail("room", claim, Vec::new());
             }
         }
     }

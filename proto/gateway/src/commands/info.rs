@@ -320,6 +320,7 @@ fn log(text: &mut Text, status: &NodeStatus) {
     text.line("checkpoints", status.checkpoints);
     text.line("checkpoint_bytes", status.checkpoint_bytes);
     text.line("full_refusals", status.full_refusals);
+    text.line("room_waits", status.room_waits);
     text.line("memory_refusals", status.memory_refusals);
     text.line("index_bytes", status.shelving.index_bytes);
     text.line("shelved_keys", status.shelving.keys);
