@@ -344,11 +344,7 @@ impl Node {
             count(&self.crowding.put_off);
             return Some(Attempt::NotHere(NotHere::Busy));
         }
-        if self.is_room_coming(writes) {
-            count(&self.metrics.room_waits);
-            return Some(Attempt::NotHere(NotHere::Busy));
-        }
-        self.refusal(writes).map(Attempt::Answered)
+        self.obstacle(writes)
     }
 
     /// What there is to say to a write before it is evaluated. `None`: it is new.

@@ -101,6 +101,21 @@ mod tests {
     use super::*;
     use crate::common;
 
+    /// Goal: of a key that was shelved at the first look, only a later write or deletion is news.
+    #[test]
+    fn what_was_shelved_is_news_if_it_was_written_since() {
+        let now = [10, 11, ABSENT | 10, ABSENT | 11].map(Version::Is);
+        assert_eq!(
+            now.map(|now| now.may_differ_from(Version::AsOf(10))),
+            [false, true, false, true]
+        );
+        let earlier = [Version::AsOf(10), Version::AsOf(9), Version::Is(3)];
+        assert_eq!(
+            earlier.map(|then| Version::AsOf(10).may_differ_from(then)),
+            [false, true, true]
+        );
+    }
+
     /// Goal: an answer is news if a key was written meanwhile, or is over, though it is still there; and always if it
     /// is about all keys. Method: what was seen before is held against a node that has gone on.
     #[test]

@@ -18,9 +18,11 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::bugs::{Bug, planted};
+use crate::lead::Attempt;
 use crate::metrics::count;
 use crate::node::Node;
 use crate::outbox::payload_size;
+use crate::request::NotHere;
 use crate::views::Write;
 use crate::whims::{Whim, now_and_then};
 
@@ -272,13 +274,28 @@ impl Node {
         self.room().to_put < compaction::ROOM_LOW_SEGMENTS * self.engine.borrow().segment_size()
     }
 
-    /// Whether writes like these find no room, and will soon: compaction is behind, and the log is not full. They wait for
-    /// half of their time at most, so that there is some left to refuse them in.
-    pub(crate) fn is_room_coming(&self, writes: &[Write]) -> bool {
-        if self.has_room_to_write(writes) {
-            self.shortage.since_us.update(|since_us| since_us.filter(|_| !has_puts(writes)));
-            return false;
+    /// What keeps writes like these from being proposed now, if anything.
+    pub(crate) fn obstacle(&self, writes: &[Write]) -> Option<Attempt<Slot>> {
+        let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
+        let (segments, room) = match (puts, self.room()) {
+            (true, room) => (compaction::ROOM_PUT_SEGMENTS, room.to_put),
+            (false, room) => (compaction::ROOM_DELETE_SEGMENTS, room.to_move),
+        };
+        let has_room = writes.is_empty() || segments * self.engine.borrow().segment_size() <= room;
+        if has_room && puts {
+            self.shortage.since_us.set(None);
         }
+        if !has_room && self.is_room_coming() {
+            count(&self.metrics.room_waits);
+            return Some(Attempt::NotHere(NotHere::Busy));
+        }
+        let of_memory = puts.then(|| self.refusal_of_memory()).flatten();
+        of_memory.or_else(|| (!has_room).then(|| self.refusal_of_disk(puts))).map(Attempt::Answered)
+    }
+
+    /// A write has found no room: whether compaction is only behind, and the log not full. Writes wait for half of their
+    /// time at most, so that there is some left to refuse them in.
+    fn is_room_coming(&self) -> bool {
         let now_us = runtime::clock::monotonic_us();
         let since_us = self.shortage.since_us.get().unwrap_or(now_us);
         self.shortage.since_us.set(Some(since_us));
@@ -286,23 +303,7 @@ impl Node {
         is_early && !self.shortage.is_hopeless.get() && !planted(Bug::RoomNotAwaited)
     }
 
-    fn has_room_to_write(&self, writes: &[Write]) -> bool {
-        let (segments, room) = match (has_puts(writes), self.room()) {
-            (true, room) => (compaction::ROOM_PUT_SEGMENTS, room.to_put),
-            (false, room) => (compaction::ROOM_DELETE_SEGMENTS, room.to_move),
-        };
-        writes.is_empty() || segments * self.engine.borrow().segment_size() <= room
-    }
-
-    /// Whether there is room for writes like these; if not, what the client hears.
-    pub(crate) fn refusal(&self, writes: &[Write]) -> Option<Reply> {
-        let puts = has_puts(writes);
-        if puts && let Some(refusal) = self.refusal_of_memory() {
-            return Some(refusal);
-        }
-        if self.has_room_to_write(writes) {
-            return None;
-        }
+    fn refusal_of_disk(&self, puts: bool) -> Reply {
         let engine = self.engine.borrow();
         count(&self.metrics.full_refusals);
         let (name, used, room) = (&self.config.name, engine.status().segment_bytes, engine.room());
@@ -311,7 +312,7 @@ impl Node {
         } else {
             ("not even a delete can be written now, reads go on", "try again in a moment")
         };
-        Some(Reply::error(match self.config.engine.log_size_max {
+        Reply::error(match self.config.engine.log_size_max {
             0 => format!(
                 "DISKFULL the disk of node `{name}` is full, the log has {used} bytes: {refused}; give \
                  the disk more room, or {way_out}"
@@ -321,7 +322,7 @@ impl Node {
                  the {room} that are left in it are kept for giving space back: {refused}; raise the \
                  limit, or {way_out}"
             ),
-        }))
+        })
     }
 
     /// Values have left memory by the time that it is over its budget: what is left is keys, which every
@@ -481,10 +482,6 @@ impl Node {
         let more = segments * engine.segment_size();
         engine.grant_room(next + more);
     }
-}
-
-fn has_puts(writes: &[Write]) -> bool {
-    writes.iter().any(|write| matches!(write, Write::Put { .. }))
 }
 
 /// Whether a reply says that a write was refused for want of room.
