@@ -51,11 +51,12 @@ fn compare(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Of a shelved key only its place is known; its value is asked for next.
+/// Of a shelved key only its place is known, and that it has no deadline; its value is asked for next.
 fn may_be_same([one, other]: [&Alike; 2]) -> bool {
     let mut all = one.named.clone();
     let agree = other.named.iter().all(|(key, it)| all.entry(key.clone()).or_insert(*it) == it);
-    agree && one.count == other.count && all.len() <= one.count
+    let volatile = |it: &Alike| it.named.values().filter(|key| key.expires_at_ms != 0).count();
+    agree && volatile(one) == volatile(other) && one.count == other.count && all.len() <= one.count
 }
 
 async fn look_at_all(world: &Rc<World>) {
