@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-pub use self::room::{Room, checkpoint_size};
+pub use self::room::{Room, Share, checkpoint_size};
 use crate::batch::{Batch, BatchBuilder, Operation};
 use crate::bugs::{Bug, planted};
 use crate::error::EngineError;
@@ -42,8 +42,6 @@ pub const ROOM_DELETE_SEGMENTS: u64 = 3;
 pub const ROOM_MOVE_SEGMENTS: u64 = 2;
 /// The least segments that a log with a limit can work with.
 pub const SEGMENT_COUNT_MIN: u64 = 12;
-/// A log of so many segments has some to spare: space is made before room is short, and clients go on meanwhile.
-const SEGMENT_COUNT_AHEAD: u64 = 48;
 /// Replay of more than this, in segments, is worth a checkpoint.
 const REPLAY_SEGMENTS_MAX: u64 = 16;
 /// So is more than this of `Engine::replay_weight`, unless the index is large: 80,000 small records.
@@ -110,6 +108,8 @@ pub struct Plan {
     /// What must be had beyond the log's limit, in bytes: nothing gives room back but pages, and there is
     /// none to write them anew. It is returned as soon as the old ones are gone.
     pub grant: u64,
+    /// What moves and bases leave to clients, in bytes: see `Share`.
+    pub share: u64,
 }
 
 impl Situation {
@@ -121,11 +121,6 @@ impl Situation {
         self.room < self.segments(ROOM_LOW_SEGMENTS)
     }
 
-    /// Whether room is short, or will be soon.
-    fn is_tight(&self) -> bool {
-        self.room < self.segments(ROOM_LOW_SEGMENTS + ahead(self.used / self.segment_size))
-    }
-
     /// What is in segments with records and nobody refers to, in bytes: not all of it is room to be had.
     fn garbage(&self) -> u64 {
         self.used.saturating_sub(self.live)
@@ -134,10 +129,9 @@ impl Situation {
     /// How much room should be gained by emptying segments, in bytes, after so many cycles that were `futile`.
     fn wanted(&self, futile: u32) -> u64 {
         let garbage = self.garbage();
-        let count = self.used / self.segment_size;
-        // More at once on larger logs, so that there are fewer checkpoints.
-        let more = (count / 128).max(1);
         if self.is_short() && self.segment_size <= garbage {
+            // More at once on larger logs, so that there are fewer checkpoints.
+            let more = (self.used / self.segment_size / 128).max(1);
             return self.segments(ROOM_LOW_SEGMENTS + more) - self.room;
         }
         let futile_max = match self.used / 4 <= self.room {
@@ -146,19 +140,25 @@ impl Situation {
             false => u32::MAX, // It may gain what clients take.
         };
         let may_gain = futile < futile_max;
-        if self.is_tight() && self.segments(ROOM_LOW_SEGMENTS) <= garbage && may_gain {
-            return self.segments(ROOM_LOW_SEGMENTS + ahead(count) + more) - self.room;
-        }
         if self.segments(SEGMENT_COUNT_IDLE) <= self.used && self.used / 4 < garbage && may_gain {
             return (garbage - self.used / 5).min(self.segments(ROOM_LOW_SEGMENTS));
         }
         0
     }
 
-    /// What moves may take before room is short, in bytes: clients keep a segment, and a quarter of the rest.
-    fn moves_ahead_max(&self) -> Option<u64> {
-        let spare = self.room.checked_sub(self.segments(ROOM_LOW_SEGMENTS))?;
-        (self.room != u64::MAX).then_some(spare - spare / 4)
+    /// What clients can still put, in bytes, up to a segment; none if nothing limits them.
+    fn share(&self) -> u64 {
+        let spare = self.room.saturating_sub(self.segments(ROOM_PUT_SEGMENTS));
+        if self.room == u64::MAX { 0 } else { spare.min(self.segment_size) }
+    }
+
+    /// What moves may take and leave clients their share, in bytes: the rest of the segment `aside`, and whole ones of what
+    /// there is `to_move` with.
+    fn moves_beside_clients(&self, to_move: u64, aside: u64) -> Option<u64> {
+        let spare = to_move.saturating_sub(self.segments(ROOM_DELETE_SEGMENTS) + self.share());
+        let whole = spare - spare % self.segment_size;
+        // Less ends that stay empty, and padding: a byte too many takes another segment.
+        (self.share() != 0).then(|| (aside + whole).saturating_sub(self.segment_size / 4))
     }
 
     /// What moves should leave of the room, in bytes, if stale pages are worth writing anew; the largest bucket has
@@ -183,11 +183,6 @@ impl Situation {
             || self.segment_size < self.changed_bytes
             || self.is_short() && gives_room
     }
-}
-
-/// So many segments before room is short space is made, in a log that uses `count`.
-fn ahead(count: u64) -> u64 {
-    if count < SEGMENT_COUNT_AHEAD { 0 } else { 2 + count / 128 }
 }
 
 /// Picks victims, best first, until `wanted` bytes would be gained: those that give the most space for
@@ -255,8 +250,8 @@ fn situation(engine: &Engine, store: &Store, spoiled: &BTreeSet<u32>, owed: u64)
         changed: store.change_count(),
         changed_bytes: store.change_bytes(),
     };
-    let renewed = match situation.is_tight() {
-        true => allowance(engine, store, owed, true).room,
+    let renewed = match situation.is_short() {
+        true => allowance(engine, store, owed, &Plan::default()).room,
         false => return situation, // Nobody has to look through all pages.
     };
     // Copies of small values take more than the records that have many of them: that must not hide what is dead elsewhere.
@@ -301,17 +296,18 @@ impl Planner {
             // What the checkpoint appends again takes as much as it leaves behind: emptying that alone is in vain.
             wanted => victims(engine, store, spoiled, owed, wanted + 2 * owed),
         };
-        if let Some(moves_max) = situation.moves_ahead_max() {
-            shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
-        } else if let Some(kept) = situation.kept_for_bases(store.bucket_bytes_max())
-            && store.live_total().has_small_index()
-        {
-            let moves_max = Room::of(engine, store, owed).to_move.saturating_sub(kept);
+        let to_move = Room::of(engine, store, owed).to_move;
+        let beside_bases = situation
+            .kept_for_bases(store.bucket_bytes_max())
+            .filter(|_| store.live_total().has_small_index())
+            .map(|kept| to_move.saturating_sub(kept));
+        let beside_clients = situation.moves_beside_clients(to_move, engine.room_aside());
+        if let Some(moves_max) = beside_bases.into_iter().chain(beside_clients).min() {
             shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
         }
         if !victims.is_empty() || situation.wants_checkpoint() {
             self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());
-            return Some(Plan { victims, is_short: situation.is_tight(), grant: 0 });
+            return Some(Plan { victims, is_short, grant: 0, share: situation.share() });
         }
         if !may_exceed {
             return None;
@@ -336,7 +332,7 @@ fn renewal(situation: &Situation, store: &Store, owed: u64) -> Option<Plan> {
     let (segment, stale) = (situation.segment_size, store.stale_pages(u64::MAX));
     let is_due = segment <= stale.gain && 2 * situation.stale < stale.gain;
     let size = checkpoint_size(store, owed, segment) + room::taken_by_pages(stale.bytes, segment);
-    is_due.then_some(Plan { victims: Vec::new(), is_short: true, grant: size })
+    is_due.then_some(Plan { is_short: true, grant: size, ..Plan::default() })
 }
 
 /// Whether a restart would spend so long on what was written since the last checkpoint that another one is worth it,
@@ -354,7 +350,7 @@ pub fn is_replay_long(engine: &Engine, store: &Store) -> bool {
 fn rescue(candidates: &[Candidate], checkpoint: u64) -> Option<Plan> {
     let victims = choose(candidates, 1, u64::MAX);
     let victim = candidates.iter().find(|candidate| victims.contains(&candidate.segment))?;
-    Some(Plan { grant: checkpoint + victim.taken(), victims, is_short: true })
+    Some(Plan { grant: checkpoint + victim.taken(), victims, is_short: true, share: 0 })
 }
 
 /// What a checkpoint takes that writes the pages anew that cannot be read any more, in bytes.
@@ -365,21 +361,20 @@ pub fn repair_size(store: &Store, owed: u64, segment_size: u64) -> u64 {
 
 /// How much the checkpoint behind a cycle may write anew, with what room there is now. A segment is left to
 /// empty others with: what is written anew gives nothing back before the segments are empty that had it.
-pub fn allowance(engine: &Engine, store: &Store, owed: u64, is_short: bool) -> Allowance {
+pub fn allowance(engine: &Engine, store: &Store, owed: u64, plan: &Plan) -> Allowance {
     let segment = engine.segment_size();
-    let Room { to_move, to_put } = Room::of(engine, store, owed);
-    let room = to_move.saturating_sub(ROOM_DELETE_SEGMENTS * segment);
+    let room = Room::of(engine, store, owed).to_move;
+    let room = room.saturating_sub(ROOM_DELETE_SEGMENTS * segment);
     // As much as deltas take, where there is ample room: else they come faster than bases take their place, and a restart
     // has to hold ever more of them.
     let is_ample = store.live_total().index_bytes <= room / 64;
     let usual = (segment / 2).max(if is_ample { store.change_bytes() } else { 0 });
-    let is_ahead = ahead(engine.bytes_without(&BTreeSet::new()) / segment) != 0;
-    let usual = match to_put.checked_sub(ROOM_PUT_SEGMENTS * segment) {
-        _ if !is_short => usual,
-        Some(spare) if is_ahead => usual.max(spare / 2), // Clients have not been held up so far.
-        _ => u64::MAX,
+    let usual = match plan.share {
+        _ if !plan.is_short => usual,
+        0 => u64::MAX,
+        share => usual.max(room.saturating_sub(share) / 2),
     };
-    Allowance { room: room::fitting_pages(room, segment), usual, is_short }
+    Allowance { room: room::fitting_pages(room, segment), usual, is_short: plan.is_short }
 }
 
 /// The victims to empty now, so that there are `wanted` bytes of room more; none of `spoiled`. `owed` as for

@@ -151,6 +151,10 @@ pub enum Bug {
     StalledReadAnswered,
     /// `space`: a write is refused as soon as compaction is behind.
     RoomNotAwaited,
+    /// `space`: what a cycle moves is taken from clients until it has ended.
+    MovesCrowdOutPuts,
+    /// `space`: a cycle that gains less than a segment, or what is still pinned, counts as in vain.
+    GainsUnseen,
 }
 
 impl Bug {
@@ -227,6 +231,8 @@ impl Bug {
         Bug::StalledLeaseServed,
         Bug::StalledReadAnswered,
         Bug::RoomNotAwaited,
+        Bug::MovesCrowdOutPuts,
+        Bug::GainsUnseen,
     ];
 
     /// As people type it.
@@ -304,6 +310,8 @@ impl Bug {
             Bug::StalledLeaseServed => "stalled-lease-served",
             Bug::StalledReadAnswered => "stalled-read-answered",
             Bug::RoomNotAwaited => "room-not-awaited",
+            Bug::MovesCrowdOutPuts => "moves-crowd-out-puts",
+            Bug::GainsUnseen => "gains-unseen",
         }
     }
 }

@@ -51,15 +51,15 @@ impl Node {
 
     async fn checkpoint_from_here(self: &Rc<Node>, plan: Plan) {
         self.grant(&plan); // Others may have given it back while this waited.
-        let Plan { mut victims, is_short, .. } = plan;
         let mut start = self.engine.borrow_mut().mark();
         let mut upto = Sequence(0);
         {
             let mut store = self.store.borrow_mut();
             let engine = self.engine.borrow();
-            let allowance = compaction::allowance(&engine, &store, self.owed(), is_short);
+            let allowance = compaction::allowance(&engine, &store, self.owed(), &plan);
             store.choose_bases(allowance);
         }
+        let mut victims = plan.victims;
         for number in 0..self.groups.len() as u32 {
             loop {
                 self.write_ahead(number).await;

@@ -135,6 +135,6 @@ impl Node {
             self.crowding.note_futile();
             return None; // The planner may know another way.
         }
-        Some(Plan { victims, is_short: self.is_low_on_room(), grant: 0 })
+        Some(Plan { victims, is_short: self.is_low_on_room(), ..Plan::default() })
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Ballot, Consensus, Entry, Payload, Slot};
-use evenkeel_engine::compaction::{self, Plan, Planner, Room};
+use evenkeel_engine::compaction::{self, Plan, Planner, Room, Share};
 use evenkeel_engine::disk::BLOCK_SIZE;
 use evenkeel_engine::limits::{PENDING_SIZE_MAX, RECORD_OVERHEAD_MAX};
 use evenkeel_engine::{EngineError, Piece};
@@ -41,13 +41,15 @@ const PIN_WAITS_MAX: u32 = 200;
 /// Keys may always take so much memory, in bytes, however small the keyspace's budget is.
 const KEYS_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// Whether a write that finds no room had better wait for it.
+/// What becomes of a write when room is short.
 #[derive(Debug, Default)]
 pub(crate) struct Shortage {
     /// Room is short and nothing is worth emptying, or many cycles in a row were in vain.
     is_hopeless: Cell<bool>,
     /// Since when no put has found room, on this node's monotonic clock.
     since_us: Cell<Option<u64>>,
+    /// That of the last cycle.
+    share: Cell<Share>,
 }
 
 impl Node {
@@ -91,13 +93,9 @@ impl Node {
     async fn cycle(self: &Rc<Node>, plan: Plan) -> Option<bool> {
         let (before, makes_way) = (self.own_room(), self.crowding.is_making_way());
         let excess = self.engine.borrow().room_granted();
-        // Where room is not short yet, pages are worth it too: what they replace is room for the next cycle.
-        let is_ahead = !self.is_low_on_room();
-        let written = || {
-            let pages = if is_ahead { self.metrics.page_bytes.get() } else { 0 };
-            self.engine.borrow().status().chunk_bytes + pages
-        };
+        let written = || self.engine.borrow().status().chunk_bytes;
         let written_before = written();
+        self.shortage.share.set(Share::of(&self.engine.borrow(), &plan));
         self.grant(&plan);
         self.note_cycle("begins", &plan.victims);
         for &victim in &plan.victims {
@@ -187,17 +185,23 @@ impl Node {
         }
     }
 
-    /// What there is to move with, within the limit.
+    /// What there is to move with, within the limit, once pins have gone. Without what is left aside it would come in whole
+    /// segments, and most cycles with one victim would seem to gain nothing.
     fn own_room(&self) -> u64 {
-        self.room().to_move.saturating_sub(self.engine.borrow().room_granted())
+        let engine = self.engine.borrow();
+        let unseen = engine.room_aside() + engine.leaving_count() as u64 * engine.segment_size();
+        let unseen = if planted(Bug::GainsUnseen) { 0 } else { unseen };
+        self.room().to_move.saturating_add(unseen).saturating_sub(engine.room_granted())
     }
 
     fn note_cycle(&self, what: &str, victims: &[u32]) {
         let (room, engine, store) = (self.room(), self.engine.borrow(), self.store.borrow());
         tracing::debug!(
+            node = self.config.name,
             ?victims,
             to_move = room.to_move,
             to_put = room.to_put,
+            aside = engine.room_aside(),
             owed = self.owed(),
             changes = store.change_bytes(),
             bucket = store.bucket_bytes_max(),
@@ -277,11 +281,8 @@ impl Node {
     /// What keeps writes like these from being proposed now, if anything.
     pub(crate) fn obstacle(&self, writes: &[Write]) -> Option<Attempt<Slot>> {
         let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        let (segments, room) = match (puts, self.room()) {
-            (true, room) => (compaction::ROOM_PUT_SEGMENTS, room.to_put),
-            (false, room) => (compaction::ROOM_DELETE_SEGMENTS, room.to_move),
-        };
-        let has_room = writes.is_empty() || segments * self.engine.borrow().segment_size() <= room;
+        let has_room =
+            if puts { self.has_room_to_put() } else { writes.is_empty() || !self.is_out_of_room() };
         if has_room && puts {
             self.shortage.since_us.set(None);
         }
@@ -291,6 +292,13 @@ impl Node {
         }
         let of_memory = puts.then(|| self.refusal_of_memory()).flatten();
         of_memory.or_else(|| (!has_room).then(|| self.refusal_of_disk(puts))).map(Attempt::Answered)
+    }
+
+    fn has_room_to_put(&self) -> bool {
+        let (engine, room) = (self.engine.borrow(), self.room());
+        compaction::ROOM_PUT_SEGMENTS * engine.segment_size() <= room.to_put
+            || self.shortage.share.get().is_left(&engine, room, self.owed())
+                && !planted(Bug::MovesCrowdOutPuts)
     }
 
     /// A write has found no room: whether compaction is only behind, and the log not full. Writes wait for half of their

@@ -6,12 +6,14 @@
 //! ├─ compaction            all of the rest, down to `ROOM_MOVE_SEGMENTS`
 //! ├─ deletes               the same, down to `ROOM_DELETE_SEGMENTS`
 //! └─ puts                  down to `ROOM_PUT_SEGMENTS`, and not what is granted beyond the limit, nor room for
-//!                          pages: of deleted keys, of a segment of values, of the index's largest bucket
+//!                          pages: of deleted keys, of a segment of values, of the index's largest bucket;
+//!                          while a cycle lasts, what was theirs when it began (`Share`)
 //! ```
 //!
 //! Invariant: whoever keeps to their part leaves the next cycle of compaction enough to end. A log that
 //! breaks it may be full for good.
 
+use super::{Plan, ROOM_DELETE_SEGMENTS};
 use crate::Engine;
 use crate::store::{Live, Store};
 
@@ -47,6 +49,27 @@ impl Room {
             // Of each segment a good part must be deleted before it is worth emptying.
             + index_of(live) / DELETED_PARTS;
         Room { to_move, to_put: to_move.saturating_sub(kept) }
+    }
+}
+
+/// What is left of a plan's `share`. It stays the clients' though moves take the room below
+/// `ROOM_PUT_SEGMENTS`: the log is left as if they had come first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Share {
+    /// It is used up when the log's own lane has been written so far, in bytes.
+    end: u64,
+}
+
+impl Share {
+    /// For a cycle that begins now.
+    pub fn of(engine: &Engine, plan: &Plan) -> Share {
+        Share { end: engine.status().chunk_bytes + plan.share }
+    }
+
+    /// Whether some of it is left, and room for as much as deletes need; `owed` as for `Room::of`.
+    pub fn is_left(self, engine: &Engine, room: Room, owed: u64) -> bool {
+        engine.status().chunk_bytes + 2 * owed < self.end
+            && ROOM_DELETE_SEGMENTS * engine.segment_size() <= room.to_move
     }
 }
 

@@ -125,13 +125,14 @@ fn long_replays_many_changes_and_stale_pages_call_for_a_checkpoint() {
     assert!(!Situation { stale: 400, room: 3_000, ..quiet }.wants_checkpoint());
 }
 
-/// Goal: a cycle of a large log begins while clients have room, and leaves them some; a small log has none to spare.
+/// Goal: moves leave clients what they could still put, up to a segment, and what deletes need; where they can put
+/// nothing, or anything, moves have it all.
 #[test]
-fn space_is_made_before_room_is_short() {
-    let large = |room| situation(256_000, 210_000, room);
-    assert_eq!([9_000, 8_999, 5_000].map(|room| large(room).wanted(0)), [0, 2_001, 6_000]);
-    assert_eq!(situation(47_000, 40_000, 5_000).wanted(0), 0);
-    assert_eq!(situation(256_000, 251_001, 5_000).wanted(0), 0, "there is little to gain");
-    let moves = [u64::MAX, 9_000, 5_000, 4_999].map(|room| large(room).moves_ahead_max());
-    assert_eq!(moves, [None, Some(3_000), Some(0), None]);
+fn moves_leave_clients_their_share() {
+    let log = |room| situation(256_000, 210_000, room);
+    let shares = [4_000, 4_001, 4_999, 9_000, u64::MAX].map(|room| log(room).share());
+    assert_eq!(shares, [0, 1, 999, 1_000, 0]);
+    let moves = |room, to_move| log(room).moves_beside_clients(to_move, 300);
+    assert_eq!([moves(4_000, 9_000), moves(u64::MAX, u64::MAX)], [None; 2]);
+    assert_eq!([moves(4_500, 5_499), moves(4_500, 5_500)], [Some(1_050), Some(2_050)]);
 }

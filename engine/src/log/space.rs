@@ -67,6 +67,16 @@ impl Engine {
         self.segments.room().saturating_add(rest)
     }
 
+    /// What is left of the segment being written aside, in bytes. It is not among `room`: only moves and pages go there.
+    pub fn room_aside(&self) -> u64 {
+        let cursor = self.aside.gather.cursor();
+        if cursor.segment == 0 {
+            0
+        } else {
+            self.segments.size(cursor.segment).saturating_sub(cursor.offset)
+        }
+    }
+
     /// Whether the device is known to be full, and what is left in the log's files may not hold records of these
     /// sizes, in bytes, one behind the other. (What a limit lacks can be granted.)
     pub fn device_lacks_room_for(&self, mut sizes: impl Iterator<Item = u32>) -> bool {

@@ -187,11 +187,12 @@ impl Upkeep {
         });
     }
 
-    fn checkpoint(&mut self, Plan { mut victims, is_short, .. }: Plan) {
+    fn checkpoint(&mut self, plan: Plan) {
+        let mut victims = plan.victims.clone();
         let start = self.engine.mark();
         victims.retain(|victim| !self.store.live().contains_key(victim));
         let engine = &mut self.engine;
-        let allowance = compaction::allowance(engine, &self.store, 0, is_short);
+        let allowance = compaction::allowance(engine, &self.store, 0, &plan);
         self.store.choose_bases(allowance);
         let mut append = |page: &[u8]| {
             if engine.status().pending_bytes > 3 << 20 {

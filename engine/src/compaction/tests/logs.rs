@@ -79,10 +79,10 @@ fn room_is_kept_for_the_next_checkpoint_and_for_what_gives_room_back() {
 fn a_checkpoint_writes_anew_what_fits_beside_the_room_for_deletes() {
     let Log { engine, store } = Log::new(8, 20);
     let usual = Allowance { room: 4 * SEGMENT, usual: SEGMENT / 2, is_short: false };
-    assert_eq!(allowance(&engine, &store, 0, false), usual);
+    assert_eq!(allowance(&engine, &store, 0, &Plan::default()), usual);
     let usual = |count_max| {
         let Log { engine, store } = Log::new(8, count_max).needs(1..2_001, 1);
-        allowance(&engine, &store, 0, false).usual
+        allowance(&engine, &store, 0, &Plan::default()).usual
     };
     assert_eq!(
         [usual(60), usual(100)],
@@ -164,7 +164,10 @@ fn only_a_cycle_with_victims_and_no_hurry_can_have_been_in_vain() {
 fn a_log_without_room_to_move_is_granted_enough_for_one_segment() {
     let half_full = |count| Log::new(count, 12).needs(1..count as u32, 30_000);
     let grant = 10 * 72 + 30_000 + 2 * 32;
-    assert_eq!(half_full(11).plan(0), Some(Plan { victims: vec![1], is_short: true, grant }));
+    assert_eq!(
+        half_full(11).plan(0),
+        Some(Plan { victims: vec![1], is_short: true, grant, share: 0 })
+    );
     assert_eq!(half_full(5).plan(0), None);
 }
 
@@ -173,13 +176,16 @@ fn a_log_without_room_to_move_is_granted_enough_for_one_segment() {
 #[test]
 fn what_would_grow_by_being_copied_does_not_hide_what_is_dead() {
     let log = Log::new(8, 12).needs(1..5, 150_000);
-    assert_eq!(log.plan(0), Some(Plan { victims: vec![5, 6, 7], is_short: true, grant: 0 }));
+    assert_eq!(
+        log.plan(0),
+        Some(Plan { victims: vec![5, 6, 7], is_short: true, grant: 0, share: 0 })
+    );
 }
 
 #[test]
 fn stale_pages_are_granted_room_only_where_there_is_none_for_them() {
     let stale = |count, size| Log::new(count, 12).needs(2..10, 65_000).with_page(size);
-    let renewal = |grant| Some(Plan { victims: Vec::new(), is_short: true, grant });
+    let renewal = |grant| Some(Plan { victims: Vec::new(), is_short: true, grant, share: 0 });
     assert_eq!(stale(9, 66_000).plan(50), renewal(100 + 8 * 72));
     assert_eq!(stale(8, 66_000).plan(50), renewal(0));
     assert_eq!(stale(9, 65_000).plan(50), None, "less than a segment would be gained");
