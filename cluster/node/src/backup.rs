@@ -22,7 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{ReplicaId, Slot};
-use evenkeel_engine::{Pin, compaction, limits};
+use evenkeel_engine::{Pin, limits};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::backup::{BODY_SIZE_MAX, ENTRY_OVERHEAD, Entry, PART_SIZE, PartBuilder};
 use evenkeel_wire::reply::Reply;
@@ -210,7 +210,7 @@ impl Node {
                  hands out at a time: try again later"
             )));
         }
-        if self.is_short_of_room() {
+        if !self.has_room_to_put() {
             return Attempt::Answered(Reply::error(
                 "BUSY the disk of the node that leads this shard is short of room, which a snapshot would \
                  hold back: try again later",
@@ -364,11 +364,7 @@ impl Node {
 
     /// Whether writes are refused already while pins hold room back.
     pub(crate) fn is_starved(&self) -> bool {
-        self.is_short_of_room() && 0 < self.engine.borrow().leaving_count()
-    }
-
-    fn is_short_of_room(&self) -> bool {
-        self.room().to_put < compaction::ROOM_PUT_SEGMENTS * self.engine.borrow().segment_size()
+        !self.has_room_to_put() && 0 < self.engine.borrow().leaving_count()
     }
 
     fn give_up_backup(&self, id: u64) {

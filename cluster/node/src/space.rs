@@ -50,6 +50,8 @@ pub(crate) struct Shortage {
     since_us: Cell<Option<u64>>,
     /// That of the last cycle.
     share: Cell<Share>,
+    /// How far the log's own lane was written when it ended, and the room that it had to exceed or has reached.
+    record: Cell<(u64, u64)>,
 }
 
 impl Node {
@@ -91,11 +93,11 @@ impl Node {
 
     /// Whether it was in vain. `None`: the node stops.
     async fn cycle(self: &Rc<Node>, plan: Plan) -> Option<bool> {
-        let (before, makes_way) = (self.own_room(), self.crowding.is_making_way());
+        let (before, makes_way) = (self.room_to_exceed(), self.crowding.is_making_way());
         let excess = self.engine.borrow().room_granted();
         let written = || self.engine.borrow().status().chunk_bytes;
         let written_before = written();
-        self.shortage.share.set(Share::of(&self.engine.borrow(), &plan));
+        self.shortage.share.set(Share::of(&self.engine.borrow(), &self.store.borrow(), &plan));
         self.grant(&plan);
         self.note_cycle("begins", &plan.victims);
         for &victim in &plan.victims {
@@ -118,6 +120,7 @@ impl Node {
             self.crowding.note_futile();
         }
         self.note_cycle("has ended", &[]);
+        self.shortage.record.set((written(), before.max(self.own_room())));
         // Clients may have taken what it gained; a little is the checkpoint's own.
         let own = self.engine.borrow().segment_size() / 8;
         Some(!has_gained((written() - written_before).saturating_sub(own)))
@@ -192,6 +195,18 @@ impl Node {
         let unseen = engine.room_aside() + engine.leaving_count() as u64 * engine.segment_size();
         let unseen = if planted(Bug::GainsUnseen) { 0 } else { unseen };
         self.room().to_move.saturating_add(unseen).saturating_sub(engine.room_granted())
+    }
+
+    /// What a cycle has to leave if it is not to be in vain. The rest of the segment aside goes up and down by a large value
+    /// though nothing is gained; so while nobody writes, it is the most that there was lately.
+    fn room_to_exceed(&self) -> u64 {
+        let (engine, room) = (self.engine.borrow(), self.own_room());
+        match self.shortage.record.get() {
+            (written, most) if written == engine.status().chunk_bytes => {
+                most.clamp(room, room.saturating_add(engine.segment_size() / 4))
+            }
+            _ => room,
+        }
     }
 
     fn note_cycle(&self, what: &str, victims: &[u32]) {
@@ -294,7 +309,7 @@ impl Node {
         of_memory.or_else(|| (!has_room).then(|| self.refusal_of_disk(puts))).map(Attempt::Answered)
     }
 
-    fn has_room_to_put(&self) -> bool {
+    pub(crate) fn has_room_to_put(&self) -> bool {
         let (engine, room) = (self.engine.borrow(), self.room());
         compaction::ROOM_PUT_SEGMENTS * engine.segment_size() <= room.to_put
             || self.shortage.share.get().is_left(&engine, room, self.owed())

@@ -62,14 +62,17 @@ pub struct Share {
 
 impl Share {
     /// For a cycle that begins now.
-    pub fn of(engine: &Engine, plan: &Plan) -> Share {
-        Share { end: engine.status().chunk_bytes + plan.share }
+    pub fn of(engine: &Engine, store: &Store, plan: &Plan) -> Share {
+        // What is put takes room twice more for its name: in the next checkpoint, and in what is kept from puts.
+        let segment = engine.segment_size();
+        let taken = segment + 2 * index_of_a_segment(store.live_total(), segment);
+        Share { end: engine.status().chunk_bytes + plan.share * segment / taken }
     }
 
-    /// Whether some of it is left, and room for as much as deletes need; `owed` as for `Room::of`.
+    /// Whether some of it is left, and as much room within the limit as deletes need; `owed` as for `Room::of`.
     pub fn is_left(self, engine: &Engine, room: Room, owed: u64) -> bool {
         engine.status().chunk_bytes + 2 * owed < self.end
-            && ROOM_DELETE_SEGMENTS * engine.segment_size() <= room.to_move
+            && ROOM_DELETE_SEGMENTS * engine.segment_size() + engine.room_granted() <= room.to_move
     }
 }
 

@@ -141,6 +141,29 @@ fn a_quiet_log_shrinks_to_a_lowered_limit() {
     });
 }
 
+/// Goal: a full log that nobody writes to is left alone, though each cycle leaves another rest of the segment aside.
+/// Method: values of unequal sizes, of which four fill nine tenths of a segment.
+#[test]
+fn a_full_log_of_large_values_comes_to_rest() {
+    runtime::block_on(async {
+        let mut config = common::config(&common::cluster(1, 1), 0);
+        (config.engine.segment_size, config.engine.compress) = (16 * SEGMENT_SIZE, false);
+        config.engine.log_size_max = 20 * config.engine.segment_size;
+        let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+        common::serving(&[&node]).await;
+        for key in 0_usize.. {
+            let value = "v".repeat(212_000 + key * key * 7_919 % 36_000);
+            if is_refusal(&common::run(&node, &["SET", &key.to_string(), &value]).await) {
+                break;
+            }
+        }
+        let checkpoints = || node.engine.borrow().status().checkpoints;
+        let before = checkpoints();
+        runtime::sleep(4 * PAUSE_MAX).await;
+        assert!(checkpoints() - before < 12, "{} cycles", checkpoints() - before);
+    });
+}
+
 /// Goal: compaction that has nothing to gain rests, but not through a wish that was there before, nor while a leader
 /// sends what does not fit.
 #[test]
