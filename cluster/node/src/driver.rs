@@ -355,12 +355,16 @@ impl Node {
                         return;
                     }
                     Event::Read { ticket, result } => {
-                        if let Some(ReadSender::Payload(sender)) = self.end_read(ticket) {
+                        if let Some(ReadSender::Payload(sender)) =
+                            self.end_read(ticket, result.as_ref().err())
+                        {
                             let _gone = sender.send(result);
                         }
                     }
                     Event::Located { ticket, result } => {
-                        if let Some(ReadSender::Record(sender)) = self.end_read(ticket) {
+                        if let Some(ReadSender::Record(sender)) =
+                            self.end_read(ticket, result.as_ref().err())
+                        {
                             let _gone = sender.send(result);
                         }
                     }

@@ -20,6 +20,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::api::ScrubStatus;
 use crate::group::PLACEMENT_GROUP;
 use crate::mend::Mend;
+use crate::metrics::Throttle;
 use crate::node::Node;
 use crate::shelving::Hold;
 use crate::whims::{Whim, whim};
@@ -61,6 +62,8 @@ pub(crate) struct Scrub {
     /// Segments that look damaged and lack nothing, with the number of places: torn tails.
     harmless: RefCell<BTreeMap<u32, u64>>,
     status: RefCell<ScrubStatus>,
+    /// Of records that could not be read: a disk that has failed has millions.
+    pub(crate) reports: Throttle,
 }
 
 /// Why a pause is over.

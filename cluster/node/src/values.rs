@@ -10,6 +10,7 @@ use evenkeel_core::bugs::{Bug, planted};
 use evenkeel_core::consensus::Input;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::{Located, Location, ReadError, ReadTicket, Vicinity};
+use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use crate::driver::now;
@@ -55,8 +56,17 @@ impl Node {
     }
 
     /// The disk has answered: who is to hear of that.
-    pub(crate) fn end_read(&self, ticket: ReadTicket) -> Option<ReadSender> {
+    pub(crate) fn end_read(
+        &self,
+        ticket: ReadTicket,
+        error: Option<&ReadError>,
+    ) -> Option<ReadSender> {
         self.disk_read.set(now());
+        if let Some(error) = error
+            && let Some(untold) = self.scrub.reports.admit(runtime::clock::monotonic_us())
+        {
+            tracing::error!(%error, untold, "a record on disk is damaged");
+        }
         let (sender, since) = self.disk_reads.borrow_mut().remove(&ticket)?;
         self.metrics.device_read_us.borrow_mut().record(now().since(since).0);
         Some(sender)
@@ -116,7 +126,7 @@ impl<T> SharedRead<T> {
 
 /// `None`: it is damaged.
 pub(crate) async fn payload<T>(read: PendingRead<T>) -> Option<T> {
-    read.await.ok()?.inspect_err(|error| tracing::error!(%error, "a value on disk is damaged")).ok()
+    read.await.ok()?.ok()
 }
 
 /// A copy: it must not keep all of its record in memory.

@@ -67,11 +67,11 @@ pub struct DamagedRange {
 impl std::fmt::Display for DamagedRange {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let DamagedRange { segment, offset, first, last, .. } = self;
-        write!(
-            formatter,
-            "segment-{segment:08}.log at byte {offset}, records {} to {}",
-            first.0, last.0
-        )
+        write!(formatter, "segment-{segment:08}.log at byte {offset}, ")?;
+        match first.0 {
+            0 => write!(formatter, "a part of the index"),
+            first => write!(formatter, "records {first} to {}", last.0),
+        }
     }
 }
 

@@ -3,10 +3,11 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Stdio;
 
-use crate::binary::{Folder, incompressible, run};
-use crate::cluster::Cluster;
-use crate::resp::Answer;
+use crate::binary::{Folder, command, incompressible, run};
+use crate::cluster::{Cluster, wait_until};
+use crate::resp::{Answer, Resp};
 
 const VALUES: u64 = 1_500;
 const VALUE_SIZE: usize = 4_000;
@@ -31,22 +32,23 @@ fn check(cluster: &Cluster) {
 /// Turns a bit over in every `step`th block of a data folder that has something in it. How many. (An odd
 /// step: chunks of two blocks end in padding, where a bit is nothing.)
 fn rot(data: &Path, step: usize) -> usize {
+    let paths = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
+    let logs = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+    logs.map(|path| rot_blocks(&path, (0..).step_by(step))).sum()
+}
+
+/// The same in these blocks of one file, as far as it has them.
+fn rot_blocks(path: &Path, numbers: impl Iterator<Item = usize>) -> usize {
+    let bytes = fs::read(path).unwrap();
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     let mut count = 0;
-    for entry in fs::read_dir(data).unwrap() {
-        let path = entry.unwrap().path();
-        if path.extension().is_none_or(|extension| extension != "log") {
-            continue;
+    for (number, block) in numbers.map_while(|it| Some((it, bytes.chunks(BLOCK).nth(it)?))) {
+        if block.iter().any(|&byte| byte != 0) {
+            file.write_all_at(&[block[1000] ^ 16], (number * BLOCK + 1000) as u64).unwrap();
+            count += 1;
         }
-        let bytes = fs::read(&path).unwrap();
-        let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
-        for (number, block) in bytes.chunks(BLOCK).enumerate().step_by(step) {
-            if block.iter().any(|&byte| byte != 0) {
-                file.write_all_at(&[block[1000] ^ 16], (number * BLOCK + 1000) as u64).unwrap();
-                count += 1;
-            }
-        }
-        file.sync_all().unwrap();
     }
+    file.sync_all().unwrap();
     count
 }
 
@@ -118,6 +120,58 @@ fn what_rots_on_one_node_comes_back_from_the_others() {
     assert_eq!(said.code, Some(1));
     assert!(said.err.contains("no node is called `nobody`"), "{}", said.err);
     cluster.stop();
+}
+
+/// Goal: a node that has lost both copies of a shelved key's name says so in a few lines, ends, and has its keys from the
+/// others when it is started again. Method: more names than its memory holds; so much rots that some value does with the
+/// page that names it; the node is asked for all keys.
+#[test]
+fn names_that_one_node_has_lost_come_back_from_the_others() {
+    const KEYS: u64 = 15_000;
+    let folder = Folder::new();
+    let dir = folder.path.join("data");
+    let cluster = Cluster::start_with(&dir, 3, &SMALL);
+    let for_all = |resp: &mut Resp, name: &str| -> std::io::Result<Vec<Answer>> {
+        let command = |number| {
+            let words = [name.into(), incompressible(number, 200), number.to_string().into()];
+            words[..if name == "SET" { 3 } else { 2 }].to_vec()
+        };
+        let commands: Vec<Vec<Vec<u8>>> = (0..KEYS).map(command).collect();
+        let answers = commands.chunks(500).map(|some| resp.pipeline(some));
+        Ok(answers.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+    };
+    let own_values = || {
+        let mut resp = Resp::connect(cluster.port_of(2))?;
+        resp.call(&[b"READONLY"])?;
+        for_all(&mut resp, "GET")
+    };
+    let answers = for_all(&mut cluster.connect(1), "SET").unwrap();
+    assert!(answers.iter().all(|answer| *answer == Answer::Simple("OK".to_owned())));
+    wait_until("keys are shelved", || KEYS / 3 < number_of(&cluster, "shelved_keys"));
+
+    // The first values, and the pages; not the last checkpoint, without which it would not know its cluster.
+    let data = dir.join("node-2").join("data");
+    rot_blocks(&data.join("segment-00000001.log"), 64..192);
+    rot_blocks(&data.join("segment-00000002.log"), (1..).step_by(3));
+    wait_until("the node ends", || own_values().is_err() && cluster.node_process_id(2).is_none());
+    let log = fs::read_to_string(dir.join("node-2").join("log")).unwrap();
+    assert!(log.contains("the index that names them cannot be read"), "{log}");
+    assert!(log.lines().count() < 100, "{} lines", log.lines().count());
+
+    let mut serve = command();
+    serve.arg("serve").arg("--config").arg(cluster.config_of(2));
+    // It ends when `node` is dropped, also if this test fails.
+    serve.arg("--until-stdin-ends").stdin(Stdio::piped());
+    let mut node = serve.stdout(Stdio::null()).spawn().unwrap();
+    wait_until("it listens", || Resp::connect(cluster.port_of(2)).is_ok());
+    wait_until("it is repaired", || {
+        ["shards_loading", "shards_in_repair"].map(|name| number_of(&cluster, name)) == [0, 0]
+    });
+    let asked = number_of(&cluster, "forwarded");
+    let expected = (0..KEYS).map(|number| Answer::Bulk(number.to_string().into()));
+    assert!(own_values().unwrap().into_iter().eq(expected));
+    assert!(number_of(&cluster, "forwarded") - asked < KEYS / 2, "they are its own");
+    node.wait().unwrap();
 }
 
 /// Goal: damage that nobody can mend is said to clients and to the operator, by an exit code too.
