@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 const CHECKS: &[(&str, Check)] = &[
     ("misdirected blocks", |seed| damage::check_misdirected(Dress::of(seed), seed)),
-    ("failing operations", |seed| damage::check_failing(Dress::of(seed), seed)),
+    ("failing operations", |seed| damage::check_every_failure(Dress::of(seed), seed).map(drop)),
     ("power cuts", |seed| power::check_every_cut(Dress::of(seed), seed).map(drop)),
     ("lives", |seed| power::check_lives(Dress::of(seed), seed)),
     ("compaction", |seed| keep::check_compaction(Dress::of(seed), seed).map(drop)),

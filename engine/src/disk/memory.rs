@@ -110,6 +110,11 @@ impl MemoryDisk {
         self.0.borrow_mut().fault = Some((kind, skip, error));
     }
 
+    /// Whether the operation that is to `fail` is still to come.
+    pub fn will_fail(&self) -> bool {
+        self.0.borrow().fault.is_some()
+    }
+
     /// Every read that has this byte fails, on this disk; not on what a power cut or a kill leaves of it.
     pub fn fail_reads_of(&self, area: Area, offset: u64) {
         self.0.borrow_mut().bad_spot = Some((area, offset));

@@ -4,7 +4,7 @@ use evenkeel_engine::Engine;
 use evenkeel_engine::disk::Area;
 
 use crate::model::damage::{self, check_account, holes, sound_log};
-use crate::model::{Dress, Random, Replayed, at_rest, drive, keep, power, reach};
+use crate::model::{Dress, Random, Replayed, at_rest, drive, keep, power, reach, room};
 
 fn seeds(count: u64, check: impl Fn(Dress, u64) -> Result<(), String>) {
     for seed in 1..=count {
@@ -12,10 +12,16 @@ fn seeds(count: u64, check: impl Fn(Dress, u64) -> Result<(), String>) {
     }
 }
 
+/// The same for a check that says how many points it has been through; their sum.
+fn points(count: u64, check: impl Fn(Dress, u64) -> Result<u64, String>) -> u64 {
+    (1..=count)
+        .map(|seed| check(Dress::of(seed), seed).unwrap_or_else(|error| panic!("{error}")))
+        .sum()
+}
+
 #[test]
 fn a_power_cut_at_any_sector_loses_nothing_acknowledged() {
-    let check = |seed| power::check_every_cut(Dress::of(seed), seed);
-    let cuts: u64 = (1..=4).map(|seed| check(seed).unwrap_or_else(|error| panic!("{error}"))).sum();
+    let cuts = points(4, power::check_every_cut);
     assert!(5_000 < cuts, "the workload leaves something to tear, not {cuts} cuts");
 }
 
@@ -66,9 +72,7 @@ fn a_scrubbed_log_has_everything_after_a_restart() {
 
 #[test]
 fn names_that_have_left_memory_come_back() {
-    let check = |seed| keep::shelves::check_shelves(Dress::of(seed), seed);
-    let count: u64 =
-        (1..=32).map(|seed| check(seed).unwrap_or_else(|error| panic!("{error}"))).sum();
+    let count = points(32, keep::shelves::check_shelves);
     assert!(2_000 < count, "names leave, not {count}");
 }
 
@@ -113,7 +117,17 @@ fn a_misdirected_block_is_not_read_as_another() {
 
 #[test]
 fn a_failed_write_or_flush_ends_the_engine_and_vouches_for_nothing() {
-    seeds(60, damage::check_failing);
+    assert!(100 < points(4, damage::check_every_failure));
+}
+
+#[test]
+fn any_misdirected_block_is_harmless_or_reported() {
+    assert!(400 < points(4, damage::check_every_misdirection));
+}
+
+#[test]
+fn a_disk_that_fills_up_at_any_step_loses_nothing() {
+    assert_eq!(points(4, room::check_every_filling), 160);
 }
 
 #[test]
@@ -174,23 +188,22 @@ fn check_every_bit(dress: Dress, seed: u64) -> Result<(u64, u64), String> {
 #[test]
 #[ignore = "takes minutes; run it to count"]
 fn a_hundred_thousand_fault_points() {
-    fn sure<T>(result: Result<T, String>) -> T {
-        result.unwrap_or_else(|error| panic!("{error}"))
-    }
-    let cuts: u64 = (1..=60).map(|seed| sure(power::check_every_cut(Dress::of(seed), seed))).sum();
-    let compaction = |seed| sure(keep::check_every_compaction_cut(Dress::of(seed), seed)).cuts;
-    let compaction: u64 = (1..=24).map(compaction).sum();
-    let rotation: u64 = (1..=40).map(|seed| sure(at_rest::check_rotation(seed))).sum();
-    let flips = (1..=8).map(|seed| sure(check_every_bit(Dress::of(seed), seed)).0);
-    let flips: u64 = flips.sum();
-    let damage = |seed| sure(damage::check_random_damage(Dress::of(seed), seed)) as u64;
-    let damage: u64 = (1..=600).map(damage).sum();
-    let lost = |seed| sure(keep::scrub::check_scrub(Dress::of(seed), seed));
-    let lost: u64 = (1..=2_000).map(lost).sum();
-    println!(
-        "power cuts {cuts}, in compaction {compaction}, while keys change {rotation}; flipped bits \
-         {flips}; damaged ranges reported {damage}; lost values mended {lost}"
-    );
-    let all = cuts + compaction + rotation + flips + damage + lost;
+    let compaction =
+        |dress, seed| keep::check_every_compaction_cut(dress, seed).map(|work| work.cuts);
+    let flips = |dress, seed| check_every_bit(dress, seed).map(|(bits, _)| bits);
+    let damage = |dress, seed| damage::check_random_damage(dress, seed).map(|ranges| ranges as u64);
+    let kinds = [
+        ("power cuts", points(60, power::check_every_cut)),
+        ("in compaction", points(24, compaction)),
+        ("while keys change", points(40, |_, seed| at_rest::check_rotation(seed))),
+        ("flipped bits", points(8, flips)),
+        ("misdirected blocks", points(100, damage::check_every_misdirection)),
+        ("failed writes and flushes", points(200, damage::check_every_failure)),
+        ("full disks", points(100, room::check_every_filling)),
+        ("damaged ranges reported", points(600, damage)),
+        ("lost values mended", points(2_000, keep::scrub::check_scrub)),
+    ];
+    println!("{kinds:#?}");
+    let all: u64 = kinds.iter().map(|(_, count)| count).sum();
     assert!(100_000 <= all, "{all} points");
 }

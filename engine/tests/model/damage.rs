@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use evenkeel_engine::disk::Area;
 use evenkeel_engine::disk::memory::{Kind, MemoryDisk, SECTOR_SIZE};
+use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 use evenkeel_engine::{EngineError, Event, Opened, Options};
 
 use super::{
@@ -196,26 +196,66 @@ pub(crate) fn check_misdirected(dress: Dress, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Goal: an operation that fails is never taken for one that did not.
-/// Method: some write or flush fails; what was acknowledged by then survives the power cut after it.
-pub(crate) fn check_failing(dress: Dress, seed: u64) -> Result<(), String> {
+/// Goal: as `check_random_damage`. Method: each block of a log that has something in it lands on each other one. Returns
+/// how many such pairs there are.
+pub(crate) fn check_every_misdirection(dress: Dress, seed: u64) -> Result<u64, String> {
     let random = &mut Random::new(seed);
+    let (sound, ledger) = sound_log(dress, random, 2, 4);
+    let mut blocks = Vec::new();
+    for (area, _) in sound.sizes() {
+        let bytes = sound.bytes(area);
+        let all = bytes.chunks(BLOCK_SIZE).zip((0..).step_by(BLOCK_SIZE));
+        let used = all.filter(|(block, _)| block.iter().any(|byte| *byte != 0));
+        blocks.extend(used.map(|(block, offset)| ((area, offset), block.to_vec())));
+    }
+    let mut count = 0;
+    for (from, bytes) in &blocks {
+        for (to, _) in blocks.iter().filter(|(to, _)| to != from) {
+            let disk = sound.power_cut(|_, _| true);
+            disk.overwrite(to.0, to.1, bytes);
+            check_damaged(dress, &disk, ledger.clone(), random)
+                .map_err(|error| format!("{dress:?}, seed {seed}, {from:?} on {to:?}: {error}"))?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+/// Goal: an operation that fails is never taken for one that did not.
+/// Method: each write and each flush of a life fails in turn; what was acknowledged by then survives the power cut after it.
+/// Returns how many there are.
+pub(crate) fn check_every_failure(dress: Dress, seed: u64) -> Result<u64, String> {
+    let mut count = 0;
+    for kind in [Kind::Write, Kind::Flush] {
+        for skip in 0.. {
+            let checked = check_failure(dress, seed, kind, skip);
+            if !checked.map_err(|error| format!("seed {seed}, {kind:?} {skip}: {error}"))? {
+                break;
+            }
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+/// Whether the life came as far as that operation.
+fn check_failure(dress: Dress, seed: u64, kind: Kind, skip: u64) -> Result<bool, String> {
     let disk = MemoryDisk::new();
     let (engine, ..) = open(&disk, options(dress)).expect("there is power").expect("an empty disk");
     let mut life = Life::new(engine, Ledger::default());
-    let kind = if random.one_in(2) { Kind::Write } else { Kind::Flush };
-    disk.fail(kind, random.below(8), io::ErrorKind::Other);
-    let ended = life.work(random, 20);
-    let Life { mut engine, mut ledger, .. } = life;
+    disk.fail(kind, skip, io::ErrorKind::Other);
+    let ended = life.work(&mut Random::new(seed), 20);
+    let (Life { mut engine, mut ledger, .. }, has_failed) = (life, !disk.will_fail());
     if ended.is_err() && !matches!(settle(&mut engine), Err(EngineError::Failed)) {
         return Err("the engine goes on after a failure".to_owned());
     }
     let disk = disk.power_cut(|_, _| false);
     let opened = open(&disk, options(dress)).expect("the power is back");
-    let (_, _, replayed) = opened.map_err(|error| format!("seed {seed}: open: {error}"))?;
-    check_prefix(&mut ledger, &replayed).map_err(|error| format!("seed {seed}: {error}"))?;
+    let (_, _, replayed) = opened.map_err(|error| format!("open: {error}"))?;
+    check_prefix(&mut ledger, &replayed)?;
     match ended {
-        Err(error) if error.contains("could not") => Ok(()),
-        other => Err(format!("seed {seed}: a failed {kind:?} ended as {other:?}")),
+        Err(error) if error.contains("could not") => Ok(true),
+        Ok(()) if !has_failed => Ok(false),
+        other => Err(format!("it ended as {other:?}")),
     }
 }

@@ -3,7 +3,7 @@
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::{Checkpoint, Sequence};
 
-use super::{Dress, Ledger, Life, Random, open, options};
+use super::{Dress, Ledger, Life, Random, check_prefix, open, options};
 
 /// Goal: a log that wants no new segment for a while learns that the disk is full no more. Method: a
 /// checkpoint gives it a little room; to a node that is too little to take anything with, so nobody
@@ -31,6 +31,32 @@ pub(crate) fn check_full_disk(dress: Dress, seed: u64) -> Result<(), String> {
     assert!(status.full && status.segments_free != 0, "that is the point: {status:?}");
     disk.limit_room(None);
     until_there_is_room(&mut life)
+}
+
+/// Goal: a full disk refuses records, and costs none that it took. Method: it is full from each step of a life on in turn;
+/// records are appended until one is refused, and the power fails. Returns how many steps there are.
+pub(crate) fn check_every_filling(dress: Dress, seed: u64) -> Result<u64, String> {
+    const STEPS: u64 = 40;
+    let check = |steps| {
+        let (random, disk) = (&mut Random::new(seed), MemoryDisk::new());
+        let (engine, ..) =
+            open(&disk, options(dress)).ok_or("no power")?.map_err(|error| error.to_string())?;
+        let mut life = Life::new(engine, Ledger::default());
+        life.work(random, steps)?;
+        disk.limit_room(Some(disk.sizes().iter().map(|(_, size)| size).sum()));
+        let refusal = life.work(random, 10_000).err().ok_or("it is never full")?;
+        life.settle()?;
+        let Life { engine, mut ledger, .. } = life;
+        if !engine.status().full || ledger.acknowledged != ledger.log.len() {
+            return Err(format!("{refusal}, with {} acknowledged", ledger.acknowledged));
+        }
+        let opened = open(&disk.power_cut(|_, _| false), options(dress)).ok_or("no power")?;
+        check_prefix(&mut ledger, &opened.map_err(|error| format!("open: {error}"))?.2)
+    };
+    for steps in 0..STEPS {
+        check(steps).map_err(|error| format!("seed {seed}, full after {steps} steps: {error}"))?;
+    }
+    Ok(STEPS)
 }
 
 /// What a node does that has nothing to write.
