@@ -16,6 +16,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((&list_size, rest)) = input.split_first() else { return };
     let Some((list, page)) = rest.split_at_checked(list_size.into()) else { return };
     let _may_be_none = store().adopt_pages(&SLOTS, list);
+    let _may_be_none = store().unshelve_page(page);
     let mut store = store();
     if store.restore_page(page).is_none() {
         return;

@@ -1,6 +1,7 @@
 //! A damaged data directory: a sound log is made, the input says which bytes of it to change, and the
 //! engine opens what is left. It must not panic, must hand on only records that were appended, and
-//! must not open as if nothing had happened when something is missing.
+//! must not open as if nothing had happened when something is missing. The same changes under an engine that runs: a
+//! record is read as it was appended, or not at all.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -9,19 +10,22 @@ use std::task::{Context, Poll, Waker};
 use evenkeel_engine::disk::memory::{MemoryDisk, finish};
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 use evenkeel_engine::keys::{Encryption, RootKey, Seed};
-use evenkeel_engine::{Engine, Identity, Location, Options, Record, RecordKind, Replay};
+use evenkeel_engine::{
+    Engine, Event, Identity, Location, Options, Record, RecordKind, Replay, Vicinity,
+};
 use libfuzzer_sys::fuzz_target;
 
 const RECORD_COUNT: u64 = 40;
 /// A header's checksum covers what is behind it, up to here.
 const CHUNK_HEADER_SIZE: usize = 128;
 
-/// What recovery handed on: position to payload.
+/// What recovery handed on: position to payload, and to place.
 #[derive(Default)]
-struct Found(BTreeMap<u64, Vec<u8>>);
+struct Found(BTreeMap<u64, Vec<u8>>, BTreeMap<u64, Location>);
 
 impl Replay for Found {
-    fn record(&mut self, record: &Record<'_>, _location: Location) {
+    fn record(&mut self, record: &Record<'_>, location: Location) {
+        self.1.insert(record.position, location);
         self.0.insert(record.position, record.payload.to_vec());
     }
 }
@@ -39,6 +43,7 @@ fuzz_target!(|input: &[u8]| {
     let dress = input.len() % 4;
     let disk = sound_log(dress);
     let changes: Vec<Change> = input.chunks_exact(8).map(change).collect();
+    check_reads(&disk.process_killed(), dress, &changes);
     for change in &changes {
         apply(&disk, change);
     }
@@ -61,6 +66,38 @@ fuzz_target!(|input: &[u8]| {
         }
     }
 });
+
+/// Reads each record by its place, and by its vicinity as that of a shelved key is.
+fn check_reads(disk: &MemoryDisk, dress: usize, changes: &[Change]) {
+    let mut found = Found::default();
+    let opened = finish(Engine::open(Box::new(disk.clone()), options(dress, false), &mut found));
+    let (mut engine, _) = opened.expect("nothing is damaged yet");
+    changes.iter().for_each(|change| apply(disk, change));
+    let mut wanted = BTreeMap::new();
+    for (position, place) in found.1 {
+        let Location { segment, offset, size } = place;
+        let near = Vicinity { segment, offset: offset / 16 * 16, size_max: size + size / 8 };
+        wanted.extend([engine.read(place), engine.locate(near)].map(|ticket| (ticket, position)));
+    }
+    let (mut context, mut events) = (Context::from_waker(Waker::noop()), Vec::new());
+    while !wanted.is_empty() {
+        if let Poll::Ready(result) = engine.poll(&mut context, &mut events) {
+            result.expect("damage that a read meets ends no engine");
+        }
+        for event in events.drain(..) {
+            let (ticket, result) = match event {
+                Event::Read { ticket, result } => (ticket, result),
+                Event::Located { ticket, result } => (ticket, result.map(|found| found.payload)),
+                _ => continue,
+            };
+            let position = wanted.remove(&ticket).expect("a read ends once");
+            match result {
+                Ok(payload) => assert_eq!(payload, payload_of(position), "another record"),
+                Err(error) => assert!(!changes.is_empty(), "{error}"),
+            }
+        }
+    }
+}
 
 fn options(dress: usize, serve_with_holes: bool) -> Options {
     let (root, seed) = (RootKey::new([1; 32]), Seed::new([2; 32]));
