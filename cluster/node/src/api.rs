@@ -348,6 +348,14 @@ pub struct NodeStatus {
     pub writes_awaited: usize,
     /// Snapshots for backups that are fetched from this node now, and hold segments of the log.
     pub snapshots_held: usize,
+    /// Snapshots for replicas that lag, since the start: those that this node has begun to send,
+    pub snapshots_sent: u64,
+    /// and those that it has installed.
+    pub snapshots_installed: u64,
+    /// Those that are arriving now,
+    pub snapshots_arriving: usize,
+    /// and what has arrived of them, in bytes of the log.
+    pub snapshots_arrived_bytes: u64,
     /// What the keyspace `cache` has on SSD; `None`: it is in memory only.
     pub cache_disk: Option<evenkeel_engine::flash::Status>,
     /// Reads of values whose bytes are damaged, since the start.
@@ -398,6 +406,8 @@ pub struct KeyspaceStatus {
     pub bytes_max: u64,
     /// Who has to go when it is full, as the configuration names it.
     pub eviction: &'static str,
+    /// The same, or what `auto` has chosen for now.
+    pub eviction_now: &'static str,
     /// Lookups that found their key.
     pub hits: u64,
     /// Lookups that did not.

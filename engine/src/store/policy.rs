@@ -114,6 +114,16 @@ impl Rule {
         }
     }
 
+    /// The static policy that it is one of.
+    pub(super) fn kind(self) -> Eviction {
+        match self {
+            Rule::Fifo => Eviction::Fifo,
+            Rule::Lru => Eviction::Lru,
+            Rule::Lfu(_) => Eviction::Lfu,
+            Rule::S3Fifo(_) => Eviction::S3Fifo,
+        }
+    }
+
     /// The usage of an item after one more use.
     pub(super) fn used(self, usage: u8) -> u8 {
         match self {

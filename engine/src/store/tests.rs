@@ -269,8 +269,9 @@ fn a_random_key_is_any_key() {
 /// Goal: the stated overhead. Method: a million keys of 16 bytes with values of 32; what is used beyond
 /// those bytes, index and all, divided by the number of keys; and what the system was asked for.
 #[test]
-fn an_entry_takes_at_most_sixteen_bytes_beside_its_own() {
-    for (eviction, overhead_max) in [(Eviction::Lru, 160), (Eviction::S3Fifo, 180)] {
+fn an_entry_takes_at_most_22_bytes_beside_its_own() {
+    use Eviction::{Auto, Lfu, Lru, S3Fifo};
+    for (eviction, overhead_max) in [(Lru, 160), (S3Fifo, 180), (Lfu, 200), (Auto, 200)] {
         let mut options = options(Tier::MemoryOnly, 100_000_000, eviction);
         options.slot_of = |key| u16::from_le_bytes([key[0], key[1]]) % SLOT_COUNT;
         let mut store = Store::new(options);
@@ -279,11 +280,13 @@ fn an_entry_takes_at_most_sixteen_bytes_beside_its_own() {
             let mut key = [0; 16];
             key[..8].copy_from_slice(&mixed.to_le_bytes());
             let slot = (options.slot_of)(&key);
+            assert!(store.get(slot, &key).is_none(), "`auto` remembers what was asked for");
             store.put(slot, &key, &[7; 32], number, 0, None);
         }
         assert!(0 < store.stats().evicted, "it is full");
         let own = store.len() as u64 * 48;
         let overhead = (store.bytes_used() - own) * 10 / store.len() as u64;
+        println!("{eviction:?}: {overhead} tenths of a byte");
         assert!(overhead <= overhead_max, "{eviction:?}: {overhead} tenths of a byte");
         assert!(store.allocated_bytes() <= store.bytes_used() + SLACK_BYTES);
     }

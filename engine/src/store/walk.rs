@@ -160,6 +160,11 @@ impl Store {
         self.eviction
     }
 
+    /// The same, or what `auto` has chosen for now.
+    pub fn eviction_now(&self) -> Eviction {
+        if self.eviction == Eviction::Auto { self.policy.rule().kind() } else { self.eviction }
+    }
+
     /// What happened so far.
     pub fn stats(&self) -> Stats {
         self.stats

@@ -111,6 +111,10 @@ fn names_are_those_that_an_operator_writes() {
 
 /// Hits of the real store, with room for about `capacity` keys.
 fn hits(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) -> u64 {
+    played(eviction, capacity, keys).stats().hits
+}
+
+fn played(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) -> Store {
     let slot_of = |_: &[u8]| 0;
     let memory_bytes_max = capacity * 1024;
     let options = StoreOptions { tier: Tier::MemoryOnly, memory_bytes_max, eviction, slot_of };
@@ -121,7 +125,7 @@ fn hits(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) -> u
             store.put(0, &key, &[0; 1000], 1, 0, None);
         }
     }
-    store.stats().hits
+    store
 }
 
 /// Keys that are popular by a power law, and now and then a scan of keys that nobody asks for again.
@@ -177,6 +181,7 @@ fn auto_is_about_as_good_as_the_best() {
         winners.push(winner);
     }
     assert!(winners[0] != winners[1], "{winners:?}: one policy would do");
+    assert_eq!(played(Eviction::Auto, 1000, passing_keys()).eviction_now(), Eviction::Lru);
 }
 
 #[test]

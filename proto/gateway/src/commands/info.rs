@@ -277,6 +277,10 @@ fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
     text.line("clock_alarms", status.clock_alarms);
     text.line("writes_awaited", status.writes_awaited);
     text.line("snapshots_held", status.snapshots_held);
+    text.line("snapshots_sent", status.snapshots_sent);
+    text.line("snapshots_installed", status.snapshots_installed);
+    text.line("snapshots_arriving", status.snapshots_arriving);
+    text.line("snapshots_arrived_bytes", status.snapshots_arrived_bytes);
     log(text, status);
     text.line("damaged_reads", status.damaged_reads);
     for (name, value) in operate::scrub_fields(&status.scrub) {
@@ -291,8 +295,8 @@ fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
             &format!("keyspace{number}"),
             format_args!(
                 "name={},keys={},bytes_used={},bytes_max={},hits={},misses={},evicted={},\
-                 expired={},eviction={},expiry_lag_ms_p50={p50},expiry_lag_ms_p99={p99},\
-                 expiry_lag_ms_max={max}",
+                 expired={},eviction={},eviction_now={},expiry_lag_ms_p50={p50},\
+                 expiry_lag_ms_p99={p99},expiry_lag_ms_max={max}",
                 keyspace.name,
                 keyspace.keys,
                 keyspace.bytes_used,
@@ -302,6 +306,7 @@ fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
                 keyspace.evicted,
                 keyspace.expired,
                 keyspace.eviction,
+                keyspace.eviction_now,
             ),
         );
     }
