@@ -180,7 +180,7 @@ impl World {
                     "for want of room {} has refused {full_refusals} writes, and had {room_waits} wait",
                     host_name(index)
                 );
-                self.fail("room", claim, Vec::new());
+                self.fail("promises", claim, Vec::new());
             }
         }
     }
