@@ -296,18 +296,20 @@ impl Planner {
             // What the checkpoint appends again takes as much as it leaves behind: emptying that alone is in vain.
             wanted => victims(engine, store, spoiled, owed, wanted + 2 * owed),
         };
+        // Short cycles leave many deltas, and to write a large index anew takes room beyond the limit.
+        let may_shorten = store.live_total().has_small_index();
         let to_move = Room::of(engine, store, owed).to_move;
-        let beside_bases = situation
-            .kept_for_bases(store.bucket_bytes_max())
-            .filter(|_| store.live_total().has_small_index())
-            .map(|kept| to_move.saturating_sub(kept));
+        let kept = situation.kept_for_bases(store.bucket_bytes_max());
+        let beside_bases = kept.map(|kept| to_move.saturating_sub(kept));
         let beside_clients = situation.moves_beside_clients(to_move, engine.room_aside());
-        if let Some(moves_max) = beside_bases.into_iter().chain(beside_clients).min() {
+        if may_shorten && let Some(moves_max) = beside_bases.into_iter().chain(beside_clients).min()
+        {
             shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
         }
         if !victims.is_empty() || situation.wants_checkpoint() {
             self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());
-            return Some(Plan { victims, is_short, grant: 0, share: situation.share() });
+            let share = if may_shorten { situation.share() } else { 0 };
+            return Some(Plan { victims, is_short, grant: 0, share });
         }
         if !may_exceed {
             return None;
