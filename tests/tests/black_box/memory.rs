@@ -27,11 +27,14 @@ fn stop(mut node: Child) {
     node.wait().unwrap();
 }
 
-/// `MSET` or `DEL` of a hundred keys in one hash slot.
+/// A hundred keys in one hash slot.
+fn keys(number: usize) -> impl Iterator<Item = String> {
+    (0..100).map(move |key| format!("{{t}}{:>width$}", number * 100 + key, width = KEY_SIZE))
+}
+
+/// One command about all of them, each with `value` behind it if there is one.
 fn hundred(resp: &mut Resp, command: &str, number: usize, value: Option<&[u8]>) -> Answer {
-    let keys: Vec<String> = (0..100)
-        .map(|key| format!("{{t}}{:>width$}", number * 100 + key, width = KEY_SIZE))
-        .collect();
+    let keys: Vec<String> = keys(number).collect();
     let mut arguments = vec![command.as_bytes()];
     for key in &keys {
         arguments.push(key.as_bytes());
@@ -40,7 +43,14 @@ fn hundred(resp: &mut Resp, command: &str, number: usize, value: Option<&[u8]>) 
     resp.call(&arguments).unwrap()
 }
 
-/// Goal: keys never leave the memory of `default`, so there must be an end to them before the system ends
+/// Sets them with a deadline, so that none is shelved. The first answer that is not `OK`, if any.
+fn set_volatile(resp: &mut Resp, number: usize) -> Answer {
+    let set = |key: String| ["SET", &key, "1", "EX", "3600"].map(Vec::from).to_vec();
+    let answers = resp.pipeline(&keys(number).map(set).collect::<Vec<_>>()).unwrap();
+    answers.into_iter().find(|answer| *answer != ok()).unwrap_or_else(ok)
+}
+
+/// Goal: some keys never leave the memory of `default`, so there must be an end to them before the system ends
 /// the node, and all its replicas. Method: long names until one is refused; then reads, deletes, writes.
 #[test]
 fn keys_that_memory_cannot_hold_are_refused_and_deletes_make_room() {
@@ -48,7 +58,7 @@ fn keys_that_memory_cannot_hold_are_refused_and_deletes_make_room() {
     let (node, mut resp) = start(&folder, &[("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "1 MiB")]);
     let mut count = 0;
     let refusal = loop {
-        match hundred(&mut resp, "MSET", count, Some(b"1")) {
+        match set_volatile(&mut resp, count) {
             answer if answer == ok() => count += 1,
             other => break other,
         }
