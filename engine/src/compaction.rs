@@ -298,13 +298,14 @@ impl Planner {
         };
         // Short cycles leave many deltas, and to write a large index anew takes room beyond the limit.
         let may_shorten = store.live_total().has_small_index();
-        let to_move = Room::of(engine, store, owed).to_move;
-        let kept = situation.kept_for_bases(store.bucket_bytes_max());
-        let beside_bases = kept.map(|kept| to_move.saturating_sub(kept));
-        let beside_clients = situation.moves_beside_clients(to_move, engine.room_aside());
-        if may_shorten && let Some(moves_max) = beside_bases.into_iter().chain(beside_clients).min()
-        {
-            shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
+        if may_shorten && 1 < victims.len() {
+            let to_move = Room::of(engine, store, owed).to_move;
+            let kept = situation.kept_for_bases(store.bucket_bytes_max());
+            let beside_bases = kept.map(|kept| to_move.saturating_sub(kept));
+            let beside_clients = situation.moves_beside_clients(to_move, engine.room_aside());
+            if let Some(moves_max) = beside_bases.into_iter().chain(beside_clients).min() {
+                shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
+            }
         }
         if !victims.is_empty() || situation.wants_checkpoint() {
             self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());

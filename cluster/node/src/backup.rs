@@ -364,7 +364,7 @@ impl Node {
 
     /// Whether writes are refused already while pins hold room back.
     pub(crate) fn is_starved(&self) -> bool {
-        !self.has_room_to_put() && 0 < self.engine.borrow().leaving_count()
+        0 < self.engine.borrow().leaving_count() && !self.has_room_to_put()
     }
 
     fn give_up_backup(&self, id: u64) {

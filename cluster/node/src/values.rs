@@ -10,7 +10,6 @@ use evenkeel_core::bugs::{Bug, planted};
 use evenkeel_core::consensus::Input;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::{Located, Location, ReadError, ReadTicket, Vicinity};
-use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use crate::driver::now;
@@ -63,7 +62,7 @@ impl Node {
     ) -> Option<ReadSender> {
         self.disk_read.set(now());
         if let Some(error) = error
-            && let Some(untold) = self.scrub.reports.admit(runtime::clock::monotonic_us())
+            && let Some(untold) = self.scrub.reports.admit(now().0)
         {
             tracing::error!(%error, untold, "a record on disk is damaged");
         }

@@ -7,7 +7,7 @@
 //! ├─ deletes               the same, down to `ROOM_DELETE_SEGMENTS`
 //! └─ puts                  down to `ROOM_PUT_SEGMENTS`, and not what is granted beyond the limit, nor room for
 //!                          pages: of deleted keys, of a segment of values, of the index's largest bucket;
-//!                          while a cycle lasts, what was theirs when it began (`Share`)
+//!                          and what was theirs when the last cycle began (`Share`)
 //! ```
 //!
 //! Invariant: whoever keeps to their part leaves the next cycle of compaction enough to end. A log that

@@ -270,8 +270,10 @@ fn a_random_key_is_any_key() {
 /// those bytes, index and all, divided by the number of keys; and what the system was asked for.
 #[test]
 fn an_entry_takes_at_most_22_bytes_beside_its_own() {
-    use Eviction::{Auto, Lfu, Lru, S3Fifo};
-    for (eviction, overhead_max) in [(Lru, 160), (S3Fifo, 180), (Lfu, 200), (Auto, 200)] {
+    use Eviction::{Auto, Fifo, Lfu, Lru, S3Fifo};
+    for (eviction, overhead_max) in
+        [(Fifo, 160), (Lru, 160), (S3Fifo, 180), (Lfu, 200), (Auto, 200)]
+    {
         let mut options = options(Tier::MemoryOnly, 100_000_000, eviction);
         options.slot_of = |key| u16::from_le_bytes([key[0], key[1]]) % SLOT_COUNT;
         let mut store = Store::new(options);
@@ -286,7 +288,7 @@ fn an_entry_takes_at_most_22_bytes_beside_its_own() {
         assert!(0 < store.stats().evicted, "it is full");
         let own = store.len() as u64 * 48;
         let overhead = (store.bytes_used() - own) * 10 / store.len() as u64;
-        println!("{eviction:?}: {overhead} tenths of a byte");
+        println!("{eviction:?}, as {:?}: {overhead} tenths of a byte", store.eviction_now());
         assert!(overhead <= overhead_max, "{eviction:?}: {overhead} tenths of a byte");
         assert!(store.allocated_bytes() <= store.bytes_used() + SLACK_BYTES);
     }

@@ -75,6 +75,34 @@ fn room_is_kept_for_the_next_checkpoint_and_for_what_gives_room_back() {
     assert_eq!(Room::of(&engine, &store, 1_000), granted, "what is granted is not for puts");
 }
 
+/// Goal: a share ends with its bytes, less what names take, and where the room for deletes or what is granted begins.
+#[test]
+fn a_share_is_used_up_and_has_a_floor() {
+    // Names take a 32nd of what is alive.
+    let Log { mut engine, store } = Log::new(10, 20).needs(2..4, 1_024);
+    let share = Share::of(&engine, &store, &Plan { share: 17_000, ..Plan::default() });
+    let room = |to_move| Room { to_move, to_put: 0 };
+    let floor = 3 * SEGMENT;
+    assert_eq!([7_999, 8_000].map(|owed| share.is_left(&engine, room(floor), owed)), [true, false]);
+    assert!(!share.is_left(&engine, room(floor - 1), 0));
+    engine.grant_room(9 * SEGMENT);
+    let floor = floor + 2 * SEGMENT;
+    assert_eq!([floor, floor - 1].map(|it| share.is_left(&engine, room(it), 0)), [true, false]);
+
+    engine.append(&record(RecordKind::Entry, &[1; 16_000])).unwrap();
+    while engine.poll(&mut Context::from_waker(Waker::noop()), &mut Vec::new()).is_ready() {}
+    assert!(!share.is_left(&engine, room(floor), 0));
+}
+
+#[test]
+fn bases_take_half_of_what_a_share_leaves() {
+    let Log { engine, store } = Log::new(8, 20);
+    let usual = |share| {
+        allowance(&engine, &store, 0, &Plan { is_short: true, share, ..Plan::default() }).usual
+    };
+    assert_eq!([0, SEGMENT].map(usual), [u64::MAX, 4 * SEGMENT]);
+}
+
 #[test]
 fn a_checkpoint_writes_anew_what_fits_beside_the_room_for_deletes() {
     let Log { engine, store } = Log::new(8, 20);
