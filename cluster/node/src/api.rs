@@ -8,13 +8,15 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
-pub use crate::order::Order;
+pub use crate::pipeline::Order;
 pub use evenkeel_core::placement::slots;
 
 /// The keyspace that `SELECT 0` means: replicated, strong, durable.
 pub const KEYSPACE_DEFAULT: u8 = 0;
+
 /// The keyspace that `SELECT 1` means: in this node's memory, not replicated, not durable.
 pub const KEYSPACE_CACHE: u8 = 1;
+
 /// The names of the keyspaces, by number.
 pub const KEYSPACE_NAMES: [&str; 2] = ["default", "cache"];
 

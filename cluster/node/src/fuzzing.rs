@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::entry::{self, Context};
-use crate::machine::Machine;
-use crate::reader::Reader;
-use crate::state::{CheckpointState, State};
+use crate::encoding::Reader;
+use crate::encoding::entry::{self, Context};
+use crate::state_machine::{CheckpointState, Machine, State};
 
 /// Reads bytes as all that they may be: a `State` record, a checkpoint's parts put together, a group's machine, an
 /// entry, and an entry's context. Panics if something that can be read is not written the same way again.

@@ -1,84 +1,64 @@
-//! Does: drives the consensus cores, owns the engine, talks to peers.
+//! One member of a cluster: it drives the consensus groups, owns the storage engine and talks to peers.
 //!
-//! Start at `node` for the whole, `api` for what the door sees, `requests` and `errand` for the way of a
-//! command, `driver` for how effects happen.
+//! Start at [`node::Node`] for the interface and at `server/wiring.rs` for how the parts fit together.
+//! Each module owns its state and imports only modules that are listed below it:
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `server` | `Node`: wiring, startup, shutdown, background tasks, status |
+//! | `cluster` | bootstrap, membership, admin commands |
+//! | `recovery` | log replay, lazy loading, log repair |
+//! | `router` | dispatch by keyspace and shard, retries, forwarded requests |
+//! | `maintenance` | checkpoints, compaction, scrubbing |
+//! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
+//! | `replication` | consensus groups: driver, leader, follower reads, expiry |
+//! | `cache` | the node-local keyspace and its disk tier |
+//! | `placement` | the placement map and the known members |
+//! | `transport` | connections to peers, request forwarding |
+//! | `state_machine` | applying entries, client sessions, views of the keys |
+//! | `storage` | the log and the store, disk quota, key spilling |
+//! | `command`, `pipeline`, `encoding` | command evaluation, pipeline order, entry formats; no I/O |
+//! | `diagnostics` | counters and the simulator's hooks |
+//!
+//! Everything runs on one thread. A `RefCell` is never borrowed across an `await`, and a group is
+//! borrowed before the store or the engine.
 
-mod admission;
-mod amnesia;
 pub mod api;
-mod arrival;
-mod backup;
-mod birthmarks;
-pub mod bugs;
 mod cache;
-mod checkpoint;
-mod chores;
-mod clock;
-mod codec;
+mod cluster;
 pub mod command;
 pub mod config;
-mod copies;
-mod crowding;
-mod cut;
-mod driver;
-mod endpoint;
-mod entry;
-mod errand;
+mod context;
+mod diagnostics;
+mod encoding;
 pub mod error;
-mod evaluate;
-mod expiry;
-mod flush;
-mod forward;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod genesis;
-mod group;
-mod history;
-mod inbound;
-mod laggard;
-mod lead;
-mod leftovers;
-mod machine;
-mod map;
-mod membership;
-mod mend;
-mod metrics;
-pub mod node;
-pub mod observe;
-mod operate;
-mod order;
-mod origin;
-mod outbox;
-mod overflow;
-mod pace;
-mod peers;
-mod range;
-mod reader;
+mod maintenance;
+mod pipeline;
+mod placement;
 mod recovery;
-mod replica;
-mod reply;
-mod reply_size;
-mod request;
-pub mod requests;
-mod salvage;
-mod scrub;
-mod sessions;
-mod shelving;
-mod sight;
+mod replication;
+mod router;
+mod server;
 mod snapshot;
-mod space;
-mod stall;
-mod state;
-mod status;
-mod sweep;
-mod unapplied;
-mod values;
-mod views;
-mod waking;
-mod warm;
-pub mod whims;
+mod state_machine;
+mod storage;
+mod transport;
 
-// Tests in here and tests out there start nodes in one way.
+pub use self::diagnostics::{buggify, buggify as whims, bugs, observe};
+
+/// The running node.
+pub mod node {
+    pub use crate::server::Node;
+}
+
+/// Replies that the gateway gives on the node's behalf.
+pub mod requests {
+    pub use crate::command::unknown_keyspace;
+}
+
+// Unit tests and integration tests start nodes with the same helpers.
 #[cfg(test)]
 extern crate self as evenkeel_node;
 #[cfg(test)]

@@ -8,10 +8,11 @@ use evenkeel_wire::command::{Deadline, ExpireCondition, ObjectQuestion};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
-use super::{Evaluated, Evaluation, PresentBytes, Stop, refused};
+use crate::command::{Evaluated, Evaluation, PresentBytes, Stop, refused};
 
 /// `OBJECT ENCODING` calls a string this long, in bytes, `embstr`, a longer one `raw`.
 const EMBEDDED_SIZE_MAX: usize = 44;
+
 /// And one that is longer than this is no `int`: `-9223372036854775808`.
 const INTEGER_SIZE_MAX: usize = 20;
 

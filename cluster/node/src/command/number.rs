@@ -7,6 +7,7 @@ use evenkeel_wire::number::{float_text, parse_float};
 
 /// Decimal places that are kept, as many as Redis keeps.
 const PLACES: usize = 17;
+
 const ONE: i128 = 10i128.pow(PLACES as u32);
 
 /// `value + delta`, without exponent and without trailing zeros.

@@ -16,11 +16,14 @@ use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
-use crate::observe::digest;
+use crate::diagnostics::observe::digest;
 
 const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
+
 const HASH_BITS: u32 = 39;
+
 const HASH_MAX: u64 = (1 << HASH_BITS) - 1;
+
 const _: () =
     assert!(SLOT_COUNT.is_power_of_two() && SLOT_BITS + HASH_BITS <= f64::MANTISSA_DIGITS);
 

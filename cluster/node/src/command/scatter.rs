@@ -9,7 +9,7 @@ use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
-use super::{REPLY_SIZE_MAX, reply_too_large, value_size};
+use crate::command::{REPLY_SIZE_MAX, reply_too_large, value_size};
 
 /// Where a command goes.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,10 +6,9 @@ use evenkeel_wire::command::{Expiry, SetCondition, SetOptions};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
-use super::number;
-use super::{
-    Evaluated, Evaluation, Held, PresentBytes, REPLY_SIZE_MAX, Stop, VALUE_FRAMING_SIZE, refused,
-    reply_too_large,
+use crate::command::{
+    Evaluated, Evaluation, Held, PresentBytes, REPLY_SIZE_MAX, Stop, VALUE_FRAMING_SIZE, number,
+    refused, reply_too_large,
 };
 
 impl<'a> Evaluation<'_, 'a> {

@@ -1,0 +1,186 @@
+//! HEADER
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::reply::Reply;
+
+use crate::api::SnapshotBegun;
+use crate::command::{Request, Task};
+use crate::context::NodeContext;
+use crate::placement::Placement;
+use crate::router::{GroupClient, LocalExecutor};
+use crate::snapshot::gone;
+use crate::transport::{Answer, Forwarder};
+
+/// A holder that cannot be reached for so long has gone.
+const HOLDER_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How long to wait before asking it again.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// Relays a client's backup commands to the node that holds the snapshot.
+pub(crate) struct BackupClient {
+    context: Rc<NodeContext>,
+    forwarder: Rc<Forwarder>,
+    placement: Rc<Placement>,
+    local: Rc<LocalExecutor>,
+    client: Rc<GroupClient>,
+}
+
+/// Which snapshot, and where it is: `shard.holder.id`, what `begin` gives out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Token {
+    shard: u16,
+    holder: ReplicaId,
+    id: u64,
+}
+
+impl BackupClient {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        forwarder: &Rc<Forwarder>,
+        placement: &Rc<Placement>,
+        local: &Rc<LocalExecutor>,
+        client: &Rc<GroupClient>,
+    ) -> Rc<BackupClient> {
+        Rc::new(BackupClient {
+            context: Rc::clone(context),
+            forwarder: Rc::clone(forwarder),
+            placement: Rc::clone(placement),
+            local: Rc::clone(local),
+            client: Rc::clone(client),
+        })
+    }
+
+    /// Has the leader of a shard take a snapshot of it, as of a moment after this was called.
+    ///
+    /// # Errors
+    /// As `operate`.
+    pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, String> {
+        let number = self.placement.group_numbered(shard)?;
+        let id = runtime::random_u64() >> 1;
+        let Reply::Array(parts) = self.client.ask(number, Task::BackupBegin { id }).await? else {
+            return Err("ERR another node sent a strange reply".to_string());
+        };
+        let [Reply::Integer(holder), Reply::Integer(position), Reply::Integer(taken_ms)] =
+            parts[..]
+        else {
+            return Err("ERR another node sent a strange reply".to_string());
+        };
+        let holder = ReplicaId(holder as u64);
+        let (epoch, shard_count) = {
+            let map = self.placement.map();
+            (map.epoch(), map.shards().len() as u32)
+        };
+        Ok(SnapshotBegun {
+            token: Token { shard, holder, id }.to_string(),
+            shard,
+            position: position as u64,
+            taken_ms: taken_ms as u64,
+            cluster: self.context.config().cluster.id,
+            epoch,
+            shard_count,
+        })
+    }
+
+    /// The part of this number, as bytes, or nothing behind the last one.
+    ///
+    /// # Errors
+    /// `NOSNAPSHOT`: begin again. Others: ask again.
+    pub(crate) async fn next_of_backup(&self, token: &str, index: u64) -> Result<Reply, String> {
+        let token = self.token(token)?;
+        self.ask_holder(token, Task::BackupNext { id: token.id, index }).await
+    }
+
+    /// It is not wanted any more.
+    ///
+    /// # Errors
+    /// The holder cannot be reached: it will notice by itself.
+    pub(crate) async fn end_backup(&self, token: &str) -> Result<Reply, String> {
+        let token = self.token(token)?;
+        self.ask_holder(token, Task::BackupEnd { id: token.id }).await
+    }
+
+    fn token(&self, text: &str) -> Result<Token, String> {
+        let token = Token::parse(text);
+        let token = token.filter(|token| self.placement.group_numbered(token.shard).is_ok());
+        token.ok_or_else(|| {
+            "ERR this is no snapshot of this cluster: EVENKEEL SNAPSHOT BEGIN names one".to_string()
+        })
+    }
+
+    /// Asks until there is an answer. A holder that takes long is not given up for as long as it is heard of
+    /// at all: values that are read one by one from a slow disk take their time.
+    async fn ask_holder(&self, token: Token, task: Task) -> Result<Reply, String> {
+        let request = Request::new(u32::from(token.shard) + 1, task);
+        let us = |duration: Duration| duration.as_micros() as u64;
+        let mut heard_us = runtime::clock::monotonic_us();
+        let deadline = heard_us + us(self.context.config().request_timeout);
+        let patience_us = us(HOLDER_PATIENCE.min(self.context.config().request_timeout));
+        loop {
+            let answer = if self.context.is_self(token.holder) {
+                match self.local.lead(&request, self.local.attempt(&request)).await {
+                    Ok(reply) => Answer::Reply(reply),
+                    Err(not_here) => Answer::NotHere(not_here),
+                }
+            } else {
+                self.forwarder.forward(token.holder, &request, deadline).await
+            };
+            if let Answer::Reply(reply) = answer {
+                return match reply {
+                    Reply::Error(text) => Err(text),
+                    reply => Ok(reply),
+                };
+            }
+            let now_us = runtime::clock::monotonic_us();
+            if self.placement.is_heard(token.holder) {
+                heard_us = now_us;
+            }
+            if patience_us <= now_us.saturating_sub(heard_us) {
+                let shard = token.shard;
+                return Err(gone(&format!("the node that holds shard {shard} is not heard of")));
+            }
+            if deadline <= now_us {
+                return Err(format!(
+                    "TIMEOUT the node that holds the snapshot of shard {} takes long: ask again",
+                    token.shard
+                ));
+            }
+            runtime::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+impl Token {
+    pub(crate) fn parse(text: &str) -> Option<Token> {
+        let mut parts = text.split('.');
+        let shard = parts.next()?.parse().ok()?;
+        let holder = ReplicaId(u64::from_str_radix(parts.next()?, 16).ok()?);
+        let id = u64::from_str_radix(parts.next()?, 16).ok()?;
+        parts.next().is_none().then_some(Token { shard, holder, id })
+    }
+}
+
+impl std::fmt::Display for Token {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Token { shard, holder, id } = self;
+        write!(formatter, "{shard}.{:x}.{id:x}", holder.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_says_what_it_is_and_nothing_else_is_one() {
+        let token = Token { shard: 63, holder: ReplicaId(u64::MAX), id: 5 };
+        assert_eq!(Token::parse(&token.to_string()), Some(token));
+        for text in ["", "1", "1.2", "1.2.3.4", "x.1.2", "65536.1.1", "1.g.1", "-1.1.1"] {
+            assert_eq!(Token::parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! HEADER
+
+pub(crate) use self::admin::Admin;
+pub(crate) use self::backup::BackupClient;
+pub(crate) use self::bootstrap::{Birth, be_born};
+pub(crate) use self::membership::Membership;
+pub(crate) use self::replica_gc::ReplicaGc;
+
+mod admin;
+mod backup;
+mod bootstrap;
+mod membership;
+mod replica_gc;

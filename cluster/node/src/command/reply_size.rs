@@ -1,0 +1,100 @@
+//! How large a reply will be, before anything is done for it: a few bytes may ask for any number of megabytes.
+//!
+//! What is read in one go, a command in one shard, has its bound where it is evaluated. Here are those of what
+//! is put together: transactions, and `MGET` over several shards.
+
+use std::collections::BTreeMap;
+
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_wire::command::{Command, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::reply::Reply;
+
+use crate::command::{self, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
+
+/// So many values fit into a reply, however large they are.
+pub(crate) const VALUE_COUNT_SAFE: usize = 14;
+
+/// The longest number that `INCRBYFLOAT` leaves, in bytes.
+const NUMBER_SIZE_MAX: usize = 512;
+
+const _: () = assert!(VALUE_COUNT_SAFE * (VALUE_SIZE_MAX + VALUE_FRAMING_SIZE) <= REPLY_SIZE_MAX);
+
+/// The refusal of a transaction whose reply would be too large, given the sizes of values before it begins.
+pub(crate) fn refuse_transaction(
+    commands: &[OwnedCommand],
+    size_before: impl Fn(&[u8]) -> usize,
+) -> Option<Reply> {
+    if commands.iter().map(|owned| owned.arguments.len()).sum::<usize>() <= VALUE_COUNT_SAFE {
+        return None;
+    }
+    let (mut size, mut changed) = (0, BTreeMap::new());
+    for owned in commands {
+        let arguments = owned.arguments();
+        let Ok(command) = parse(&arguments) else { continue };
+        let size_now = |key: &[u8]| changed.get(key).copied().unwrap_or_else(|| size_before(key));
+        if returns_values(&command) {
+            let size_max = part_size_max(&command);
+            let values =
+                command::keys(&command).map(|key| VALUE_FRAMING_SIZE + size_now(key).min(size_max));
+            size += values.sum::<usize>();
+        }
+        let changes = changes(&command, size_now);
+        changed.extend(changes.into_iter().map(|(key, size)| (key.to_vec(), size)));
+    }
+    (REPLY_SIZE_MAX < size).then(reply_too_large)
+}
+
+/// Whether the reply has the values of the command's keys, or parts of them.
+pub(crate) fn returns_values(command: &Command<'_>) -> bool {
+    use Command as C;
+    match command {
+        C::Set { options: SetOptions { get, .. }, .. } => *get,
+        C::Get { .. }
+        | C::GetDel { .. }
+        | C::GetEx { .. }
+        | C::GetRange { .. }
+        | C::MGet { .. } => true,
+        _ => false,
+    }
+}
+
+/// The most that a command returns of a value, if that can be told without it.
+fn part_size_max(command: &Command<'_>) -> usize {
+    match *command {
+        Command::GetRange { start, end, .. } if (start < 0) == (end < 0) => {
+            usize::try_from(end.saturating_sub(start).saturating_add(1)).unwrap_or(0)
+        }
+        _ => usize::MAX,
+    }
+}
+
+/// The keys that a command changes, with the sizes that their values have then, at most.
+fn changes<'a>(command: &Command<'a>, size_now: impl Fn(&[u8]) -> usize) -> Vec<(&'a [u8], usize)> {
+    use Command as C;
+    match *command {
+        C::Set { key, value, options: SetOptions { condition: None, .. } } => {
+            vec![(key, value.len())]
+        }
+        C::Set { key, value, .. } | C::SetNx { key, value } => {
+            vec![(key, value.len().max(size_now(key)))]
+        }
+        C::MSet { pairs } => pairs.iter().map(|(key, value)| (key, value.len())).collect(),
+        C::MSetNx { pairs } => {
+            pairs.iter().map(|(key, value)| (key, value.len().max(size_now(key)))).collect()
+        }
+        C::Append { key, value } => vec![(key, VALUE_SIZE_MAX.min(size_now(key) + value.len()))],
+        C::SetRange { key, offset, value } => {
+            let end = usize::try_from(offset).unwrap_or(usize::MAX).saturating_add(value.len());
+            vec![(key, VALUE_SIZE_MAX.min(end).max(size_now(key)))]
+        }
+        C::IncrBy { key, .. } | C::IncrByFloat { key, .. } => {
+            vec![(key, size_now(key).max(NUMBER_SIZE_MAX))]
+        }
+        C::GetDel { key } => vec![(key, 0)],
+        C::Del { keys } => keys.iter().map(|key| (key, 0)).collect(),
+        C::Rename { from, to } | C::RenameNx { from, to } | C::Copy { from, to, .. } => {
+            vec![(to, size_now(from).max(size_now(to)))]
+        }
+        _ => Vec::new(),
+    }
+}

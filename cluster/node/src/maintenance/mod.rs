@@ -1,0 +1,9 @@
+//! HEADER
+
+pub(crate) use self::checkpoint::{Checkpointer, track_changes};
+pub(crate) use self::compaction::Compactor;
+pub(crate) use self::scrub::Scrubber;
+
+mod checkpoint;
+mod compaction;
+mod scrub;

@@ -1,0 +1,75 @@
+//! HEADER
+
+use std::collections::BTreeMap;
+
+use evenkeel_core::consensus::{Configuration, Consensus, Entry, Input, ReplicaId, Slot};
+use evenkeel_runtime as runtime;
+
+use crate::config::NodeConfig;
+use crate::context::{NodeContext, PLACEMENT_GROUP, now};
+use crate::diagnostics::observe::{Fact, digest, observe};
+use crate::encoding::entry;
+use crate::placement::Placement;
+use crate::recovery::replay::RecoveredGroup;
+use crate::replication::{Group, History, Unapplied, core_of, fencing};
+use crate::state_machine::Machine;
+use crate::storage::{Storage, UnappliedBytes};
+
+/// A group as the log has it, or one that never was.
+pub(crate) fn revive(
+    number: u32,
+    replica: ReplicaId,
+    voters: Configuration,
+    config: &NodeConfig,
+    recovered: Option<RecoveredGroup>,
+    unapplied_bytes: UnappliedBytes,
+) -> Group {
+    let seed = replica.0 ^ (u64::from(number) << 32) ^ runtime::random_u64();
+    let mut history = History::default();
+    let (recovered, machine, places) = match recovered {
+        Some(mut group) => {
+            history = std::mem::take(&mut group.history);
+            let (recovered, machine, places) = group.into_core(&voters);
+            (Some(recovered), machine, places)
+        }
+        None => (None, Machine::default(), BTreeMap::new()),
+    };
+    let mut core = core_of(replica, voters, config, seed, recovered);
+    let applied = machine.applied;
+    let mut effects = Vec::new();
+    core.step(now(), Input::Applied(applied), &mut effects);
+    assert!(effects.is_empty(), "a replica does nothing before it is asked to");
+    let promised = core.status().promised;
+    if machine.given_up == fencing::UNKNOWN {
+        observe(replica, number, || Fact::Forgot);
+    }
+    observe(replica, number, || Fact::Restarted { applied, state: machine.digest, promised });
+    observe(replica, number, || {
+        let slots = applied.next().0..=core.status().last.0;
+        let entries = slots.filter_map(|slot| core.entry(Slot(slot)));
+        let digest = |entry: &Entry| digest(0, &entry::encode(&entry.payload));
+        Fact::Recovered(entries.map(|entry| (entry.slot, entry.ballot, digest(entry))).collect())
+    });
+    let unapplied = Unapplied::new(places, unapplied_bytes);
+    Group::new(number, core, machine, unapplied).with_history(history)
+}
+
+/// Builds all groups at startup. The placement group is restored at once. A shard that has state in
+/// `recovered` stays there until the loader gets to it, and has a placeholder until then.
+pub(crate) fn restore_groups(
+    context: &NodeContext,
+    storage: &Storage,
+    placement: &Placement,
+    recovered: &mut BTreeMap<u32, RecoveredGroup>,
+) -> Vec<Group> {
+    let (replica, config) = (context.replica(), context.config());
+    let restore = |number| {
+        let (voters, total) = (placement.first_voters(number), storage.unapplied_counter());
+        let state = if number == PLACEMENT_GROUP { recovered.remove(&number) } else { None };
+        match recovered.contains_key(&number) {
+            true => Group::asleep(number, core_of(replica, voters, config, 0, None), total),
+            false => revive(number, replica, voters, config, state, total),
+        }
+    };
+    (0..context.group_count()).map(restore).collect()
+}

@@ -1,0 +1,38 @@
+//! HEADER
+
+use evenkeel_core::consensus::{Configuration, Recovered, ReplicaId};
+use evenkeel_core::paxos::Paxos;
+use evenkeel_core::paxos::timing::Limits;
+
+use crate::config::NodeConfig;
+use crate::context::now;
+use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::bugs::{Bug, planted};
+
+/// How much of its log a group keeps in memory for followers a little behind, in bytes.
+pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
+
+/// And all shards together, however many there are.
+const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
+
+/// A group's core, within the bounds that this node has for it.
+pub(crate) fn core_of(
+    replica: ReplicaId,
+    voters: Configuration,
+    config: &NodeConfig,
+    seed: u64,
+    recovered: Option<Recovered>,
+) -> Paxos {
+    let share = RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count);
+    let retained_count_max = match config.retained_max {
+        _ if planted(Bug::TailKeptForEver) => u64::MAX,
+        max if whim(Whim::ShortTail) => max.min(64),
+        max => max,
+    };
+    let limits = Limits {
+        retained_count_max,
+        retained_bytes_max: share.min(RETAINED_BYTES_MAX),
+        ..Limits::default()
+    };
+    Paxos::new(replica, voters, config.timing, seed, recovered, now()).with_limits(limits)
+}

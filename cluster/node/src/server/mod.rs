@@ -1,0 +1,108 @@
+//! HEADER
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::consensus::Input;
+use evenkeel_runtime as runtime;
+
+use crate::cache::LocalCache;
+use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
+use crate::context::NodeContext;
+use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::placement::{KnownMembers, Placement};
+use crate::recovery::{Loader, LogRepair};
+use crate::replication::{Expiry, FollowerReads, Groups, Leader, ValueFetcher};
+use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
+use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
+use crate::storage::{KeySpill, Quota, Storage};
+use crate::transport::{Forwarder, Peers};
+
+mod admin;
+mod background;
+mod commands;
+mod frames;
+mod inspect;
+mod startup;
+mod status;
+mod wiring;
+
+/// A running member of a cluster.
+///
+/// It holds one handle to each module and no state of its own, apart from its start time.
+pub struct Node {
+    pub(crate) context: Rc<NodeContext>,
+    pub(crate) storage: Rc<Storage>,
+    pub(crate) quota: Rc<Quota>,
+    pub(crate) spill: Rc<KeySpill>,
+    pub(crate) peers: Rc<Peers>,
+    pub(crate) forwarder: Rc<Forwarder>,
+    pub(crate) placement: Rc<Placement>,
+    pub(crate) members: Rc<KnownMembers>,
+    pub(crate) cache: Rc<LocalCache>,
+    pub(crate) groups: Rc<Groups>,
+    pub(crate) leader: Rc<Leader>,
+    pub(crate) fetcher: Rc<ValueFetcher>,
+    pub(crate) follower_reads: Rc<FollowerReads>,
+    pub(crate) expiry: Rc<Expiry>,
+    pub(crate) snapshot_sender: Rc<SnapshotSender>,
+    pub(crate) snapshot_receiver: Rc<SnapshotReceiver>,
+    #[cfg_attr(
+        not(test),
+        expect(dead_code, reason = "`groups` calls it through a weak reference")
+    )]
+    pub(crate) catch_up: Rc<CatchUp>,
+    pub(crate) backups: Rc<Backups>,
+    pub(crate) checkpointer: Rc<Checkpointer>,
+    pub(crate) compactor: Rc<Compactor>,
+    pub(crate) scrubber: Rc<Scrubber>,
+
+    pub(crate) reply_sizes: Rc<ReplySizes>,
+    pub(crate) forward_server: Rc<ForwardServer>,
+    pub(crate) client: Rc<GroupClient>,
+    pub(crate) router: Rc<Router>,
+    pub(crate) loader: Rc<Loader>,
+    pub(crate) log_repair: Rc<LogRepair>,
+    pub(crate) admin: Rc<Admin>,
+    pub(crate) membership: Rc<Membership>,
+    pub(crate) replica_gc: Rc<ReplicaGc>,
+    pub(crate) backup_client: Rc<BackupClient>,
+    started_us: u64,
+}
+
+impl Node {
+    /// Hands leadership over, as far as there is somebody to take it. Ends within `limit`.
+    pub async fn drain(self: &Rc<Node>, limit: Duration) {
+        self.context.begin_stop();
+        if self.placement.map().nodes().len() == 1 {
+            return;
+        }
+        let deadline = runtime::clock::monotonic_us() + limit.as_micros() as u64;
+        while runtime::clock::monotonic_us() < deadline {
+            let led: Vec<u32> = self
+                .groups
+                .iter()
+                .filter(|group| group.is_leader())
+                .map(|group| group.number())
+                .collect();
+            if led.is_empty() {
+                return;
+            }
+            for group in led {
+                self.groups.step(group, Input::Transfer(None));
+            }
+            runtime::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Waits until everything appended is durable and the log says that it ends there. The process ends
+    /// after this. `false`: the disk did not answer in time, and whoever waits for it may wait for ever.
+    pub async fn stop(self: &Rc<Node>) -> bool {
+        self.context.begin_stop();
+        self.peers.stop();
+        let closed = self.storage.close();
+        let in_time = runtime::timeout(Duration::from_secs(5), closed).await.is_ok();
+        self.cache.close().await;
+        in_time
+    }
+}

@@ -1,0 +1,256 @@
+//! The node: one engine, one replica of each group, links to the other members.
+//!
+//! Everything runs on one thread. `RefCell`s are borrowed between awaits only, and always in this order:
+//! a group, then the store or the engine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use evenkeel_core::consensus::{ReplicaId, Slot};
+use evenkeel_core::placement::{PlacementMap, slots};
+use evenkeel_engine::disk::Disk;
+use evenkeel_engine::store::{Store, StoreOptions, Tier};
+use evenkeel_engine::{DamagedRange, Engine, EngineError, Identity};
+use evenkeel_runtime as runtime;
+use evenkeel_runtime::net::TcpListener;
+
+use crate::cluster::{Birth, be_born};
+use crate::config::{CacheDisk, NodeConfig};
+use crate::context::PLACEMENT_GROUP;
+use crate::diagnostics::bugs::{Bug, planted};
+use crate::diagnostics::observe::{Fact, observe};
+use crate::error::NodeError;
+use crate::maintenance::track_changes;
+use crate::placement::founding_map;
+use crate::recovery::log_repair::{self, salvage};
+use crate::recovery::{RecoveredGroup, Recovery};
+use crate::server::Node;
+use crate::server::wiring::assemble;
+use crate::state_machine::{State, meta_record};
+use crate::storage::state_record;
+use crate::transport::{Door, Introduction, Phase, run_listener};
+
+/// What a node has before it runs: an engine, and what the engine remembered.
+pub(super) struct Foundation {
+    pub(super) engine: Engine,
+    pub(super) replica: ReplicaId,
+    pub(super) founder: bool,
+    /// The map the node began with, and the one it has now.
+    pub(super) genesis: PlacementMap,
+    pub(super) map: PlacementMap,
+    pub(super) met: Vec<(String, ReplicaId)>,
+    pub(super) recovered: BTreeMap<u32, RecoveredGroup>,
+    pub(super) page_segments: BTreeSet<u32>,
+    /// Where the log has holes.
+    damaged: Vec<DamagedRange>,
+}
+
+impl Node {
+    /// Recovers what the disk holds (or finds out who this node is, if it holds nothing), and runs.
+    ///
+    /// Returns when peers can connect; the cluster may need longer until it serves.
+    ///
+    /// # Errors
+    /// See `NodeError`.
+    pub async fn start(config: NodeConfig, disk: Box<dyn Disk>) -> Result<Rc<Node>, NodeError> {
+        Node::start_with(config, disk, None).await
+    }
+
+    /// As `start`; the keyspace `cache` overflows to a disk, if one is given.
+    ///
+    /// # Errors
+    /// See `NodeError`.
+    pub async fn start_with(
+        config: NodeConfig,
+        mut disk: Box<dyn Disk>,
+        cache_disk: Option<CacheDisk>,
+    ) -> Result<Rc<Node>, NodeError> {
+        check(&config)?;
+        let listener = TcpListener::bind(config.listen_peer)
+            .await
+            .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
+        let cluster = config.cluster.id;
+        let me = Introduction { cluster, replica: ReplicaId(0), name: config.name.clone() };
+        let door = Rc::new(Door::new(me));
+        drop(runtime::spawn(run_listener(Rc::clone(&door), listener)));
+
+        let mut store = Store::new(StoreOptions {
+            tier: Tier::BackedByLog,
+            memory_bytes_max: config.default_memory_bytes,
+            eviction: config.default_eviction,
+            slot_of: slots::slot,
+        });
+        if config.default_ordered {
+            store.keep_order(); // Before recovery brings the first keys.
+        }
+        track_changes(&mut store, config.cluster.shard_count);
+        let areas = disk.areas().map_err(|source| NodeError::Config {
+            problem: format!("the data directory cannot be listed: {source}"),
+        })?;
+        let mut foundation = if areas.is_empty() {
+            let founding = founding_map(&config.cluster)?.encode().into();
+            door.set_phase(Phase::Forming(founding));
+            found(&config, disk, be_born(&config).await?).await?
+        } else {
+            recover(&config, disk, &mut store).await?
+        };
+        let damaged = std::mem::take(&mut foundation.damaged);
+        let node = assemble(config, foundation, store);
+        if node.storage.engine().room() != u64::MAX {
+            // Before all keys are there, nobody knows what may still be written.
+            node.loader.wake_all_alone().await;
+        }
+        if let Some(cache_disk) = cache_disk {
+            node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
+        }
+        door.set_phase(Phase::Running(Rc::clone(&node)));
+        if node.context.config().engine.serve_with_holes {
+            node.run(Vec::new());
+            node.log_repair.do_without(&damaged).await;
+        } else {
+            node.run(damaged);
+        }
+        Ok(node)
+    }
+}
+
+/// Begins a life on an empty disk.
+async fn found(
+    config: &NodeConfig,
+    disk: Box<dyn Disk>,
+    birth: Birth,
+) -> Result<Foundation, NodeError> {
+    let Birth { replica, founder, map, met } = birth;
+    let identity =
+        Identity { cluster: config.cluster.id, node: replica.0, name: config.name.clone() };
+    let mut engine = Engine::create(disk, config.engine.clone(), identity).await?;
+    let known = met.iter().cloned().map(|(name, replica)| State::Met { name, replica });
+    // The map comes last: without it the node was never born, and asks again.
+    let states = known.chain([State::Genesis { founder, map: map.encode() }]);
+    let part_size = meta_record::part_size(engine.segment_size());
+    let mut sequence = engine.durable();
+    for payload in states.flat_map(|state| state.payloads(part_size)) {
+        sequence = engine.append(&state_record(PLACEMENT_GROUP, Slot(0), &payload))?.0;
+    }
+    let mut events = Vec::new();
+    while engine.durable() < sequence {
+        std::future::poll_fn(|context| engine.poll(context, &mut events)).await?;
+    }
+    let (recovered, page_segments, genesis) = (BTreeMap::new(), BTreeSet::new(), map.clone());
+    let damaged = Vec::new();
+    Ok(Foundation {
+        engine,
+        replica,
+        founder,
+        genesis,
+        map,
+        met,
+        recovered,
+        page_segments,
+        damaged,
+    })
+}
+
+/// Takes up a life where the disk left it.
+async fn recover(
+    config: &NodeConfig,
+    disk: Box<dyn Disk>,
+    store: &mut Store,
+) -> Result<Foundation, NodeError> {
+    let mut recovery = Recovery::new(store, config.cluster.shard_count, config.history_max);
+    recovery.repairs = !config.engine.serve_with_holes;
+    let begun_us = runtime::clock::monotonic_us();
+    let owner = Some((config.cluster.id, config.name.clone()));
+    let owner = owner.filter(|_| !planted(Bug::StrangersFolderOpened));
+    let options = evenkeel_engine::Options { owner, ..config.engine.clone() };
+    let opened = Engine::open(disk, options, &mut recovery).await;
+    let (engine, opened) = opened.map_err(|error| refused(config, error))?;
+    if let Some(count) = recovery.other_shard_count() {
+        let configured = config.cluster.shard_count;
+        let problem = format!(
+            "the cluster has {count} shards, the configuration says {configured} (`cluster.shards`): the number is fixed"
+        );
+        return Err(NodeError::Config { problem });
+    }
+    if let Some(location) = recovery.foreign {
+        let (segment, offset) = (location.segment, location.offset);
+        return Err(NodeError::Foreign { segment, offset });
+    }
+    tracing::info!(
+        records = opened.records,
+        clean = opened.clean,
+        torn = opened.torn,
+        ms = (runtime::clock::monotonic_us() - begun_us) / 1_000,
+        "the log has been read"
+    );
+    let replica = ReplicaId(opened.identity.node);
+    let damaged = opened.damaged;
+    if !damaged.is_empty() {
+        observe(replica, PLACEMENT_GROUP, || Fact::LogDamaged);
+        let take_stock =
+            if recovery.repairs { log_repair::take_stock } else { salvage::take_stock };
+        take_stock(&mut recovery, &damaged);
+    }
+    let Recovery { groups: recovered, genesis, map, met, page_segments, lacks_shards, .. } =
+        recovery;
+    let page_segments = match lacks_shards {
+        true => engine.segments().map(|(segment, _)| segment).chain(page_segments).collect(),
+        false => page_segments,
+    };
+    // It comes with the first records of every log; without it the node died before it was born.
+    let unborn = || if damaged.is_empty() { abandoned() } else { NodeError::MapLost };
+    let (founder, genesis) = genesis.ok_or_else(unborn)?;
+    let map = map.unwrap_or_else(|| genesis.clone());
+    Ok(Foundation {
+        engine,
+        replica,
+        founder,
+        genesis,
+        map,
+        met,
+        recovered,
+        page_segments,
+        damaged,
+    })
+}
+
+fn abandoned() -> NodeError {
+    let problem = "the data directory (`node.dir`) was abandoned while it was being set up, and nothing is in it \
+                   yet: empty it";
+    NodeError::Config { problem: problem.to_owned() }
+}
+
+/// Whose folder it is means little without whose it should be.
+fn refused(config: &NodeConfig, error: EngineError) -> NodeError {
+    let found = match error {
+        EngineError::Strange { found } => found,
+        EngineError::Empty => return abandoned(),
+        error => return NodeError::Engine(error),
+    };
+    let words = |name: &str, cluster: u64| format!("node `{name}` of cluster {cluster}");
+    NodeError::Identity {
+        found: words(&found.name, found.cluster),
+        wanted: words(&config.name, config.cluster.id),
+    }
+}
+
+fn check(config: &NodeConfig) -> Result<(), NodeError> {
+    let problem = if config.cluster.member(&config.name).is_none() {
+        Some(format!("the node's name `{}` is not among the cluster's members", config.name))
+    } else if crate::config::NODE_COUNT_MAX < config.cluster.members.len() {
+        Some(format!(
+            "{} members are more than the {} that one cluster may have",
+            config.cluster.members.len(),
+            crate::config::NODE_COUNT_MAX
+        ))
+    } else if !(1..=crate::config::SHARD_COUNT_MAX).contains(&config.cluster.shard_count) {
+        Some(format!(
+            "{} shards: there must be 1 to {}",
+            config.cluster.shard_count,
+            crate::config::SHARD_COUNT_MAX
+        ))
+    } else {
+        config.timing.problem().map(str::to_string)
+    };
+    problem.map_or(Ok(()), |problem| Err(NodeError::Config { problem }))
+}

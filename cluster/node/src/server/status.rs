@@ -1,0 +1,168 @@
+//! What there is to tell about this node and its cluster.
+
+use std::cell::Ref;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::{Configuration, ReplicaId};
+use evenkeel_engine::store::Store;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::reply::Reply;
+
+use crate::api::{
+    Execution, KEYSPACE_NAMES, KeyspaceStatus, NodeStatus, Topology, TopologyMember, TopologyShard,
+};
+use crate::config::ClusterMode;
+use crate::diagnostics::counters::quantiles;
+use crate::placement::{founder_id, placement_voters};
+use crate::server::Node;
+use crate::storage::Hold;
+
+impl Node {
+    /// Who serves what, as far as this node knows. Costs a walk over all shards.
+    pub fn topology(&self) -> Topology {
+        let map = self.placement.map();
+        let members: Vec<TopologyMember> = map
+            .nodes()
+            .iter()
+            .map(|node| TopologyMember {
+                name: node.name.clone(),
+                id: self.member_id(&node.name),
+                client_address: node.client_address,
+                peer_address: node.peer_address,
+                connected: node.replica == self.context.replica()
+                    || self.peers.is_connected(&node.name),
+            })
+            .collect();
+        let place =
+            |replica: ReplicaId| map.nodes().iter().position(|node| node.replica == replica);
+        let shards = map.shards().iter().enumerate().map(|(shard, placement)| TopologyShard {
+            slots: self.context.slots_of(shard as u32 + 1),
+            leader: self.groups.leader_of(shard as u32 + 1).and_then(place),
+            voters: placement.voters.voters.iter().filter_map(|voter| place(*voter)).collect(),
+        });
+        Topology {
+            epoch: map.epoch(),
+            generation: self.topology_generation(),
+            me: place(self.context.replica()).unwrap_or(0),
+            shards: shards.collect(),
+            members,
+            redirect: self.context.config().mode == ClusterMode::Redirect,
+        }
+    }
+
+    /// The map's epoch, and who should vote on each group: the placement group first, then the shards.
+    pub fn placement(&self) -> (u64, Vec<Configuration>) {
+        let map = self.placement.map();
+        let shards = map.shards().iter().map(|shard| shard.voters.clone());
+        (map.epoch(), std::iter::once(placement_voters(&map)).chain(shards).collect())
+    }
+
+    /// Changes whenever `topology` would.
+    pub fn topology_generation(&self) -> u64 {
+        let changes = self.peers.presence().rotate_left(16) ^ self.groups.role_changes() as u32;
+        self.peers.map_epoch() << 32 | u64::from(changes)
+    }
+
+    /// Everything that a person or a metric may ask for.
+    pub fn status(&self) -> NodeStatus {
+        let name = &self.context.config().name;
+        let mut status = NodeStatus {
+            name: name.clone(),
+            id: self.member_id(name),
+            // The simulator's checkers ask by a clock of their own, which may be behind this node's.
+            uptime_us: runtime::clock::monotonic_us().saturating_sub(self.started_us),
+            keyspaces: vec![
+                keyspace_status(0, &self.storage.store()),
+                keyspace_status(1, &self.cache.store()),
+            ],
+            shards_in_repair: self.log_repair.repair_count(),
+            clock_alarms: self.peers.clock_alarms(),
+            scrub: self.scrubber.status(),
+            ..NodeStatus::default()
+        };
+        self.storage.report(&mut status);
+        self.quota.report(&mut status);
+        self.spill.report(&mut status);
+        self.forwarder.report(&mut status);
+        self.cache.report(&mut status);
+        self.groups.report(&mut status);
+        self.leader.report(&mut status);
+        self.fetcher.report(&mut status);
+        self.follower_reads.report(&mut status);
+        self.snapshot_sender.report(&mut status);
+        self.snapshot_receiver.report(&mut status);
+        self.backups.report(&mut status);
+        self.checkpointer.report(&mut status);
+        self.compactor.report(&mut status);
+        self.client.report(&mut status);
+        self.replica_gc.report(&mut status);
+        status
+    }
+
+    /// Whether every shard has a leader that this node knows of.
+    pub fn is_serving(&self) -> bool {
+        let led = |number| self.groups.leader_of(number).is_some();
+        (0..self.context.group_count()).all(led)
+    }
+
+    /// Keys on this node in one hash slot, at most `limit` of them: an array.
+    pub fn keys_in_slot(self: &Rc<Node>, keyspace: u8, slot: u16, limit: usize) -> Execution {
+        let list = move |store: &Store| {
+            Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
+        };
+        let store = self.store_of(keyspace);
+        if store.shelved_around(slot) == 0 {
+            return Execution::Done(list(&store));
+        }
+        let node = Rc::clone(self);
+        Execution::Pending(Box::pin(async move {
+            match node.spill.unshelve_around(slot, &mut Hold::default()).await {
+                Some(()) => list(&node.storage.store()),
+                None => Reply::error("TRYAGAIN this node is stopping: ask another one"),
+            }
+        }))
+    }
+
+    /// How many there are.
+    pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
+        self.store_of(keyspace).len_in(slot)
+    }
+
+    fn store_of(&self, keyspace: u8) -> Ref<'_, Store> {
+        if keyspace == 0 { self.storage.store() } else { self.cache.store() }
+    }
+
+    /// Changes the memory budget of a keyspace, in bytes; takes effect with the next write.
+    pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
+        let mut store =
+            if keyspace == 0 { self.storage.store_mut() } else { self.cache.store_mut() };
+        store.set_memory_bytes_max(bytes);
+    }
+
+    /// A member's forty digits: of its name, so that they stay when it comes back without its disk. By the last
+    /// eight, clients tell its cluster from another.
+    fn member_id(&self, name: &str) -> String {
+        let cluster = self.context.config().cluster.id;
+        let id = founder_id(cluster, name).0;
+        let more = founder_id(id, name).0;
+        format!("{id:016x}{more:016x}{:08x}", cluster as u32)
+    }
+}
+
+fn keyspace_status(number: usize, store: &Store) -> KeyspaceStatus {
+    let (stats, lag) = (store.stats(), store.expiry_lag());
+    KeyspaceStatus {
+        name: KEYSPACE_NAMES[number].to_string(),
+        keys: store.len() as u64,
+        volatile_keys: store.volatile_len() as u64,
+        bytes_used: store.bytes_used(),
+        bytes_max: store.memory_bytes_max(),
+        eviction: store.eviction().name(),
+        eviction_now: store.eviction_now().name(),
+        hits: stats.hits + stats.hits_log,
+        misses: stats.misses,
+        evicted: stats.evicted,
+        expired: stats.expired,
+        expiry_lag_ms: quantiles(lag),
+    }
+}

@@ -1,0 +1,175 @@
+//! Builds every module from the bottom up and hands each one its dependencies.
+
+use std::rc::Rc;
+
+use evenkeel_core::consensus::{Input, ReplicaId};
+use evenkeel_core::placement::PlacementMap;
+use evenkeel_engine::store::Store;
+use evenkeel_runtime as runtime;
+
+use crate::cache::LocalCache;
+use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
+use crate::config::NodeConfig;
+use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::placement::{KnownMembers, Placement};
+use crate::recovery::{Loader, LogRepair, Sleepers, restore_groups};
+use crate::replication::{Evaluator, Expiry, FollowerReads, Groups, Leader, ValueFetcher};
+use crate::router::{ForwardServer, GroupClient, LocalExecutor, ReplySizes, Router};
+use crate::server::Node;
+use crate::server::startup::Foundation;
+use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
+use crate::storage::{KeySpill, Loading, Quota, Storage};
+use crate::transport::{Forwarder, Introduction, Peers};
+
+/// Builds a node from what its data directory holds. Nothing runs yet.
+#[expect(clippy::too_many_lines, reason = "one statement for each module")]
+pub(super) fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node> {
+    let Foundation {
+        engine,
+        replica,
+        founder,
+        genesis,
+        map,
+        met,
+        mut recovered,
+        page_segments,
+        ..
+    } = foundation;
+    let context = NodeContext::new(config, replica);
+    let shards = recovered.keys().copied().filter(|number| *number != PLACEMENT_GROUP);
+    let loading = Loading::new(shards.collect());
+    let storage = Storage::new(&context, engine, store, loading);
+    let quota = Quota::new(&context, &storage);
+    let spill = KeySpill::new(&context, &storage);
+    let peers = peers(context.config(), replica, &map);
+    peers.set_durable(storage.engine().durable().0);
+    let placement = Placement::new(&context, &peers, map, genesis, founder);
+    let members = KnownMembers::new(&context, &storage, &peers, met);
+    let cache = LocalCache::new(&context);
+    let groups = restore_groups(&context, &storage, &placement, &mut recovered);
+    let forwarder = Forwarder::new(&peers);
+    let groups =
+        Groups::new(&context, &storage, &quota, &spill, &peers, &forwarder, &placement, groups);
+    let evaluator = Evaluator::new(&context, &storage, &quota);
+    let leader = Leader::new(&context, &storage, &quota, &groups, &evaluator);
+    let fetcher =
+        ValueFetcher::new(&context, &storage, &quota, &spill, &forwarder, &placement, &groups);
+    let follower_reads = FollowerReads::new(&context, &forwarder, &groups, &evaluator, &fetcher);
+    let expiry = Expiry::new(&context, &storage, &quota, &groups, &leader);
+    let snapshot_sender =
+        SnapshotSender::new(&context, &storage, &quota, &peers, &placement, &groups, &fetcher);
+    let snapshot_receiver =
+        SnapshotReceiver::new(&context, &storage, &quota, &peers, &placement, &groups);
+    let catch_up = CatchUp::new(&storage, &quota, &peers, &groups, &snapshot_sender);
+    let backups = Backups::new(&context, &storage, &quota, &groups, &leader, &fetcher);
+    let checkpointer = Checkpointer::new(
+        &context,
+        &storage,
+        &quota,
+        &spill,
+        &placement,
+        &members,
+        &groups,
+        &snapshot_receiver,
+    );
+    let compactor = Compactor::new(&context, &storage, &quota, &snapshot_receiver, &checkpointer);
+    let scrubber = Scrubber::new(&context, &storage, &spill, &fetcher);
+    let local = LocalExecutor::new(&context, &storage, &groups, &leader, &fetcher, &backups);
+    let reply_sizes = ReplySizes::new(&context, &storage, &placement, &cache);
+    let forward_server = ForwardServer::new(&context, &peers, &groups, &local, &reply_sizes);
+    let client = GroupClient::new(
+        &context,
+        &storage,
+        &forwarder,
+        &placement,
+        &groups,
+        &follower_reads,
+        &local,
+    );
+    let router = Router::new(
+        &context,
+        &storage,
+        &cache,
+        &groups,
+        &leader,
+        &follower_reads,
+        &reply_sizes,
+        &client,
+    );
+    let sleepers = Sleepers::new(recovered, page_segments);
+    let loader = Loader::new(&context, &storage, &quota, &spill, &placement, &groups, sleepers);
+    let log_repair = LogRepair::new(
+        &context,
+        &storage,
+        &quota,
+        &placement,
+        &groups,
+        &snapshot_receiver,
+        &client,
+        &loader,
+    );
+    let admin = Admin::new(&context, &peers, &placement, &groups, &client);
+    let membership = Membership::new(&context, &peers, &placement, &members, &groups, &client);
+    let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
+    let backup_client = BackupClient::new(&context, &forwarder, &placement, &local, &client);
+    connect_callbacks(&spill, &groups, &catch_up);
+    Rc::new(Node {
+        context,
+        storage,
+        quota,
+        spill,
+        peers,
+        forwarder,
+        placement,
+        members,
+        cache,
+        groups,
+        leader,
+        fetcher,
+        follower_reads,
+        expiry,
+        snapshot_sender,
+        snapshot_receiver,
+        catch_up,
+        backups,
+        checkpointer,
+        compactor,
+        scrubber,
+        reply_sizes,
+        forward_server,
+        client,
+        router,
+        loader,
+        log_repair,
+        admin,
+        membership,
+        replica_gc,
+        backup_client,
+        started_us: runtime::clock::monotonic_us(),
+    })
+}
+
+/// Registers the two calls that go from a lower module to a higher one. They hold weak references,
+/// so that dropping the node drops its disk.
+fn connect_callbacks(spill: &KeySpill, groups: &Rc<Groups>, catch_up: &Rc<CatchUp>) {
+    let weak_groups = Rc::downgrade(groups);
+    spill.on_unreadable(move |number| {
+        if let Some(groups) = weak_groups.upgrade() {
+            groups.step(number, Input::Transfer(None));
+        }
+    });
+    let catch_up = Rc::downgrade(catch_up);
+    groups.on_laggard(move |number, follower, laggard| {
+        if let Some(catch_up) = catch_up.upgrade() {
+            drop(runtime::spawn(catch_up.bring_up_to_date(number, follower, laggard)));
+        }
+    });
+}
+
+fn peers(config: &NodeConfig, replica: ReplicaId, map: &PlacementMap) -> Rc<Peers> {
+    let me = Introduction { cluster: config.cluster.id, replica, name: config.name.clone() };
+    let peers = Rc::new(Peers::new(me, &config.cluster.members));
+    peers.update(map);
+    peers
+}

@@ -1,0 +1,160 @@
+//! Snapshots that arrive where room is short.
+//!
+//! A shard's new keys lie beside its old ones until all of them are there, and nobody says beforehand how many they
+//! are. Several that arrive at once may use up the room before one is whole, be given up, and begin again together; and
+//! compaction by itself keeps only a few segments free. So when one is given up for want of room, more is made than it
+//! had got, and for a while they come one after the other. If no more can be made, the old keys go first.
+//!
+//! **Invariant.** Old keys go only if the state that is being sent is of a slot beyond all that this replica has accepted:
+//! then a majority has chosen that slot without it, and each of them has all slots before.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::{Consensus, Slot};
+use evenkeel_engine::compaction::{self, Plan, ROOM_LOW_SEGMENTS};
+use evenkeel_runtime as runtime;
+
+use crate::context::PLACEMENT_GROUP;
+use crate::diagnostics::bugs::{Bug, planted};
+use crate::snapshot::receive::{Inbound, SnapshotReceiver};
+
+/// They come one after the other until none has come, and no room was made, for so long.
+const ONE_BY_ONE_US: u64 = 60_000_000;
+
+/// After so many cycles that left no more room there is none to be made. One says little: clients write meanwhile.
+const FUTILE_COUNT_MAX: u32 = 3;
+
+/// See the module's text.
+#[derive(Default)]
+pub(crate) struct Crowding {
+    /// Until then they come one after the other, by this node's monotonic clock.
+    until_us: Cell<u64>,
+    /// The room that is being made for the next one, in bytes; none may begin meanwhile.
+    room_wanted: Cell<u64>,
+    /// Cycles that were to make it, and did not.
+    futile: Cell<u32>,
+    /// Less was made than was wanted, the last time.
+    is_exhausted: Cell<bool>,
+}
+
+impl SnapshotReceiver {
+    /// Whether a snapshot of this group may begin to arrive now.
+    pub(crate) fn lets_arrive(&self, number: u32) -> bool {
+        let has_others = || {
+            self.are_snapshots_arriving() && self.inbound.borrow().keys().any(|of| *of != number)
+        };
+        !self.crowding.is_on() || !self.is_making_way() && !has_others()
+    }
+
+    /// One that was arriving is given up; perhaps for want of room.
+    pub(crate) fn note_crowded_out(self: &Rc<Self>, inbound: &Inbound) {
+        if !self.quota.is_low_on_room() || planted(Bug::ArrivalsCrowd) {
+            return;
+        }
+        let (number, slot) = (inbound.begin.shard, Slot(inbound.begin.slot));
+        tracing::warn!(
+            group = number,
+            arrived_bytes = inbound.bytes,
+            "a shard that this node is being sent does not fit: room is made for it; if this goes on, give the log \
+             more (`disk_bytes_max`)"
+        );
+        let room = ROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
+        if self.crowding.is_on() && self.crowding.is_exhausted.get() && number != PLACEMENT_GROUP {
+            drop(runtime::spawn(Rc::clone(self).clear_way(number, slot, room)));
+        }
+        self.crowding.want(room);
+    }
+
+    /// Gives up the old keys of a shard whose state at `slot` somebody has, and has so much room made.
+    async fn clear_way(self: Rc<Self>, number: u32, slot: Slot, room: u64) {
+        let (applied, last) = {
+            let group = self.groups.get(number);
+            (group.machine().applied, group.core().status().last)
+        };
+        if Slot(0) < applied && last < slot {
+            self.give_up(number, last).await;
+            self.crowding.want(room);
+        }
+    }
+
+    /// A cycle of compaction that makes room for the next one, if that is wanted and there is any to be made.
+    pub(crate) fn make_way(&self, spoiled: &BTreeSet<u32>) -> Option<Plan> {
+        let wanted = Some(self.crowding.room_wanted.get()).filter(|wanted| *wanted != 0)?;
+        let (engine, store) = (self.storage.engine(), self.storage.store());
+        let lacking = wanted.saturating_sub(self.quota.room().to_put);
+        if lacking == 0 || FUTILE_COUNT_MAX <= self.crowding.futile.get() {
+            // What waits for a pin will be room.
+            self.crowding.open(0 < lacking && engine.leaving_count() == 0);
+            return None;
+        }
+        let victims = compaction::victims(&engine, &store, spoiled, self.quota.owed(), lacking);
+        if victims.is_empty() {
+            self.crowding.note_futile();
+            return None; // The planner may know another way.
+        }
+        Some(Plan { victims, is_short: self.quota.is_low_on_room(), ..Plan::default() })
+    }
+
+    /// Whether another part of a group's snapshot fits. Entries that are open for want of it hold back room, which
+    /// they give back when it is there: so much may be had beyond the limit. Both would wait for the other else.
+    pub(crate) fn has_room_for_snapshot(&self, number: u32) -> bool {
+        if !self.storage.is_backlogged() && self.quota.is_out_of_room() {
+            let held_back = 2 * self.groups.get(number).unapplied().bytes();
+            if self.storage.engine().room_granted() < held_back {
+                self.quota.grant_room_and(compaction::ROOM_DELETE_SEGMENTS + 1);
+            }
+        }
+        !self.storage.is_backlogged() && !self.quota.is_out_of_room()
+    }
+
+    /// Whether compaction is to free space for a snapshot.
+    pub(crate) fn is_making_way(&self) -> bool {
+        self.crowding.is_making_way()
+    }
+
+    /// Records a compaction cycle that was to free space for a snapshot and freed none.
+    pub(crate) fn note_futile(&self) {
+        self.crowding.note_futile();
+    }
+}
+
+impl Crowding {
+    pub(crate) fn is_making_way(&self) -> bool {
+        self.room_wanted.get() != 0
+    }
+
+    /// A cycle that was to make room has left no more than there was, or there was none to be planned.
+    pub(crate) fn note_futile(&self) {
+        self.futile.set(self.futile.get() + 1);
+    }
+
+    /// Something has arrived: a shard may take minutes.
+    pub(crate) fn note_arrival(&self) {
+        if self.is_on() {
+            self.go_on();
+        }
+    }
+
+    fn is_on(&self) -> bool {
+        self.is_making_way() || runtime::clock::monotonic_us() < self.until_us.get()
+    }
+
+    fn go_on(&self) {
+        self.until_us.set(runtime::clock::monotonic_us() + ONE_BY_ONE_US);
+    }
+
+    fn want(&self, room: u64) {
+        self.room_wanted.set(self.room_wanted.get().max(room));
+        self.futile.set(0);
+        self.is_exhausted.set(false);
+    }
+
+    /// The next one may come.
+    fn open(&self, is_exhausted: bool) {
+        self.room_wanted.set(0);
+        self.is_exhausted.set(is_exhausted);
+        self.go_on();
+    }
+}

@@ -1,0 +1,115 @@
+use std::collections::BTreeSet;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
+
+use evenkeel_core::placement::slots;
+use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
+use evenkeel_wire::command::{Command, parse};
+use proptest::prelude::*;
+
+use super::*;
+
+fn store(keys: &BTreeSet<String>) -> Store {
+    let mut store = Store::new(StoreOptions {
+        tier: Tier::MemoryOnly,
+        memory_bytes_max: u64::MAX,
+        eviction: Eviction::None,
+        slot_of: slots::slot,
+    });
+    store.keep_order();
+    for key in keys {
+        store.put(slots::slot(key.as_bytes()), key.as_bytes(), key.as_bytes(), 1, 0, None);
+    }
+    store
+}
+
+/// A page as three leaders give it that share the slots out.
+fn page(store: &Store, range: &KeyRange<'_>, looked_count_max: usize) -> Part {
+    let mut whole = Part::default();
+    for leader in 0..3 {
+        let time_of = |slot| (slot % 3 == leader).then_some(1);
+        let part = look(store, range, looked_count_max, &Fetched::default(), time_of).unwrap();
+        let (groups, sent) = Part::decode(part.clone().encode([5, 7].into_iter(), range), range)
+            .expect("what one node says another one reads");
+        assert_eq!((groups, &sent), (vec![5, 7], &part));
+        whole.merge(sent, range);
+        assert!(whole.items.len() <= range.count);
+    }
+    whole
+}
+
+fn any_bound() -> impl Strategy<Value = Bound<String>> {
+    prop_oneof![Just(Unbounded), "[abc]{0,4}".prop_map(Included), "[abc]{0,4}".prop_map(Excluded),]
+}
+
+fn slice(bound: &Bound<String>) -> Bound<&[u8]> {
+    bound.as_ref().map(String::as_bytes)
+}
+
+proptest! {
+    /// Goal: however keys are spread over leaders, and however little each looks at, pages put together are
+    /// the range. Method: as a client does it, from the last key of each page to the next.
+    #[test]
+    fn pages_put_together_are_the_range(
+        keys in prop::collection::btree_set("[abc]{0,5}", 0..60),
+        (min, max) in (any_bound(), any_bound()),
+        (count, looked_count_max) in (1_usize..9, 1_usize..12),
+        (reverse, with_values) in any::<(bool, bool)>(),
+    ) {
+        let store = store(&keys);
+        let (mut min, mut max) = (slice(&min), slice(&max));
+        let here = keys.iter().filter(|key| RangeBounds::<[u8]>::contains(&(min, max), key.as_bytes()));
+        let mut expected: Vec<&String> = here.collect();
+        if reverse {
+            expected.reverse();
+        }
+        let mut seen = Vec::new();
+        loop {
+            let range = KeyRange { min, max, reverse, count, with_values };
+            let mut part = page(&store, &range, looked_count_max);
+            while let (true, Some(rest)) = (part.items.is_empty(), part.rest.clone()) {
+                let command = from_there_on(&range, &rest);
+                let arguments = command.arguments();
+                let Ok(Command::KeyRange(range)) = parse(&arguments) else { panic!("{command:?}") };
+                part = page(&store, &range, looked_count_max);
+            }
+            let Reply::Array(words) = part.reply(&range) else { panic!("an array") };
+            let step = if with_values { 2 } else { 1 };
+            if words.is_empty() {
+                break;
+            }
+            for item in words.chunks(step) {
+                assert!(item.iter().all(|word| *word == item[0]), "a value is its key");
+                seen.push(item[0].clone());
+            }
+            let next = expected[seen.len() - 1].as_bytes();
+            if reverse { max = Excluded(next) } else { min = Excluded(next) }
+        }
+        let expected: Vec<Reply> = expected.into_iter().map(Reply::bulk).collect();
+        assert_eq!(seen, expected);
+    }
+}
+
+/// Goal: an answer is small whatever keys have. Method: values of which three are too much.
+#[test]
+fn large_values_make_short_pages() {
+    let mut store = store(&BTreeSet::new());
+    for key in ["a", "b", "c", "d"] {
+        let value = vec![7; ANSWER_SIZE_MAX * 2 / 5];
+        store.put(slots::slot(key.as_bytes()), key.as_bytes(), &value, 1, 0, None);
+    }
+    let all =
+        KeyRange { min: Unbounded, max: Unbounded, reverse: false, count: 10, with_values: true };
+    let part = look(&store, &all, 10, &Fetched::default(), |_| Some(1)).unwrap();
+    assert_eq!((part.items.len(), part.rest.as_deref()), (2, Some(&b"c"[..])));
+    let keys = KeyRange { with_values: false, ..all };
+    assert_eq!(look(&store, &keys, 10, &Fetched::default(), |_| Some(1)).unwrap().items.len(), 4);
+    // Each has two; two are what is kept of four.
+    let one = look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 0).then_some(1));
+    let mut whole = one.unwrap();
+    whole.merge(
+        look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 1).then_some(1)).unwrap(),
+        &all,
+    );
+    assert_eq!(whole, part);
+}

@@ -1,0 +1,249 @@
+//! HEADER
+
+use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::{Micros, Slot};
+use evenkeel_engine::limits::PENDING_SIZE_MAX;
+use evenkeel_engine::store::Store;
+use evenkeel_engine::{
+    Engine, Event, Histogram, Piece, ReadTicket, Record, RecordKind, ScanTicket, Sequence,
+};
+use evenkeel_runtime as runtime;
+use tokio::sync::oneshot;
+
+use self::checkpoint::CheckpointFlags;
+use self::damage::Damage;
+use self::read::ReadSender;
+use crate::api::NodeStatus;
+use crate::context::{NodeContext, now};
+use crate::diagnostics::counters::{Throttle, quantiles};
+
+pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
+pub(crate) use self::loading::Loading;
+pub(crate) use self::quota::{Quota, WriteRefusal};
+pub(crate) use self::read::payload;
+
+mod checkpoint;
+mod damage;
+mod key_spill;
+mod loading;
+mod quota;
+mod read;
+
+/// Bytes of the entries of all groups that are in the log and not applied yet.
+pub(crate) type UnappliedBytes = Rc<Cell<u64>>;
+
+/// The log and the in-memory store of the keyspace `default`, with the tasks that wait for the
+/// disk.
+pub(crate) struct Storage {
+    context: Rc<NodeContext>,
+    engine: RefCell<Engine>,
+    store: RefCell<Store>,
+    /// The shards whose keys are not in `store` yet.
+    loading: Loading,
+    damage: Damage,
+    unapplied_bytes: UnappliedBytes,
+    durable_waiters: RefCell<Vec<(Sequence, oneshot::Sender<()>)>>,
+    /// When the disk last completed a flush.
+    disk_reported: Cell<Micros>,
+    /// When the disk last completed a read.
+    disk_read: Cell<Micros>,
+    /// Reads in flight, each with its start time.
+    disk_reads: RefCell<BTreeMap<ReadTicket, (ReadSender, Micros)>>,
+    scans: RefCell<BTreeMap<ScanTicket, oneshot::Sender<Piece>>>,
+    checkpoint: CheckpointFlags,
+    /// Signalled when the engine has closed the log.
+    closed: RefCell<Option<oneshot::Sender<()>>>,
+    /// Limits log messages about unreadable records: a failed disk has millions of them.
+    read_errors: Throttle,
+    /// Read latency, including the time in the queue.
+    device_read_us: RefCell<Histogram>,
+}
+
+impl Storage {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        engine: Engine,
+        store: Store,
+        loading: Loading,
+    ) -> Rc<Storage> {
+        Rc::new(Storage {
+            context: Rc::clone(context),
+            engine: RefCell::new(engine),
+            store: RefCell::new(store),
+            loading,
+            damage: Damage::default(),
+            unapplied_bytes: UnappliedBytes::default(),
+            durable_waiters: RefCell::default(),
+            disk_reported: Cell::default(),
+            disk_read: Cell::default(),
+            disk_reads: RefCell::default(),
+            scans: RefCell::default(),
+            checkpoint: CheckpointFlags::default(),
+            closed: RefCell::default(),
+            read_errors: Throttle::default(),
+            device_read_us: RefCell::default(),
+        })
+    }
+
+    /// Appends to the log. A log that cannot grow ends the process: its promises are void.
+    pub(crate) fn append(&self, record: &Record<'_>) -> (Sequence, evenkeel_engine::Location) {
+        match self.engine_mut().append(record) {
+            Ok(appended) => appended,
+            Err(error) => runtime::process::fail_now(format!("cannot append to the log: {error}")),
+        }
+    }
+
+    /// Waits until the disk has everything that has been appended so far.
+    pub(crate) async fn flushed(&self, sequence: Sequence) {
+        if sequence <= self.engine().durable() {
+            return;
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.durable_waiters.borrow_mut().push((sequence, sender));
+        let _ended = receiver.await;
+    }
+
+    fn wake_durable(&self, sequence: Sequence) {
+        let mut waiters = self.durable_waiters.borrow_mut();
+        for (_, sender) in waiters.extract_if(.., |(upto, _)| *upto <= sequence) {
+            let _gone = sender.send(());
+        }
+    }
+
+    pub(crate) fn holds_live_bytes(&self, segment: u32) -> bool {
+        self.store().live().contains_key(&segment)
+    }
+
+    /// Whether so much waits for the disk that others must not add to it: what is refused then is what this
+    /// node itself has to write, and that ends it.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        PENDING_SIZE_MAX / 2 < self.engine().pending_bytes()
+    }
+
+    pub(crate) fn engine(&self) -> Ref<'_, Engine> {
+        self.engine.borrow()
+    }
+
+    pub(crate) fn engine_mut(&self) -> RefMut<'_, Engine> {
+        self.engine.borrow_mut()
+    }
+
+    pub(crate) fn store(&self) -> Ref<'_, Store> {
+        self.store.borrow()
+    }
+
+    pub(crate) fn store_mut(&self) -> RefMut<'_, Store> {
+        self.store.borrow_mut()
+    }
+
+    pub(crate) fn loading(&self) -> &Loading {
+        &self.loading
+    }
+
+    pub(crate) fn damage(&self) -> &Damage {
+        &self.damage
+    }
+
+    /// Bytes of the entries of all groups that are in the log and not applied yet.
+    pub(crate) fn unapplied_bytes(&self) -> u64 {
+        self.unapplied_bytes.get()
+    }
+
+    /// The counter behind `unapplied_bytes`, which each group keeps up to date.
+    pub(crate) fn unapplied_counter(&self) -> UnappliedBytes {
+        Rc::clone(&self.unapplied_bytes)
+    }
+
+    /// When the disk last completed a flush.
+    pub(crate) fn last_flush(&self) -> Micros {
+        self.disk_reported.get()
+    }
+
+    /// When the disk last completed a flush or a read.
+    pub(crate) fn last_completion(&self) -> Micros {
+        self.disk_reported.get().max(self.disk_read.get())
+    }
+
+    /// Handles one completion of the engine. A flush is first passed to `on_durable`, before the tasks
+    /// that wait for it are woken. Returns `false` once the log is closed.
+    pub(crate) fn complete(&self, event: Event, on_durable: impl FnOnce(Sequence)) -> bool {
+        match event {
+            Event::Durable(sequence) => {
+                self.disk_reported.set(now());
+                on_durable(sequence);
+                self.wake_durable(sequence);
+            }
+            Event::Scanned { ticket, piece } => {
+                if let Some(sender) = self.scans.borrow_mut().remove(&ticket) {
+                    let _gone = sender.send(piece);
+                }
+            }
+            Event::Housekeeping => (),
+            Event::Closed => {
+                if let Some(sender) = self.closed.borrow_mut().take() {
+                    let _gone = sender.send(());
+                }
+                return false;
+            }
+            Event::Read { ticket, result } => {
+                if let Some(ReadSender::Payload(sender)) =
+                    self.end_read(ticket, result.as_ref().err())
+                {
+                    let _gone = sender.send(result);
+                }
+            }
+            Event::Located { ticket, result } => {
+                if let Some(ReadSender::Record(sender)) =
+                    self.end_read(ticket, result.as_ref().err())
+                {
+                    let _gone = sender.send(result);
+                }
+            }
+        }
+        true
+    }
+
+    /// Begins to close the log. The receiver completes when everything appended is durable.
+    pub(crate) fn close(&self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        *self.closed.borrow_mut() = Some(sender);
+        self.context.begin_close();
+        self.engine_mut().begin_close();
+        receiver
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        let engine = self.engine().status();
+        status.shards_loading = self.loading.count();
+        status.log_bytes = engine.segment_bytes;
+        status.log_segments = engine.segments;
+        status.log_segments_free = engine.segments_free;
+        status.log_live_bytes = self.store().live_total().bytes;
+        status.log_room_bytes = engine.room_bytes;
+        status.checkpoints = engine.checkpoints;
+        status.flushes = engine.flushes;
+        status.device_reads = engine.device_reads;
+        status.device_read_us = quantiles(&self.device_read_us.borrow());
+        status.log_payload_bytes = engine.payload_bytes;
+        status.log_stored_bytes = engine.stored_bytes;
+        status.log_compressed = engine.compressed;
+        status.log_compressed_in_vain = engine.compressed_in_vain;
+        status.log_encryption_key = engine.key.map(|key| key.to_string()).unwrap_or_default();
+        status.disk_backend = engine.disk.to_string();
+    }
+}
+
+pub(crate) fn state_record(group: u32, commit: Slot, payload: &[u8]) -> Record<'_> {
+    Record {
+        kind: RecordKind::State,
+        stream: group,
+        position: 0,
+        stamp: [0, 0],
+        commit: commit.0,
+        payload,
+    }
+}

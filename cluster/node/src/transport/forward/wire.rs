@@ -1,0 +1,122 @@
+//! HEADER
+
+use bytes::Bytes;
+use evenkeel_core::consensus::{ReplicaId, Slot};
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::peer::messages::{
+    BackupPart, Forward, ForwardOutcome, ForwardedCommand, NotLeader, Watch,
+};
+use evenkeel_wire::reply::Reply;
+
+use crate::command::{NotHere, Request, Task};
+use crate::encoding::entry::SessionStamp;
+use crate::encoding::reply;
+use crate::transport::forward::Answer;
+
+pub(crate) fn from_outcome(outcome: ForwardOutcome) -> Answer {
+    match outcome {
+        ForwardOutcome::Reply(bytes) => Answer::Reply(reply::decode(&bytes)),
+        ForwardOutcome::NotLeader(NotLeader { leader }) => {
+            Answer::NotHere(NotHere::Leader(leader.map(ReplicaId)))
+        }
+        ForwardOutcome::StaleEpoch(_) | ForwardOutcome::Busy(_) => Answer::NotHere(NotHere::Busy),
+        ForwardOutcome::UnknownSession(_) => Answer::NotHere(NotHere::NoSession),
+        ForwardOutcome::Failed(text) => Answer::Reply(Reply::error(text)),
+    }
+}
+
+pub(crate) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forward {
+    let stamp = request.stamp.unwrap_or_default();
+    let mut forward = Forward {
+        id,
+        map_epoch,
+        shard: request.group,
+        session: stamp.session,
+        sequence: stamp.sequence,
+        acknowledged_below: stamp.acknowledged_below,
+        ..Forward::default()
+    };
+    let kept = |command: &OwnedCommand| ForwardedCommand { arguments: command.arguments.clone() };
+    match &request.task {
+        Task::Command(command) => forward.commands = vec![kept(command)],
+        Task::Transaction { commands, watches } => {
+            forward.transaction = true;
+            forward.commands = commands.iter().map(kept).collect();
+            let watch =
+                |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
+            forward.watches = watches.iter().map(watch).collect();
+        }
+        Task::Flush { upto, from } => {
+            (forward.flush_upto, forward.flush_from) = (Some(upto.0), *from);
+            forward
+                .commands
+                .push(ForwardedCommand { arguments: vec![Bytes::from_static(b"FLUSHDB")] });
+        }
+        Task::Range { command, groups } => {
+            forward.commands.push(kept(command));
+            forward.range_of.clone_from(groups);
+        }
+        Task::Versions(keys) => forward.versions_of.clone_from(keys),
+        Task::OpenSession { nonce } => forward.open_session = Some(*nonce),
+        Task::Place(command) => forward.placement = Some(command.clone()),
+        Task::Transfer(to) => forward.transfer = Some(to.map_or(0, |to| to.0)),
+        Task::Describe => forward.describe = true,
+        Task::Progress => forward.progress = true,
+        Task::BackupBegin { id } => forward.backup_begin = Some(*id),
+        Task::BackupNext { id, index } => {
+            forward.backup_next = Some(BackupPart { id: *id, index: *index });
+        }
+        Task::BackupEnd { id } => forward.backup_end = Some(*id),
+        Task::Value { key, version } => {
+            forward.value_of = Some(Watch { key: key.clone(), version: *version });
+        }
+    }
+    forward
+}
+
+/// `None`: not a request that this release knows.
+pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
+    let stamp = (forward.session != 0).then_some(SessionStamp {
+        session: forward.session,
+        sequence: forward.sequence,
+        acknowledged_below: forward.acknowledged_below,
+    });
+    let mut commands: Vec<OwnedCommand> = forward
+        .commands
+        .into_iter()
+        .map(|command| OwnedCommand { arguments: command.arguments })
+        .collect();
+    let task = if let Some(nonce) = forward.open_session {
+        Task::OpenSession { nonce }
+    } else if let Some(command) = forward.placement {
+        Task::Place(command)
+    } else if let Some(to) = forward.transfer {
+        Task::Transfer(Some(ReplicaId(to)).filter(|to| *to != ReplicaId(0)))
+    } else if forward.describe {
+        Task::Describe
+    } else if forward.progress {
+        Task::Progress
+    } else if let Some(id) = forward.backup_begin {
+        Task::BackupBegin { id }
+    } else if let Some(BackupPart { id, index }) = forward.backup_next {
+        Task::BackupNext { id, index }
+    } else if let Some(id) = forward.backup_end {
+        Task::BackupEnd { id }
+    } else if let Some(Watch { key, version }) = forward.value_of {
+        Task::Value { key, version }
+    } else if let Some(upto) = forward.flush_upto {
+        Task::Flush { upto: Slot(upto), from: forward.flush_from }
+    } else if !forward.versions_of.is_empty() {
+        Task::Versions(forward.versions_of)
+    } else if forward.transaction {
+        let watches = forward.watches.into_iter().map(|watch| (watch.key, watch.version));
+        Task::Transaction { commands, watches: watches.collect() }
+    } else if commands.len() == 1 && !forward.range_of.is_empty() {
+        Task::Range { command: commands.remove(0), groups: forward.range_of }
+    } else if commands.len() == 1 {
+        Task::Command(commands.remove(0))
+    } else {
+        return None;
+    };
+    Some(Request { stamp, is_copy: forward.is_copy, ..Request::new(forward.shard, task) })
+}

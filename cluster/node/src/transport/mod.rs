@@ -1,0 +1,16 @@
+//! HEADER
+
+pub(crate) use self::forward::wire::decode_request;
+pub(crate) use self::forward::{Answer, Forwarder};
+pub(crate) use self::link::resolver::Whereabouts;
+pub(crate) use self::link::{Introduction, Peers, Promise, encode};
+pub(crate) use self::listener::{Door, MET, PeerHandler, Phase, next_frame, run_listener};
+pub(crate) use self::send_queue::{Outbox, payload_size};
+
+mod clock_drift;
+pub(crate) mod codec;
+mod forward;
+mod link;
+mod listener;
+mod rollback_guard;
+mod send_queue;
