@@ -1,6 +1,7 @@
-//! The arguments of one command: slices of the bytes they came in, or of a list somebody kept.
+//! The arguments of one command, borrowed from the receive buffer or from a list owned by the
+//! caller.
 //!
-//! Sixteen arguments fit without an allocation; more make one.
+//! Up to sixteen arguments are stored inline. Longer lists allocate.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 use crate::limits::ARGUMENT_COUNT_INLINE;
 
-/// A command as a list of byte strings; the first is its name.
+/// A command as a list of byte strings. The first is the command name.
 #[derive(Clone)]
 pub struct Arguments<'a> {
     source: Source<'a>,
@@ -18,17 +19,17 @@ pub struct Arguments<'a> {
 
 #[derive(Clone)]
 enum Source<'a> {
-    /// `ranges` point into a connection's buffer.
+    /// `ranges` index into a connection's receive buffer.
     Buffer(&'a [u8]),
-    /// `ranges` point into bytes of our own: an inline command whose quotes were resolved.
+    /// `ranges` index into an owned buffer that holds an inline command after unquoting.
     Unquoted(Vec<u8>),
-    /// No ranges: one argument per element.
-    Kept(&'a [Bytes]),
-    /// The same, for a caller who holds slices.
+    /// One argument per element. `ranges` is unused.
+    Shared(&'a [Bytes]),
+    /// Like `Shared`, but for plain slices.
     Slices(&'a [&'a [u8]]),
 }
 
-/// (start, end) of each argument in the source.
+/// The `(start, end)` offsets of each argument in the source.
 #[derive(Debug, Clone)]
 pub(crate) struct Ranges {
     inline: [(u32, u32); ARGUMENT_COUNT_INLINE],
@@ -40,7 +41,7 @@ impl Ranges {
     pub(crate) const EMPTY: Ranges =
         Ranges { inline: [(0, 0); ARGUMENT_COUNT_INLINE], heap: Vec::new(), count: 0 };
 
-    /// Both ends are below 4 GiB: `limits` sees to it.
+    /// Appends a range. The constants in `limits` keep both offsets below 4 GiB.
     #[inline]
     pub(crate) fn push(&mut self, start: usize, end: usize) {
         let range = (start as u32, end as u32);
@@ -79,52 +80,52 @@ impl<'a> Arguments<'a> {
         Arguments { source: Source::Unquoted(bytes), ranges }
     }
 
-    /// A view of slices that lie anywhere.
+    /// Creates a view of independent slices, one per argument.
     pub fn from_slices(slices: &'a [&'a [u8]]) -> Arguments<'a> {
         Arguments { source: Source::Slices(slices), ranges: Ranges::EMPTY }
     }
 
-    /// A view of arguments kept earlier.
-    pub fn from_kept(arguments: &'a [Bytes]) -> Arguments<'a> {
-        Arguments { source: Source::Kept(arguments), ranges: Ranges::EMPTY }
+    /// Creates a view of owned arguments, such as those returned by `to_bytes`.
+    pub fn from_bytes(arguments: &'a [Bytes]) -> Arguments<'a> {
+        Arguments { source: Source::Shared(arguments), ranges: Ranges::EMPTY }
     }
 
-    /// How many, the name included.
+    /// Returns the number of arguments, including the command name.
     #[inline]
     pub fn count(&self) -> usize {
         match &self.source {
-            Source::Kept(arguments) => arguments.len(),
+            Source::Shared(arguments) => arguments.len(),
             Source::Slices(slices) => slices.len(),
             Source::Buffer(_) | Source::Unquoted(_) => self.ranges.count,
         }
     }
 
-    /// The argument at `index`; the name is at 0.
+    /// Returns the argument at `index`. The command name is at index 0.
     #[inline]
     pub fn get(&self, index: usize) -> Option<&[u8]> {
         let bytes: &[u8] = match &self.source {
             Source::Buffer(bytes) => bytes,
             Source::Unquoted(bytes) => bytes,
-            Source::Kept(arguments) => return arguments.get(index).map(|argument| &argument[..]),
+            Source::Shared(arguments) => return arguments.get(index).map(|argument| &argument[..]),
             Source::Slices(slices) => return slices.get(index).copied(),
         };
         let (start, end) = self.ranges.get(index)?;
         bytes.get(start as usize..end as usize)
     }
 
-    /// All of them, the name first.
+    /// Iterates over all arguments, starting with the command name.
     pub fn iter(&self) -> ListIterator<'_> {
         self.list(0).iter()
     }
 
-    /// The arguments from `first` on.
+    /// Returns the arguments from index `first` to the end.
     pub fn list(&self, first: usize) -> List<'_> {
         let end = self.count();
         List { arguments: self, first: first.min(end), end }
     }
 
-    /// Copies every argument; all of them share one piece of memory.
-    pub fn keep(&self) -> Vec<Bytes> {
+    /// Copies all arguments into one shared allocation.
+    pub fn to_bytes(&self) -> Vec<Bytes> {
         let size = self.iter().map(<[u8]>::len).sum();
         let mut bytes = Vec::with_capacity(size);
         self.iter().for_each(|argument| bytes.extend_from_slice(argument));
@@ -145,7 +146,8 @@ impl PartialEq for Arguments<'_> {
     }
 }
 
-/// Some consecutive arguments of a command: its keys, say. Copying it copies a reference.
+/// A consecutive range of a command's arguments, such as its keys. Copying a `List` copies no
+/// argument data.
 #[derive(Clone, Copy)]
 pub struct List<'a> {
     arguments: &'a Arguments<'a>,
@@ -154,23 +156,23 @@ pub struct List<'a> {
 }
 
 impl<'a> List<'a> {
-    /// How many.
+    /// Returns the number of arguments in the list.
     pub fn count(&self) -> usize {
         self.end - self.first
     }
 
-    /// Whether there is none.
+    /// Returns true if the list has no arguments.
     pub fn is_empty(&self) -> bool {
         self.count() == 0
     }
 
-    /// The one at `index`, counted from this list's own start.
+    /// Returns the argument at `index`, relative to the start of the list.
     pub fn get(&self, index: usize) -> Option<&'a [u8]> {
         let index = self.first.checked_add(index)?;
         if index < self.end { self.arguments.get(index) } else { None }
     }
 
-    /// Each of them, in order.
+    /// Iterates over the arguments in order.
     pub fn iter(&self) -> ListIterator<'a> {
         ListIterator { list: *self }
     }
@@ -193,19 +195,19 @@ impl PartialEq for List<'_> {
 
 impl fmt::Debug for List<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_list().entries(self.iter().map(Printed)).finish()
+        formatter.debug_list().entries(self.iter().map(Escaped)).finish()
     }
 }
 
-struct Printed<'a>(&'a [u8]);
+struct Escaped<'a>(&'a [u8]);
 
-impl fmt::Debug for Printed<'_> {
+impl fmt::Debug for Escaped<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "\"{}\"", self.0.escape_ascii())
     }
 }
 
-/// See `List::iter`.
+/// The iterator returned by `List::iter`.
 #[derive(Debug, Clone)]
 pub struct ListIterator<'a> {
     list: List<'a>,
@@ -228,30 +230,30 @@ impl<'a> Iterator for ListIterator<'a> {
 
 impl ExactSizeIterator for ListIterator<'_> {}
 
-/// Key and value, key and value: what `MSET` has.
+/// A list of alternating keys and values, as in `MSET`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Pairs<'a> {
     list: List<'a>,
 }
 
 impl<'a> Pairs<'a> {
-    /// `list` must hold whole pairs.
+    /// Panics if `list` has an odd length.
     pub(crate) fn new(list: List<'a>) -> Pairs<'a> {
         assert!(list.count().is_multiple_of(2), "the parser checked the count");
         Pairs { list }
     }
 
-    /// How many pairs.
+    /// Returns the number of pairs.
     pub fn count(&self) -> usize {
         self.list.count() / 2
     }
 
-    /// Each pair, in order. A key may come twice; the last one wins.
+    /// Iterates over the pairs in order. If a key occurs more than once, its last value applies.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let list = self.list;
         (0..self.count()).map(move |index| {
-            let key = list.get(2 * index).expect("the count says so");
-            (key, list.get(2 * index + 1).expect("pairs are whole"))
+            let key = list.get(2 * index).expect("the index is below the pair count");
+            (key, list.get(2 * index + 1).expect("every key has a value"))
         })
     }
 }

@@ -1,7 +1,7 @@
-//! Backups as bytes: a file that knows when a bit of it is wrong, and the same keys on their way there.
+//! The backup file format. `EVENKEEL SNAPSHOT NEXT` sends parts in the same encoding.
 //!
 //! ```text
-//! header │ part … part │ shard end │ part … │ shard end │ … │ end        shards in order, each once
+//! header │ part … part │ shard end │ part … │ shard end │ … │ end    shards in order, each once
 //!
 //! every frame:
 //! offset  size  field
@@ -11,23 +11,26 @@
 //!      6     2  zero
 //!      8     4  body_size        bytes, 0..=BODY_SIZE_MAX
 //!     12     4  body_checksum    CRC-32 (IEEE) of the body
-//!     16     8  index            of the frame in the file: 0, 1, 2, …
-//!     24     4  head_checksum    CRC-32 of the backup's id (0 in the header), of where in the file the
-//!                                frame is, 8 bytes each, and of bytes 0 to 23
+//!     16     8  index            frame number within the file: 0, 1, 2, …
+//!     24     4  head_checksum    CRC-32 of the backup id (0 in the header frame) and the frame's
+//!                                file offset, 8 bytes each, followed by bytes 0 to 23
 //!     28     …  body
 //!
-//! header:     8 id, never 0; 8 cluster; 8 epoch of the placement map; 8 started_ms; 4 shard_count;
-//!             4 + the name and version of what wrote it
+//! bodies (size in bytes, then field):
+//! header:     8 id, never 0; 8 cluster; 8 placement map epoch; 8 started_ms; 4 shard_count;
+//!             4 length, then the name and version of the software that wrote the file
 //! part:       4 shard; 4 entry_count; that many entries, see `entries`
 //! shard end:  4 shard; 8 position; 8 taken_ms; 8 key_count; 8 part_count; 8 entry_bytes
-//! end:        8 finished_ms; 8 key_count; 8 part_count; 8 entry_bytes; 4 CRC-32 of all before this frame
+//! end:        8 finished_ms; 8 key_count; 8 part_count; 8 entry_bytes;
+//!             4 CRC-32 of all bytes before this frame
 //! ```
 //!
-//! Integers are little-endian, times Unix milliseconds.
+//! Integers are little-endian. Times are Unix milliseconds.
 //!
-//! **Invariant.** No bytes but those that `Writer` made, all of them and in their order, are read to the
-//! end without a `Damage`: a frame is good only in its own place of its own file, each shard says how
-//! much there was of it, and the last frame how much there was of everything.
+//! **Invariant.** `Reader` reaches the end without a `Damage` error only for the complete,
+//! unmodified output of `Writer`. A frame's checksum is valid only at its own offset in its own
+//! file, each shard end records the totals for that shard, and the last frame records the totals
+//! for the file.
 
 use alloc::string::String;
 
@@ -41,17 +44,18 @@ pub use entries::{ENTRY_OVERHEAD, Entries, Entry, PartBuilder, part};
 pub use read::{Damage, Fault, Frame, Reader};
 pub use write::{Progress, Writer};
 
-/// Bytes before the body.
+/// Size of the fixed fields before a frame's body, in bytes.
 pub const HEAD_SIZE: usize = 28;
-/// Bytes of a body. A part holds whole entries, so the largest key with the largest value must fit.
+/// Maximum size of a frame body, in bytes. Entries are never split across parts, so the largest key
+/// with the largest value must fit.
 pub const BODY_SIZE_MAX: usize = 1024 * 1024 + 64 * 1024;
-/// A part is closed before it would be larger than this, in bytes, unless it is one entry.
+/// Maximum size of a part in bytes, unless the part holds a single entry.
 pub const PART_SIZE: usize = 128 * 1024;
-/// Shards of one backup.
+/// Maximum number of shards in a backup.
 pub const SHARD_COUNT_MAX: u32 = 16_384;
-/// Bytes of the name of what wrote it.
+/// Maximum size of `Header::software`, in bytes.
 pub const SOFTWARE_SIZE_MAX: usize = 256;
-/// The version of the format that this release writes, and the newest that it reads.
+/// The format version that this release writes, and the newest that it can read.
 pub const VERSION: u8 = 1;
 
 const MAGIC: u32 = 0x4B42_4B45;
@@ -65,58 +69,58 @@ const _: () = {
     assert!(BODY_SIZE_MAX <= u32::MAX as usize);
 };
 
-/// What a backup says of itself before anything else.
+/// The first frame of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// Tells backups apart; never 0.
+    /// Unique id of the backup. Never 0.
     pub id: u64,
-    /// The number of the cluster it was taken of.
+    /// Id of the source cluster.
     pub cluster: u64,
     /// The epoch of the cluster's placement map.
     pub epoch: u64,
-    /// When it was begun.
+    /// Time at which the backup started, in Unix milliseconds.
     pub started_ms: u64,
-    /// How many shards follow.
+    /// Number of shards in the backup.
     pub shard_count: u32,
-    /// Name and version of what wrote it, at most `SOFTWARE_SIZE_MAX` bytes.
+    /// Name and version of the software that wrote the file, at most `SOFTWARE_SIZE_MAX` bytes.
     pub software: String,
 }
 
-/// One shard, of which all parts came before.
+/// The frame that follows the last part of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShardEnd {
-    /// Which.
+    /// Shard number.
     pub shard: u32,
-    /// The slot of the shard's log up to which it has everything, and beyond which nothing.
+    /// Log index of the shard's snapshot. The backup reflects exactly the entries up to this index.
     pub position: u64,
-    /// When that was; what had expired by then is not in it.
+    /// Time of the snapshot, in Unix milliseconds. Keys that had expired by then are omitted.
     pub taken_ms: u64,
-    /// Of its parts.
+    /// Totals over the shard's parts.
     pub size: Size,
 }
 
-/// The last frame.
+/// The last frame of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct End {
-    /// When it was finished.
+    /// Time at which the backup finished, in Unix milliseconds.
     pub finished_ms: u64,
-    /// Of all parts.
+    /// Totals over all parts.
     pub size: Size,
 }
 
-/// How much there is of something.
+/// Totals for a shard or for a whole backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Size {
-    /// Keys.
+    /// Number of keys.
     pub key_count: u64,
-    /// Parts.
+    /// Number of parts.
     pub part_count: u64,
-    /// Bytes of their entries.
+    /// Total size of the entries, in bytes.
     pub entry_bytes: u64,
 }
 
 impl Size {
-    /// One more part.
+    /// Adds one part to the totals.
     fn add(&mut self, key_count: u32, entry_bytes: usize) {
         self.key_count += u64::from(key_count);
         self.part_count += 1;
@@ -124,7 +128,7 @@ impl Size {
     }
 }
 
-/// The checksum of a frame's head, in its place.
+/// Computes a frame's head checksum, which binds the frame to its backup and its file offset.
 fn head_checksum(id: u64, offset: u64, head: &[u8]) -> u32 {
     let mut hasher = Hasher::new();
     hasher.update(&id.to_le_bytes());

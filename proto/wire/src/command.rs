@@ -1,7 +1,9 @@
-//! A command as the rest of the house sees it: typed, checked, and borrowed from the bytes it came in.
+//! The parsed form of a command: typed, validated, and borrowing from its arguments.
 //!
-//! Commands that differ only in spelling are one variant (`INCR`, `DECR`, `DECRBY` are `IncrBy`);
-//! times are milliseconds, whatever unit the client chose. A `Command` that exists has valid options.
+//! Equivalent commands share a variant. For example, `INCR`, `DECR` and `DECRBY` all parse to
+//! `IncrBy`. Times are converted to milliseconds.
+//!
+//! **Invariant.** A `Command` returned by the parser has a valid combination of options.
 
 use core::ops::Bound;
 
@@ -9,233 +11,237 @@ use crate::arguments::{List, Pairs};
 
 mod administration;
 mod error;
-mod kept;
+mod owned;
 mod parse;
 
 pub use administration::{
-    AclCommand, ClientAttribute, ClientCommand, ClusterCommand, CommandQuestion, ConfigCommand,
+    AclCommand, ClientAttribute, ClientCommand, ClusterCommand, CommandQuery, ConfigCommand,
     EvenkeelCommand, KillFilter, LatencyCommand, ListFilter, ReplyMode, SlowLogCommand,
     SnapshotCommand,
 };
 pub use error::CommandError;
-pub use kept::OwnedCommand;
+pub use owned::OwnedCommand;
 pub use parse::{parse, parse_as, recognise};
 
-/// What a client asks for.
+pub use crate::compat::command::*;
+
+/// A parsed client command.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Command<'a> {
     // Strings.
     /// `GET`.
     Get {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `SET`, `SETEX`, `PSETEX`, `GETSET`. With `options.get` the reply is the old value or null,
-    /// otherwise `OK`, or null if the condition did not hold.
+    /// `SET`, `SETEX`, `PSETEX`, `GETSET`. With `options.get`, the reply is the old value or null.
+    /// Otherwise it is `OK`, or null if the condition failed.
     Set {
-        /// Which.
+        /// The key.
         key: &'a [u8],
         /// The new value.
         value: &'a [u8],
-        /// Conditions, expiry, and whether the old value is the reply.
+        /// The condition, the expiry, and whether to return the old value.
         options: SetOptions,
     },
-    /// `SETNX`: `SET` with `NX` whose reply is 1 or 0.
+    /// `SETNX`. Like `SET` with `NX`, but the reply is 1 or 0.
     SetNx {
-        /// Which.
+        /// The key.
         key: &'a [u8],
         /// The new value.
         value: &'a [u8],
     },
     /// `GETDEL`.
     GetDel {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
     /// `GETEX`.
     GetEx {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// What becomes of its expiry.
+        /// The change to the key's expiry.
         expiry: Expiry,
     },
-    /// `APPEND`. The reply is the new size.
+    /// `APPEND`. The reply is the new length.
     Append {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// Added at the end.
+        /// The bytes to append.
         value: &'a [u8],
     },
     /// `STRLEN`.
     StrLen {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `GETRANGE`, `SUBSTR`. Both ends are included; negative ones count from the end.
+    /// `GETRANGE`, `SUBSTR`. Both offsets are inclusive. Negative offsets count from the end.
     GetRange {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// First byte.
+        /// Offset of the first byte.
         start: i64,
-        /// Last byte.
+        /// Offset of the last byte.
         end: i64,
     },
-    /// `SETRANGE`. The reply is the new size.
+    /// `SETRANGE`. The reply is the new length.
     SetRange {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// Where `value` goes; zeros fill the gap before it.
+        /// Offset at which to write `value`. A shorter existing value is padded with zeros.
         offset: u64,
-        /// Written over what is there.
+        /// The bytes to write.
         value: &'a [u8],
     },
-    /// `INCR`, `INCRBY`, `DECR`, `DECRBY`. The reply is the new number.
+    /// `INCR`, `INCRBY`, `DECR`, `DECRBY`. The reply is the new value.
     IncrBy {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// Added.
+        /// The increment.
         delta: i64,
     },
-    /// `INCRBYFLOAT`. The reply is the new number as a bulk string, in both protocols.
+    /// `INCRBYFLOAT`. The reply is the new value, as a bulk string in both RESP2 and RESP3.
     IncrByFloat {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// Added: a finite number, as the client wrote it.
+        /// The increment as the client sent it, checked to be a finite number.
         delta: &'a [u8],
     },
     /// `MGET`.
     MGet {
-        /// One or more.
+        /// One or more keys.
         keys: List<'a>,
     },
     /// `MSET`.
     MSet {
-        /// One or more.
+        /// One or more key-value pairs.
         pairs: Pairs<'a>,
     },
-    /// `MSETNX`: all or none. The reply is 1 or 0.
+    /// `MSETNX`. Sets all keys or none. The reply is 1 or 0.
     MSetNx {
-        /// One or more.
+        /// One or more key-value pairs.
         pairs: Pairs<'a>,
     },
 
     // Keys.
-    /// `DEL`, `UNLINK`. The reply counts the keys that were there.
+    /// `DEL`, `UNLINK`. The reply is the number of keys deleted.
     Del {
-        /// One or more.
+        /// One or more keys.
         keys: List<'a>,
     },
-    /// `EXISTS`. A key named twice counts twice.
+    /// `EXISTS`. A key that is listed twice is counted twice.
     Exists {
-        /// One or more.
+        /// One or more keys.
         keys: List<'a>,
     },
     /// `TOUCH`.
     Touch {
-        /// One or more.
+        /// One or more keys.
         keys: List<'a>,
     },
-    /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`. A deadline that has passed deletes the key. The
-    /// reply is 1 or 0.
+    /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`. An expiry time in the past deletes the key.
+    /// The reply is 1 or 0.
     Expire {
-        /// Which.
+        /// The key.
         key: &'a [u8],
-        /// When it ends.
+        /// The new expiry time.
         deadline: Deadline,
-        /// Only if this holds.
+        /// The condition under which the expiry is set.
         condition: Option<ExpireCondition>,
     },
-    /// `TTL`, seconds, rounded; -1 without expiry, -2 without key.
+    /// `TTL`. The reply is in seconds, rounded. It is -1 if the key has no expiry and -2 if the key
+    /// does not exist.
     Ttl {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `PTTL`, milliseconds.
+    /// `PTTL`. The reply is in milliseconds.
     PTtl {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `EXPIRETIME`, Unix seconds.
+    /// `EXPIRETIME`. The reply is in Unix seconds.
     ExpireTime {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `PEXPIRETIME`, Unix milliseconds.
+    /// `PEXPIRETIME`. The reply is in Unix milliseconds.
     PExpireTime {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
     /// `PERSIST`.
     Persist {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `TYPE`: `string` or `none`.
+    /// `TYPE`. The reply is `string` or `none`.
     Type {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
-    /// `RENAME`: the error `ERR no such key` if there is no `from`.
+    /// `RENAME`. Fails with `ERR no such key` if `from` does not exist.
     Rename {
-        /// Which.
+        /// The source key.
         from: &'a [u8],
-        /// Replaced if it is there.
+        /// The destination key. It is overwritten if it exists.
         to: &'a [u8],
     },
     /// `RENAMENX`. The reply is 1 or 0.
     RenameNx {
-        /// Which.
+        /// The source key.
         from: &'a [u8],
-        /// Left alone if it is there.
+        /// The destination key. Nothing changes if it exists.
         to: &'a [u8],
     },
     /// `COPY` within a keyspace. The reply is 1 or 0.
     Copy {
-        /// Which.
+        /// The source key.
         from: &'a [u8],
-        /// The copy.
+        /// The destination key.
         to: &'a [u8],
-        /// Whether `to` may be there already.
+        /// `REPLACE`: overwrite `to` if it exists.
         replace: bool,
-        /// `DB`: the keyspace that it is copied to. Only that of the connection is possible; the door sees to it.
+        /// `DB`: the destination keyspace. The gateway rejects any keyspace other than the
+        /// connection's current one.
         keyspace: Option<i64>,
     },
     /// `SCAN`.
     Scan {
-        /// 0 starts; what the last reply said continues.
+        /// 0 to start a scan, or the cursor from the previous reply to continue it.
         cursor: u64,
-        /// `MATCH`: only keys like this.
+        /// `MATCH`: return only keys that match this glob pattern.
         pattern: Option<&'a [u8]>,
-        /// `COUNT`: how much work to do at once; at least 1.
+        /// `COUNT`: a hint for the amount of work per call. At least 1.
         count: u64,
-        /// `TYPE`: only keys of this type, in any case.
+        /// `TYPE`: return only keys of this type (case-insensitive).
         kind: Option<&'a [u8]>,
     },
-    /// `KEYRANGE`: keys in byte order, of a keyspace that keeps them so.
+    /// `KEYRANGE`: lists keys in byte order. Requires a keyspace with an ordered index.
     KeyRange(KeyRange<'a>),
     /// `KEYS`.
     Keys {
-        /// A glob.
+        /// A glob pattern.
         pattern: &'a [u8],
     },
     /// `RANDOMKEY`.
     RandomKey,
     /// `DBSIZE`.
     DbSize,
-    /// `FLUSHDB`: this keyspace.
+    /// `FLUSHDB`: deletes all keys of the current keyspace.
     FlushDb,
-    /// `FLUSHALL`: every keyspace.
+    /// `FLUSHALL`: deletes all keys of every keyspace.
     FlushAll,
     /// `OBJECT`.
     Object {
-        /// What to tell.
-        question: ObjectQuestion,
-        /// Of which.
+        /// The subcommand.
+        question: ObjectQuery,
+        /// The key.
         key: &'a [u8],
     },
-    /// `MEMORY USAGE`. The reply is bytes, or null without key.
+    /// `MEMORY USAGE`. The reply is a size in bytes, or null if the key does not exist.
     MemoryUsage {
-        /// Which.
+        /// The key.
         key: &'a [u8],
     },
 
@@ -248,40 +254,41 @@ pub enum Command<'a> {
     Discard,
     /// `WATCH`.
     Watch {
-        /// One or more.
+        /// One or more keys.
         keys: List<'a>,
     },
     /// `UNWATCH`.
     Unwatch,
 
-    // The connection.
-    /// `PING`: `+PONG`, or `message` as a bulk string.
+    // Connection commands.
+    /// `PING`. The reply is `+PONG`, or `message` as a bulk string.
     Ping {
-        /// To be sent back.
+        /// The message to echo.
         message: Option<&'a [u8]>,
     },
     /// `ECHO`.
     Echo {
-        /// To be sent back.
+        /// The message to echo.
         message: &'a [u8],
     },
     /// `HELLO`.
     Hello(Hello<'a>),
     /// `AUTH`.
     Auth {
-        /// `default` if the client gave a password only.
+        /// The user name, or `default` if the client sent only a password.
         user: &'a [u8],
-        /// In the clear.
+        /// The password in plain text.
         password: &'a [u8],
     },
     /// `SELECT`.
     Select {
-        /// The keyspace's number, unchecked.
+        /// The keyspace number. The parser does not check its range.
         index: i64,
     },
-    /// `QUIT`: `+OK`, then the connection closes.
+    /// `QUIT`. The server replies `+OK` and closes the connection.
     Quit,
-    /// `RESET`: `+RESET`, RESP2 again, no transaction, no name.
+    /// `RESET`. Switches back to RESP2, discards any transaction and clears the client name. The
+    /// reply is `+RESET`.
     Reset,
     /// `CLIENT`.
     Client(ClientCommand<'a>),
@@ -292,14 +299,14 @@ pub enum Command<'a> {
     /// `ASKING`.
     Asking,
 
-    // The server.
-    /// `COMMAND`; `table::answer` has the reply.
-    Command(CommandQuestion<'a>),
+    // Server commands.
+    /// `COMMAND`. `table::command_reply` builds the reply.
+    Command(CommandQuery<'a>),
     /// `CONFIG`.
     Config(ConfigCommand<'a>),
     /// `INFO`.
     Info {
-        /// Names in any case; none means the usual ones.
+        /// Section names (case-insensitive). An empty list selects the default sections.
         sections: List<'a>,
     },
     /// `CLUSTER`.
@@ -314,9 +321,9 @@ pub enum Command<'a> {
     LastSave,
     /// `WAIT`.
     Wait {
-        /// How many replicas must have what this connection wrote.
+        /// Number of replicas that must have this connection's writes.
         replica_count: i64,
-        /// 0 means for ever.
+        /// Timeout in milliseconds, or 0 for no timeout.
         timeout_ms: u64,
     },
     /// `SLOWLOG`.
@@ -325,16 +332,16 @@ pub enum Command<'a> {
     Latency(LatencyCommand<'a>),
     /// `ACL`.
     Acl(AclCommand<'a>),
-    /// `MODULE LIST`: always empty.
+    /// `MODULE LIST`. The reply is always empty.
     ModuleList,
-    /// `DEBUG SLEEP`: this connection's reply comes later; nobody else waits.
+    /// `DEBUG SLEEP`. Delays the reply on this connection only.
     DebugSleep {
-        /// How long.
+        /// The delay in milliseconds.
         ms: u64,
     },
-    /// `CLIENT HELP` and the like; `table::help` has the reply.
+    /// The `HELP` subcommand of any command. `table::help` builds the reply.
     Help {
-        /// The command that was asked about, in lower case.
+        /// Name of the parent command, in lower case.
         command: &'static str,
     },
 }
@@ -342,46 +349,48 @@ pub enum Command<'a> {
 /// Options of `SET`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SetOptions {
-    /// Only if this holds.
+    /// The condition under which the key is set.
     pub condition: Option<SetCondition>,
-    /// `GET`: the reply is the old value.
+    /// `GET`: return the old value.
     pub get: bool,
-    /// Without any option: `Clear`.
+    /// The change to the key's expiry. Defaults to `Clear`.
     pub expiry: Expiry,
 }
 
-/// When a `SET` happens.
+/// The condition of a `SET`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SetCondition {
-    /// `NX`: only if the key is absent.
+    /// `NX`: only if the key does not exist.
     Absent,
-    /// `XX`: only if it is there.
+    /// `XX`: only if the key exists.
     Present,
 }
 
-/// What becomes of a key's expiry.
+/// How a command changes a key's expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Expiry {
-    /// The key will not expire.
+    /// Remove any expiry.
     #[default]
     Clear,
-    /// As it was (`KEEPTTL`; `GETEX` without options).
+    /// Leave the expiry unchanged (`KEEPTTL`, or `GETEX` without options).
     Keep,
-    /// It ends then. Of a `SET`, always positive.
+    /// Set the expiry to this time. For `SET`, the value is always positive.
     At(Deadline),
 }
 
-/// When a key ends, as the client put it.
+/// An expiry time, relative or absolute as the client specified it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deadline {
-    /// `EX`, `PX`: so many milliseconds from now. Never so many that adding a clock overflows.
+    /// `EX`, `PX`: milliseconds from now. The parser ensures that adding the current time cannot
+    /// overflow.
     InMs(i64),
     /// `EXAT`, `PXAT`: Unix milliseconds.
     AtMs(i64),
 }
 
 impl Deadline {
-    /// Unix milliseconds, at least 1: zero means "never" wherever expiries are stored.
+    /// Returns the absolute time in Unix milliseconds. The result is at least 1, because a stored
+    /// expiry of 0 means no expiry.
     pub fn at_ms(self, now_ms: u64) -> u64 {
         let at_ms = match self {
             Deadline::InMs(ms) => now_ms.saturating_add_signed(ms),
@@ -391,39 +400,39 @@ impl Deadline {
     }
 }
 
-/// When an `EXPIRE` happens. A key without expiry counts as one that ends never.
+/// The condition of an `EXPIRE`. A key without an expiry is treated as having an infinite TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpireCondition {
-    /// `NX`: only if it has no expiry.
+    /// `NX`: only if the key has no expiry.
     Absent,
-    /// `XX`: only if it has one.
+    /// `XX`: only if the key has an expiry.
     Present,
-    /// `GT`: only if the new one is later.
+    /// `GT`: only if the new expiry is later than the current one.
     Later,
-    /// `LT`: only if the new one is earlier.
+    /// `LT`: only if the new expiry is earlier than the current one.
     Earlier,
-    /// `XX LT`: only if it has one, and the new one is earlier.
+    /// `XX LT`: only if the key has an expiry and the new one is earlier.
     PresentEarlier,
 }
 
-/// `KEYRANGE`. Without any key between its ends the reply is empty, and only then.
+/// Arguments of `KEYRANGE`. The reply is empty if and only if the range contains no keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyRange<'a> {
-    /// The lower end.
+    /// The lower bound.
     pub min: Bound<&'a [u8]>,
-    /// The upper end.
+    /// The upper bound.
     pub max: Bound<&'a [u8]>,
-    /// `REV`: from the upper end down.
+    /// `REV`: return keys in descending order.
     pub reverse: bool,
-    /// `COUNT`: at most so many keys; 1 to `limits::KEY_RANGE_COUNT_MAX`.
+    /// `COUNT`: maximum number of keys to return, from 1 to `limits::KEY_RANGE_COUNT_MAX`.
     pub count: usize,
-    /// `WITHVALUES`: behind each key comes its value.
+    /// `WITHVALUES`: return each key followed by its value.
     pub with_values: bool,
 }
 
-/// What `OBJECT` tells.
+/// The subcommand of `OBJECT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ObjectQuestion {
+pub enum ObjectQuery {
     /// `ENCODING`.
     Encoding,
     /// `FREQ`.
@@ -434,10 +443,11 @@ pub enum ObjectQuestion {
     ReferenceCount,
 }
 
-/// `HELLO`.
+/// Arguments of `HELLO`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Hello<'a> {
-    /// 2 or 3; absent means "stay". Others are `CommandError::ProtocolVersion`.
+    /// The requested protocol, or `None` to keep the current one. Versions other than 2 and 3 fail
+    /// with `CommandError::ProtocolVersion`.
     pub protocol: Option<crate::reply::Protocol>,
     /// `AUTH`: user and password.
     pub auth: Option<(&'a [u8], &'a [u8])>,

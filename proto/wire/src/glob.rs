@@ -1,20 +1,22 @@
-//! Patterns of `KEYS`, `SCAN MATCH`, `CONFIG GET` and `ACL CAT`, by Redis's rules (`stringmatchlen`): the only matcher there is.
+//! Glob matching with the semantics of Redis's `stringmatchlen`. All commands that take a pattern,
+//! such as `KEYS`, `SCAN MATCH` and `CONFIG GET`, use this matcher.
 //!
 //! ```text
-//! *      any bytes, none included        [abc]   one of these
-//! ?      any one byte                    [a-z]   one from here to there, in either order
-//! \x     x itself, also within [ ]       [^a]    one that is not
+//! *      zero or more bytes                [abc]   one of the listed bytes
+//! ?      any one byte                      [a-z]   one byte in the range (bounds in either order)
+//! \x     a literal x, also within [ ]      [^a]    one byte that is not listed
 //! ```
 //!
-//! A class that does not end ends with the pattern; a `\` at the end is itself. Bytes are unsigned.
+//! An unterminated class extends to the end of the pattern. A trailing `\` is a literal. Bytes
+//! compare as unsigned.
 
-/// Whether all of `text` matches `pattern`.
+/// Returns true if the whole of `text` matches `pattern`.
 ///
-/// Cost: at most the product of the two sizes, whatever the pattern: only the last `*` is tried again,
-/// since an earlier one could only leave less for it.
+/// The cost is at most the product of the two lengths. Only the most recent `*` backtracks, because
+/// extending an earlier one could only leave less text for it to match.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern_at, mut text_at) = (0, 0);
-    // Behind the last star, and how far it reaches.
+    // The pattern offset after the most recent `*`, and the text offset at which its match ends.
     let mut star: Option<(usize, usize)> = None;
     while text_at < text.len() {
         let rest = &pattern[pattern_at..];
@@ -24,9 +26,9 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         } else if let Some(size) = match_one(rest, text[text_at]) {
             pattern_at += size;
             text_at += 1;
-        } else if let Some((behind, reach)) = star {
-            (pattern_at, text_at) = (behind, reach + 1);
-            star = Some((behind, reach + 1));
+        } else if let Some((after_star, star_end)) = star {
+            (pattern_at, text_at) = (after_star, star_end + 1);
+            star = Some((after_star, star_end + 1));
         } else {
             return false;
         }
@@ -34,7 +36,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     pattern[pattern_at..].iter().all(|&byte| byte == b'*')
 }
 
-/// The size of what matches `byte` at the pattern's start.
+/// Matches `byte` against the first element of `pattern`. On a match, returns the element's length.
 fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
@@ -48,7 +50,7 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether `byte` is in the class whose first byte behind the bracket is given, and the class's size.
+/// Returns whether `byte` is in the class, and the class's length. `class` starts after the `[`.
 fn match_class(class: &[u8], byte: u8) -> (bool, usize) {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);

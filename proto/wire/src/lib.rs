@@ -1,7 +1,7 @@
-//! The languages: RESP and peer frames, to and from one `Command` and one `Reply`.
+//! Codecs for RESP, peer frames and backup files, and the `Command` and `Reply` types.
 //!
-//! Pure: bytes in, values out. Nothing in here reads a clock or a socket, and nothing allocates more
-//! than a limit in its arguments (or in `limits`) allows, whatever the bytes say.
+//! This crate performs no I/O and reads no clock. Whatever the input, it never allocates more than
+//! the limits passed by the caller, or the constants in `limits`, allow.
 #![no_std]
 
 extern crate alloc;
@@ -11,6 +11,7 @@ extern crate std;
 pub mod arguments;
 pub mod backup;
 pub mod command;
+mod compat;
 pub mod glob;
 pub mod limits;
 pub mod number;

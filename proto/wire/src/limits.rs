@@ -1,44 +1,46 @@
-//! What a stranger's bytes may make us hold: every bound of this crate, with its unit.
+//! Limits on the memory that untrusted input can make this crate use.
 
-/// Bytes of an inline command up to its newline, and of a length line. Redis: `PROTO_INLINE_MAX_SIZE`.
+/// Maximum size of an inline command or of a length line, in bytes. Corresponds to Redis's
+/// `PROTO_INLINE_MAX_SIZE`.
 pub const INLINE_SIZE_MAX: usize = 64 * 1024;
 
-/// Arguments of one command. Redis allows 1,048,576 to anybody who has logged in.
+/// Maximum number of arguments of a command. Redis allows an authenticated client 1,048,576.
 pub const ARGUMENT_COUNT_MAX: usize = 1024 * 1024;
 
-/// Bytes of one argument, or of one string in a reply.
+/// Maximum size of an argument or of a string in a reply, in bytes.
 pub const BULK_SIZE_MAX: usize = 8 * 1024 * 1024;
 
-/// Bytes of a key. A key travels in every log entry and stays in memory, whatever becomes of its value.
+/// Maximum size of a key, in bytes. Keys are limited more tightly than values because they appear
+/// in every log entry and stay in memory when their values are on disk.
 pub const KEY_SIZE_MAX: usize = 4 * 1024;
-/// The longest pattern of `KEYS` and `SCAN`, in bytes.
+/// Maximum size of a `KEYS` or `SCAN` pattern, in bytes.
 pub const PATTERN_SIZE_MAX: usize = 1024;
 
-/// Keys that one `KEYRANGE` may ask for.
+/// Maximum `COUNT` of `KEYRANGE`.
 pub const KEY_RANGE_COUNT_MAX: usize = 10_000;
 
-/// And that it asks for unless it says how many.
+/// Default `COUNT` of `KEYRANGE`.
 pub const KEY_RANGE_COUNT_DEFAULT: usize = 1_000;
 
-/// Bytes of one whole command.
+/// Maximum size of a whole command, in bytes.
 pub const COMMAND_SIZE_MAX: usize = 12 * 1024 * 1024;
 
-/// Hash slots of a cluster: Redis Cluster's number, which clients have built in.
+/// Number of hash slots. Redis Cluster clients hard-code this value.
 pub const SLOT_COUNT: u16 = 16_384;
 
-/// Arguments that fit without touching the heap.
+/// Number of arguments that are stored without a heap allocation.
 pub const ARGUMENT_COUNT_INLINE: usize = 16;
 
-/// Arrays within arrays of a reply; `COMMAND`'s own are five deep.
+/// Maximum nesting depth of a reply. The reply to `COMMAND` is five levels deep.
 pub const REPLY_DEPTH_MAX: usize = 16;
 
-/// Values in one reply, at all depths together.
+/// Maximum number of values in a reply, counted over all nesting levels.
 pub const REPLY_VALUE_COUNT_MAX: usize = 4 * 1024 * 1024;
 
-/// Bytes of a message between peers, its header not counted.
+/// Maximum size of a peer frame, excluding its header, in bytes.
 pub const FRAME_BODY_SIZE_MAX: usize = 16 * 1024 * 1024;
 
-/// Bytes that a forwarded command may need beside its arguments' own and what RESP needs to frame them.
+/// Maximum number of bytes by which a forwarded command can exceed its RESP encoding.
 const FORWARD_OVERHEAD_MAX: usize = 1024;
 
 const _: () = {
@@ -46,6 +48,6 @@ const _: () = {
     assert!(BULK_SIZE_MAX <= COMMAND_SIZE_MAX);
     assert!(INLINE_SIZE_MAX <= COMMAND_SIZE_MAX);
     assert!(COMMAND_SIZE_MAX <= u32::MAX as usize, "argument ranges are u32");
-    // RESP frames an argument with at least six bytes, protobuf with at most five.
+    // RESP needs at least six bytes of framing per argument, and protobuf at most five.
     assert!(COMMAND_SIZE_MAX + FORWARD_OVERHEAD_MAX <= FRAME_BODY_SIZE_MAX);
 };

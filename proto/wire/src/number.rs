@@ -1,15 +1,17 @@
-//! Numbers as Redis reads and writes them: strict, so that what is stored reads back as it was sent.
+//! Parsing and formatting of numbers, compatible with Redis. Parsing is strict so that a stored
+//! number reads back exactly as it was sent.
 
 use alloc::string::String;
 use core::fmt::Write;
 
-/// Digits of `i64::MIN`, and its sign.
+/// Length of `i64::MIN` in decimal, including the sign.
 const INTEGER_SIZE_MAX: usize = 20;
 
-/// Longest fraction we read: shortest forms of any `f64` have fewer than 400 characters.
+/// Maximum length of a float that is parsed. The shortest form of any `f64` has fewer than 400
+/// characters.
 const FLOAT_SIZE_MAX: usize = 512;
 
-/// A decimal integer: no leading zeros, no `+`, no spaces. Redis: `string2ll`.
+/// Parses a decimal integer like Redis's `string2ll`: leading zeros, `+` and spaces are rejected.
 #[inline]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     if text.is_empty() || INTEGER_SIZE_MAX < text.len() {
@@ -35,23 +37,24 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     if negative { 0i64.checked_sub_unsigned(number) } else { i64::try_from(number).ok() }
 }
 
-/// A finite decimal fraction, with an exponent or without; no spaces.
+/// Parses a finite decimal float with an optional exponent. Spaces are rejected.
 pub fn parse_float(text: &[u8]) -> Option<f64> {
     if FLOAT_SIZE_MAX < text.len() {
         return None;
     }
     let text = core::str::from_utf8(text).ok()?;
-    // Rust also reads words ("inf", "nan"): those are not fractions here.
+    // Rust's parser also accepts "inf" and "nan", which are invalid here.
     if !text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte)) {
         return None;
     }
     text.parse::<f64>().ok().filter(|number| number.is_finite())
 }
 
-/// A fraction as `INCRBYFLOAT` stores it: no exponent, no trailing zeros, and an integer without a dot.
+/// Formats a float as `INCRBYFLOAT` stores it: without an exponent or trailing zeros, and without a
+/// decimal point if it is an integer.
 pub fn float_text(number: f64) -> String {
     let mut text = String::new();
-    // `{}` is the shortest text that reads back as the same number, and never has an exponent.
+    // `{}` prints the shortest text that round-trips, and never uses an exponent.
     let number = if number == 0.0 { 0.0 } else { number };
     write!(text, "{number}").expect("writing to a string does not fail");
     text

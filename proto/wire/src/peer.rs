@@ -1,20 +1,20 @@
-//! What nodes say to each other: messages in frames that a flipped bit, a foreign program or a newer
-//! release cannot pass off as something else.
+//! Framing of the messages between nodes. The frame header detects corruption, other protocols and
+//! newer protocol versions.
 //!
 //! ```text
 //! offset  size  field
 //!      0     2  magic            0x4B45, "EK"
 //!      2     1  version          1
-//!      3     1  kind             what the body is, see `Message`
+//!      3     1  kind             the message type, see `Message`
 //!      4     4  body_size        bytes, 0..=FRAME_BODY_SIZE_MAX
 //!      8     4  body_checksum    CRC-32 (IEEE) of the body
 //!     12     4  header_checksum  CRC-32 (IEEE) of bytes 0 to 11
 //!     16     …  body             a protobuf message
 //! ```
 //!
-//! Integers are little-endian. The header has a checksum of its own, so that a size can be believed
-//! before the body is waited for. Any error ends the connection: behind a broken frame there is no
-//! telling where the next one starts.
+//! Integers are little-endian. The header has its own checksum, so that the receiver can trust
+//! `body_size` before it waits for the body. Every error is fatal for the connection, because the
+//! start of the next frame cannot be found after an invalid one.
 
 use alloc::boxed::Box;
 
@@ -32,98 +32,100 @@ use messages::{
     SnapshotBegin, SnapshotChunk, SnapshotEnd, StatusReply, StatusRequest,
 };
 
-/// Bytes before the body.
+/// Size of the frame header, in bytes.
 pub const HEADER_SIZE: usize = 16;
 
-/// The version of frames and messages that this release writes.
+/// The protocol version that this release writes.
 pub const VERSION: u8 = 1;
 
 const MAGIC: u16 = 0x4B45;
-/// The kind of `Message::Consensus`.
+/// The frame kind of `Message::Consensus`.
 const CONSENSUS: u8 = 2;
 
-/// One message to or from a peer.
+/// A message between two nodes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Message {
-    /// The first one on every connection, in both directions.
+    /// The handshake. Both sides send it first on every connection.
     Hello(Hello),
-    /// What consensus cores say to each other.
+    /// A batch of consensus messages.
     Consensus(ConsensusBatch),
-    /// A client's command, to the node that leads its shard. Boxed: it is much larger than any other.
+    /// A request forwarded to the shard's leader. Boxed because it is much larger than the other
+    /// variants.
     Forward(Box<Forward>),
-    /// What became of it.
+    /// The result of a `Forward`.
     ForwardReply(ForwardReply),
-    /// A shard's state is about to follow.
+    /// Starts the transfer of a shard snapshot.
     SnapshotBegin(SnapshotBegin),
-    /// Some of it.
+    /// One chunk of a snapshot.
     SnapshotChunk(SnapshotChunk),
-    /// That was all.
+    /// Ends a snapshot transfer.
     SnapshotEnd(SnapshotEnd),
-    /// How far the receiver is.
+    /// Reports the receiver's progress in a snapshot transfer.
     SnapshotAck(SnapshotAck),
-    /// "Which placement map do you have?"
+    /// Requests the receiver's placement map.
     MapRequest(MapRequest),
-    /// This one.
+    /// The reply to a `MapRequest`.
     MapReply(MapReply),
-    /// "I would like to belong to this cluster."
+    /// Requests to join the cluster.
     Join(Join),
-    /// Yes or no.
+    /// Accepts or rejects a `Join`.
     JoinReply(JoinReply),
-    /// "How are you?"
+    /// Requests the status of the receiver's replicas.
     StatusRequest(StatusRequest),
-    /// Like this.
+    /// The reply to a `StatusRequest`.
     StatusReply(StatusReply),
 }
 
-/// Why bytes are not a message. Close the connection, and say so in the log.
+/// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
+/// and close the connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerError {
-    /// Whoever connected speaks something else.
+    /// The remote side uses a different protocol.
     #[error("this is not a peer: its frame starts with {found:#06x}, ours with {MAGIC:#06x}")]
     Magic {
         /// The first two bytes.
         found: u16,
     },
-    /// The peer is of a newer release: upgrade this node.
+    /// The peer runs a newer release. Upgrade this node.
     #[error("the peer speaks version {found}, this node up to {VERSION}")]
     Version {
-        /// What it speaks.
+        /// The peer's protocol version.
         found: u8,
     },
-    /// A message of ours would not be read, or a peer's is not worth waiting for.
+    /// The body of an outgoing or incoming frame exceeds `FRAME_BODY_SIZE_MAX`.
     #[error("the frame's body is {size} bytes, at most {FRAME_BODY_SIZE_MAX} are allowed")]
     Size {
-        /// Of the body.
+        /// Size of the body in bytes.
         size: u64,
     },
-    /// The bytes changed on their way.
+    /// The frame was corrupted in transit.
     #[error("the frame's {part} checksum does not match")]
     Checksum {
         /// `header` or `body`.
         part: &'static str,
     },
-    /// A message that this release does not know.
+    /// The frame kind is unknown to this release.
     #[error("the frame's kind is {found}, which this node does not know")]
     Kind {
-        /// As sent.
+        /// The kind in the header.
         found: u8,
     },
-    /// The checksums hold, and yet the body is not what its kind says.
+    /// The checksums match, but the body is not a valid message of its kind.
     #[error("the frame's body, of kind {kind}, is malformed")]
     Body {
-        /// As sent.
+        /// The kind in the header.
         kind: u8,
-        /// What protobuf has to say.
+        /// The protobuf error.
         source: prost::DecodeError,
     },
 }
 
-/// Appends `message` to `target`, framed.
+/// Appends `message` to `target` as one frame.
 ///
 /// # Errors
 ///
-/// * `PeerError::Size` — too large for a frame; nothing was appended. Send less at once.
+/// `PeerError::Size` if the message is too large for a frame. Nothing is appended in that case.
 pub fn encode(message: &Message, target: &mut BytesMut) -> Result<(), PeerError> {
     match message {
         Message::Hello(body) => encode_body(1, body, target),
@@ -143,18 +145,18 @@ pub fn encode(message: &Message, target: &mut BytesMut) -> Result<(), PeerError>
     }
 }
 
-/// Takes the message at the start of `source` out of it; `None` if it is not all there yet, and then
-/// room for the rest of it has been reserved.
+/// Decodes the first frame in `source` and removes it. If the frame is incomplete, returns `None`
+/// and, once the header is known, reserves capacity for the rest.
 ///
-/// Byte fields of the message are views of the frame's own memory: nothing is copied, and one kept
-/// value keeps the memory of its whole frame. Only entries of a consensus log, which are kept for long, are copies.
+/// Byte fields are zero-copy views of the frame, so holding one of them keeps the whole frame in
+/// memory. Replication log entries are copied instead, because they are long-lived.
 ///
 /// # Errors
 ///
-/// See `PeerError`; none of them gets better with more bytes.
+/// See `PeerError`. Reading more bytes does not resolve any of these errors.
 pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
     let Some(header) = source.first_chunk::<HEADER_SIZE>() else {
-        return check_start(source).map(|()| None);
+        return check_magic(source).map(|()| None);
     };
     let (kind, body_size, body_checksum) = check_header(header)?;
     let size = HEADER_SIZE + body_size;
@@ -191,7 +193,7 @@ fn encode_body<M: prost::Message>(
     target.put_bytes(0, HEADER_SIZE);
     body.encode_raw(target);
     let (header, written) = target[start..].split_at_mut(HEADER_SIZE);
-    assert_eq!(written.len(), body_size, "prost writes as much as it announced");
+    assert_eq!(written.len(), body_size, "prost writes exactly `encoded_len` bytes");
     header[0..2].copy_from_slice(&MAGIC.to_le_bytes());
     header[2] = VERSION;
     header[3] = kind;
@@ -222,15 +224,16 @@ fn decode_body(kind: u8, body: Bytes) -> Result<Message, PeerError> {
     .map_err(|source| PeerError::Body { kind, source })
 }
 
-/// Someone who speaks HTTP should hear so at once, not when sixteen bytes have come.
-fn check_start(start: &[u8]) -> Result<(), PeerError> {
+/// Checks the magic as soon as two bytes have arrived, so that a client of another protocol, such
+/// as HTTP, is rejected without waiting for a full header.
+fn check_magic(start: &[u8]) -> Result<(), PeerError> {
     let Some(&magic) = start.first_chunk::<2>() else { return Ok(()) };
     let found = u16::from_le_bytes(magic);
     if found == MAGIC { Ok(()) } else { Err(PeerError::Magic { found }) }
 }
 
 fn check_header(header: &[u8; HEADER_SIZE]) -> Result<(u8, usize, u32), PeerError> {
-    check_start(header)?;
+    check_magic(header)?;
     if crc32fast::hash(&header[..12]) != u32::from_le_bytes(field(header, 12)) {
         return Err(PeerError::Checksum { part: "header" });
     }

@@ -1,11 +1,11 @@
-//! What a client is told, in either version of the protocol.
+//! Replies to clients, in RESP2 and RESP3.
 //!
-//! A `Reply` is made as RESP3 would say it; RESP2 says the same with fewer types:
+//! `Reply` models the RESP3 types. RESP2 has fewer types, so some variants share an encoding:
 //!
 //! ```text
 //! Reply       RESP3                 RESP2
 //! Simple      +OK                   +OK
-//! Error       -ERR why              -ERR why
+//! Error       -ERR reason           -ERR reason
 //! Integer     :1                    :1
 //! Bulk        $3 key                $3 key
 //! Null        _                     $-1
@@ -35,50 +35,51 @@ pub use encode::{
     write_null, write_push_header, write_simple,
 };
 
-/// Which version a connection speaks. `HELLO` changes it.
+/// The protocol version of a connection. `HELLO` changes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
-    /// What every connection starts with.
+    /// RESP2, the initial protocol of every connection.
     #[default]
     Resp2,
-    /// Typed maps, nulls, doubles, pushes.
+    /// RESP3, which adds types such as maps, nulls, doubles and push messages.
     Resp3,
 }
 
-/// One answer.
+/// A RESP value sent to a client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// A short word such as `OK`. Line breaks in it are sent as spaces.
+    /// A simple string such as `OK`. Line breaks are encoded as spaces.
     Simple(Cow<'static, str>),
-    /// `CODE text`, without the leading `-`. Line breaks in it are sent as spaces.
+    /// An error of the form `CODE text`, without the leading `-`. Line breaks are encoded as
+    /// spaces.
     Error(String),
-    /// A number.
+    /// A signed 64-bit integer.
     Integer(i64),
-    /// Bytes.
+    /// A binary-safe bulk string.
     Bulk(Bytes),
-    /// Nothing, where bytes could have been.
+    /// A null bulk string.
     Null,
-    /// Nothing, where an array could have been: an `EXEC` that was called off.
+    /// A null array, such as the reply to an aborted `EXEC`.
     NullArray,
-    /// A list.
+    /// An array.
     Array(Vec<Reply>),
-    /// Pairs, in this order.
+    /// A map, encoded in the given order.
     Map(Vec<(Reply, Reply)>),
-    /// A list without an order.
+    /// An unordered set.
     Set(Vec<Reply>),
-    /// Not an answer: something the client asked to hear about.
+    /// An out-of-band push message, which is not the reply to a command.
     Push(Vec<Reply>),
-    /// A fraction, or infinite, or not a number.
+    /// A floating-point number, which may be infinite or NaN.
     Double(f64),
-    /// True or false.
+    /// A boolean.
     Boolean(bool),
     /// An integer of any size, in decimal.
     BigNumber(String),
-    /// Text for people.
+    /// A verbatim string: human-readable text with a format tag.
     Verbatim {
         /// `txt` or `mkd`.
         format: [u8; 3],
-        /// The text itself.
+        /// The text.
         text: Bytes,
     },
 }
@@ -87,30 +88,30 @@ impl Reply {
     /// `+OK`.
     pub const OK: Reply = Reply::Simple(Cow::Borrowed("OK"));
 
-    /// `+QUEUED`, inside `MULTI`.
+    /// `+QUEUED`, the reply to a command inside `MULTI`.
     pub const QUEUED: Reply = Reply::Simple(Cow::Borrowed("QUEUED"));
 
-    /// A bulk string with a copy of these bytes.
+    /// Creates a bulk string by copying `bytes`.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Reply {
         Reply::Bulk(Bytes::copy_from_slice(bytes.as_ref()))
     }
 
-    /// A bulk string of literal bytes: no copy.
+    /// Creates a bulk string from static text without copying.
     pub const fn text(text: &'static str) -> Reply {
         Reply::Bulk(Bytes::from_static(text.as_bytes()))
     }
 
-    /// A simple string of literal text: no copy.
+    /// Creates a simple string from static text without copying.
     pub const fn simple(text: &'static str) -> Reply {
         Reply::Simple(Cow::Borrowed(text))
     }
 
-    /// An error. `text` starts with its code: `ERR no such key`.
+    /// Creates an error. `text` must start with the error code, as in `ERR no such key`.
     pub fn error(text: impl Into<String>) -> Reply {
         Reply::Error(text.into())
     }
 
-    /// Whether this is an error.
+    /// Returns true if this is an error reply.
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))
     }

@@ -1,14 +1,14 @@
-//! Bytes of a connection to commands, in place.
+//! Zero-copy parser for RESP requests.
 //!
-//! A command is an array of bulk strings, or a line that somebody typed:
+//! A request is either an array of bulk strings or an inline command:
 //!
 //! ```text
 //! *2\r\n$3\r\nGET\r\n$3\r\nkey\r\n
 //! GET "a key"\r\n
 //! ```
 //!
-//! A large command arrives in many pieces. `Parser` remembers where it stopped, so that each byte is
-//! looked at once, however small the pieces are.
+//! A large command arrives in many reads. `Parser` resumes where it stopped, so parsing takes
+//! linear time however small the reads are.
 
 use alloc::boxed::Box;
 
@@ -19,26 +19,29 @@ use crate::limits;
 use crate::number::parse_integer;
 use crate::reply;
 
-mod ahead;
 mod inline;
+mod lookahead;
 
-pub use ahead::second_words;
+pub use lookahead::peek_keys;
 
-/// What one connection may make us hold.
+pub use crate::compat::resp::*;
+
+/// Limits on the size of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Arguments of a command, its name included.
+    /// Maximum number of arguments, including the command name.
     pub argument_count_max: usize,
-    /// Bytes of an argument.
+    /// Maximum size of an argument, in bytes.
     pub bulk_size_max: usize,
-    /// Bytes of a typed line.
+    /// Maximum size of an inline command, in bytes.
     pub inline_size_max: usize,
-    /// Bytes of a command, framing included. A connection's buffer needs no more.
+    /// Maximum size of a command including its framing, in bytes. This bounds a connection's
+    /// receive buffer.
     pub command_size_max: usize,
 }
 
 impl Limits {
-    /// For clients that have said who they are.
+    /// Limits for authenticated clients.
     pub const DEFAULT: Limits = Limits {
         argument_count_max: limits::ARGUMENT_COUNT_MAX,
         bulk_size_max: limits::BULK_SIZE_MAX,
@@ -46,7 +49,7 @@ impl Limits {
         command_size_max: limits::COMMAND_SIZE_MAX,
     };
 
-    /// For clients that have not: enough for `HELLO` with all its options.
+    /// Limits for clients that have not authenticated. They allow `HELLO` with all its options.
     pub const UNAUTHENTICATED: Limits = Limits {
         argument_count_max: 10,
         bulk_size_max: 16 * 1024,
@@ -61,91 +64,92 @@ impl Default for Limits {
     }
 }
 
-/// What the bytes at the start of a buffer are.
+/// The result of parsing the start of a buffer.
 #[derive(Debug)]
 pub enum Parse<'a> {
-    /// The start of a command, as far as it goes.
+    /// The command is incomplete, and more input is needed.
     Incomplete,
-    /// A command of at least one argument.
+    /// A complete command with at least one argument.
     Command {
-        /// Its name first.
+        /// The arguments, starting with the command name.
         arguments: Arguments<'a>,
-        /// How many bytes it took.
+        /// Number of bytes consumed.
         consumed: usize,
     },
-    /// Nothing that wants an answer: an empty line, an empty array.
+    /// An empty line or an empty array, which gets no reply.
     Nothing {
-        /// How many bytes it took.
+        /// Number of bytes consumed.
         consumed: usize,
     },
-    /// Nothing that can be read: answer with the error's text and close the connection.
+    /// Invalid input. The caller should send the error's text and close the connection.
     Error(ProtocolError),
 }
 
-/// The client does not speak the protocol, or asks for too much at once. `Display` is the reply, its
-/// code included, in the words of Redis.
+/// The request violates the protocol or exceeds a limit. `Display` gives the error reply, including
+/// its error code, and follows the wording of Redis.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// Not a number, or one too large.
+    /// The argument count is not a valid 64-bit integer.
     #[error("ERR Protocol error: invalid multibulk length")]
     ArgumentCount,
-    /// More arguments than allowed.
+    /// The argument count exceeds the limit.
     #[error(
         "ERR Protocol error: invalid multibulk length: {count} arguments, at most {max} are allowed"
     )]
     TooManyArguments {
-        /// As announced.
+        /// The count that the client announced.
         count: i64,
         /// `argument_count_max`.
         max: usize,
     },
-    /// Not a number, or negative, or another one than the string has.
+    /// A bulk length is not a number, is negative, or does not match the string that follows.
     #[error("ERR Protocol error: invalid bulk length")]
     BulkSize,
-    /// An argument larger than allowed.
+    /// An argument exceeds the size limit.
     #[error("ERR Protocol error: invalid bulk length: {size} bytes, at most {max} are allowed")]
     BulkTooLarge {
-        /// As announced.
+        /// The size that the client announced.
         size: i64,
         /// `bulk_size_max`.
         max: usize,
     },
-    /// All arguments together are larger than allowed.
+    /// The command as a whole exceeds the size limit.
     #[error("ERR Protocol error: too big command: at most {max} bytes are allowed")]
     CommandTooLarge {
         /// `command_size_max`.
         max: usize,
     },
-    /// An argument must come next.
+    /// An argument starts with this byte instead of `$`.
     #[error("ERR Protocol error: expected '$', got '{}'", core::ascii::escape_default(*.0))]
     ExpectedBulk(u8),
-    /// The line that says how many arguments there are does not end.
+    /// The line with the argument count is too long.
     #[error("ERR Protocol error: too big mbulk count string")]
     ArgumentCountLine,
-    /// The line that says how long an argument is does not end.
+    /// The line with an argument's length is too long.
     #[error("ERR Protocol error: too big bulk count string")]
     BulkSizeLine,
-    /// A typed line that does not end.
+    /// An inline command is too long.
     #[error("ERR Protocol error: too big inline request")]
     InlineTooLarge,
-    /// A browser, most likely: a page can have it send lines of the page's choice to any port.
+    /// The input looks like HTTP. A web page can make a browser send lines of the page's choosing
+    /// to any port (cross-protocol scripting).
     #[error("ERR Protocol error: this is no web server, and takes no commands from web pages")]
     Http,
-    /// A typed line with a quote that does not end, or ends within a word.
+    /// An inline command has an unterminated quote, or a closing quote within a word.
     #[error("ERR Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
 }
 
-/// Reads the commands of one connection, one after the other.
+/// Incremental parser for the commands of one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
     pending: Option<Box<Pending>>,
-    /// No line break among the first so many bytes.
+    /// Number of leading bytes that are known to contain no line break.
     searched: usize,
 }
 
-/// A command of which not all is there yet.
+/// The state of a partially received command.
 #[derive(Debug)]
 struct Pending {
     ranges: Ranges,
@@ -153,23 +157,24 @@ struct Pending {
     position: usize,
 }
 
-/// Reads a command that may be there as a whole. Whoever has more bytes later should keep a `Parser`.
+/// Parses one command without keeping any state. Use a `Parser` for input that arrives
+/// incrementally.
 pub fn parse<'a>(buffer: &'a [u8], limits: &Limits) -> Parse<'a> {
     Parser::default().parse(buffer, limits)
 }
 
-/// Appends a command as an array of bulk strings: what a client sends.
+/// Appends a command as an array of bulk strings, the form that clients send.
 pub fn write_command<B: BufMut>(arguments: &[&[u8]], target: &mut B) {
     reply::write_array_header(arguments.len(), target);
     arguments.iter().for_each(|argument| reply::write_bulk(argument, target));
 }
 
 impl Parser {
-    /// Reads the command at the start of `buffer`.
+    /// Parses the command at the start of `buffer`.
     ///
-    /// After `Incomplete`, the next call must get the same bytes and more behind them (they may have
-    /// moved); after anything else, the bytes behind those consumed. Without an allocation, as long as
-    /// the command is all there and has at most `ARGUMENT_COUNT_INLINE` arguments.
+    /// After `Incomplete`, the next call must pass the same bytes followed by new input; the buffer
+    /// may have moved. After any other result, it must pass the bytes after those consumed. Does
+    /// not allocate if the command is complete and has at most `ARGUMENT_COUNT_INLINE` arguments.
     #[inline]
     pub fn parse<'a>(&mut self, buffer: &'a [u8], limits: &Limits) -> Parse<'a> {
         if let Some(pending) = self.pending.take() {
@@ -182,12 +187,15 @@ impl Parser {
         }
     }
 
-    /// A lower bound of the bytes that are still missing after `Incomplete`: worth reserving.
+    /// After `Incomplete`, returns a lower bound on the number of missing bytes, which the caller
+    /// can reserve.
     pub fn missing(&self, buffer: &[u8]) -> usize {
         let Some(pending) = &self.pending else { return 1 };
         let size = match line(buffer, pending.position + 1) {
-            Line::Whole { number: Some(size), end } => end + usize::try_from(size).unwrap_or(0) + 2,
-            Line::Whole { .. } | Line::Incomplete | Line::TooLong => buffer.len() + 1,
+            Line::Complete { number: Some(size), end } => {
+                end + usize::try_from(size).unwrap_or(0) + 2
+            }
+            Line::Complete { .. } | Line::Incomplete | Line::TooLong => buffer.len() + 1,
         };
         size.saturating_sub(buffer.len()).max(1)
     }
@@ -195,7 +203,7 @@ impl Parser {
     #[inline]
     fn array<'a>(&mut self, buffer: &'a [u8], limits: &Limits) -> Parse<'a> {
         let (number, end) = match line(buffer, 1) {
-            Line::Whole { number, end } => (number, end),
+            Line::Complete { number, end } => (number, end),
             Line::Incomplete => return Parse::Incomplete,
             Line::TooLong => return Parse::Error(ProtocolError::ArgumentCountLine),
         };
@@ -235,7 +243,8 @@ impl Parser {
     }
 }
 
-/// Where the argument whose `$` is at `position` lies; `None` if it is not all there yet.
+/// Returns the byte range of the argument whose `$` is at `position`, or `None` if the argument is
+/// incomplete.
 #[inline]
 fn argument(
     buffer: &[u8],
@@ -248,7 +257,7 @@ fn argument(
         Some(&byte) => return Err(ProtocolError::ExpectedBulk(byte)),
     }
     let (number, start) = match line(buffer, position + 1) {
-        Line::Whole { number, end } => (number, end),
+        Line::Complete { number, end } => (number, end),
         Line::Incomplete => return Ok(None),
         Line::TooLong => return Err(ProtocolError::BulkSizeLine),
     };
@@ -268,32 +277,32 @@ fn argument(
     }
 }
 
-/// A line with a number.
+/// The result of parsing a length line.
 enum Line {
-    Whole {
-        /// Unless it is not a number.
+    Complete {
+        /// The number, or `None` if it is malformed.
         number: Option<i64>,
-        /// Behind the line break.
+        /// Offset just past the line break.
         end: usize,
     },
     Incomplete,
     TooLong,
 }
 
-/// Digits of any number we accept, with room to spare: no number is that long.
+/// Maximum length of the text on a length line. Every valid number is shorter.
 const NUMBER_SIZE_MAX: usize = 32;
 
-/// The rest of the line from `start` on.
+/// Parses the length line that starts at `start`.
 #[inline]
 fn line(buffer: &[u8], start: usize) -> Line {
-    // Nearly every length has one digit or two.
+    // Fast path: almost all lengths have one or two digits.
     match buffer.get(start..) {
         Some(&[digit @ b'0'..=b'9', b'\r', b'\n', ..]) => {
-            Line::Whole { number: Some(i64::from(digit - b'0')), end: start + 3 }
+            Line::Complete { number: Some(i64::from(digit - b'0')), end: start + 3 }
         }
         Some(&[tens @ b'1'..=b'9', digit @ b'0'..=b'9', b'\r', b'\n', ..]) => {
             let number = i64::from(tens - b'0') * 10 + i64::from(digit - b'0');
-            Line::Whole { number: Some(number), end: start + 4 }
+            Line::Complete { number: Some(number), end: start + 4 }
         }
         Some(rest) => long_line(rest, start),
         None => Line::Incomplete,
@@ -304,9 +313,9 @@ fn long_line(rest: &[u8], start: usize) -> Line {
     match rest.iter().take(NUMBER_SIZE_MAX).position(|&byte| byte == b'\r') {
         Some(size) => match rest.get(size + 1) {
             Some(b'\n') => {
-                Line::Whole { number: parse_integer(&rest[..size]), end: start + size + 2 }
+                Line::Complete { number: parse_integer(&rest[..size]), end: start + size + 2 }
             }
-            Some(_) => Line::Whole { number: None, end: start + size + 2 },
+            Some(_) => Line::Complete { number: None, end: start + size + 2 },
             None => Line::Incomplete,
         },
         None if rest.len() < NUMBER_SIZE_MAX => Line::Incomplete,

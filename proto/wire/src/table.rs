@@ -1,104 +1,107 @@
-//! Every command there is: its name, how many arguments it takes, where its keys are, what it may do.
+//! The command table: the name, arity, key positions and flags of every supported command.
 //!
-//! One row a command, in `rows`. Names are found by hash, in any case, without an allocation; the hash
-//! table is made when this crate is compiled.
+//! `rows` has one entry per command. Lookup is case-insensitive and does not allocate. It uses a
+//! hash table that is built at compile time.
 
 use crate::arguments::List;
 
-mod answers;
 mod names;
+mod replies;
 mod rows;
 
-pub(crate) use answers::printable;
-pub use answers::{answer, categories, help};
 pub use names::Name;
+pub(crate) use replies::printable;
+pub use replies::{categories, command_reply, help};
 pub use rows::COMMANDS;
 
-/// One row.
+pub use crate::compat::table::*;
+
+/// An entry in the command table.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandInfo {
-    /// In lower case; a subcommand's with its command's: `client|id`.
+    /// The name in lower case. A subcommand's name includes its parent, as in `client|id`.
     pub name: &'static str,
-    /// What to compare with.
+    /// The command's identifier, for use in `match`.
     pub id: Name,
-    /// How many arguments, the name included (and the subcommand's); negative: at least so many.
+    /// Number of arguments, including the command and subcommand names. A negative value `-n` means
+    /// at least `n`.
     pub arity: i8,
-    /// A set of `FLAG_…`.
+    /// A bit set of the `FLAG_*` constants.
     pub flags: u16,
-    /// Where keys are.
+    /// The positions of the key arguments.
     pub keys: KeyPositions,
-    /// What kind of command it is.
+    /// The group that the command belongs to.
     pub group: Group,
-    /// The release of Redis that had it first.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// One line for people.
+    /// A one-line description, returned by `COMMAND DOCS` and `HELP`.
     pub summary: &'static str,
-    /// `CLIENT ID` and its like.
+    /// The subcommands, such as `CLIENT ID`.
     pub subcommands: &'static [CommandInfo],
 }
 
-/// May change keys.
+/// The command may modify keys.
 pub const FLAG_WRITE: u16 = 1 << 0;
-/// Reads keys, changes none.
+/// The command reads keys and modifies none.
 pub const FLAG_READONLY: u16 = 1 << 1;
-/// Needs memory: refused when there is none.
+/// The command may use more memory and is rejected when memory is full.
 pub const FLAG_DENYOOM: u16 = 1 << 2;
-/// For operators.
+/// The command is administrative.
 pub const FLAG_ADMIN: u16 = 1 << 3;
-/// Constant time, or logarithmic.
+/// The command runs in constant or logarithmic time.
 pub const FLAG_FAST: u16 = 1 << 4;
-/// Allowed before `AUTH`.
+/// The command is allowed before `AUTH`.
 pub const FLAG_NO_AUTH: u16 = 1 << 5;
-/// Allowed while the node has no quorum, or still loads.
+/// The command is allowed while the node is loading or has no quorum.
 pub const FLAG_LOADING: u16 = 1 << 6;
-/// Not allowed within `MULTI`.
+/// The command is not allowed inside `MULTI`.
 pub const FLAG_NO_MULTI: u16 = 1 << 7;
-/// Makes its client wait.
+/// The command may block its client.
 pub const FLAG_BLOCKING: u16 = 1 << 8;
-/// Can hurt.
+/// The command is in the ACL category `@dangerous`.
 pub const FLAG_DANGEROUS: u16 = 1 << 9;
 
-/// Where a command's keys are among its arguments; all zeros if it has none.
+/// The positions of a command's key arguments. All fields are 0 if the command has no keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyPositions {
-    /// The first key; 0 for none.
+    /// Index of the first key, or 0 if there are no keys.
     pub first: u8,
-    /// The last key; negative counts from the end.
+    /// Index of the last key. A negative index counts from the end.
     pub last: i8,
-    /// From key to key.
+    /// Distance between consecutive keys.
     pub step: u8,
 }
 
-/// Kinds of commands, as `COMMAND DOCS` names them.
+/// Command groups, as reported by `COMMAND DOCS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Group {
-    /// Values.
+    /// Commands on string values.
     String,
-    /// Keys, whatever their value.
+    /// Commands on keys of any type.
     Generic,
-    /// `MULTI` and its like.
+    /// Transaction commands such as `MULTI`.
     Transactions,
-    /// The client's own connection.
+    /// Connection management.
     Connection,
-    /// The server.
+    /// Server management.
     Server,
-    /// The cluster.
+    /// Cluster management.
     Cluster,
 }
 
 impl CommandInfo {
-    /// Whether all of these flags are set.
+    /// Returns true if all of `flags` are set.
     pub const fn has(&self, flags: u16) -> bool {
         self.flags & flags == flags
     }
 
-    /// Whether a command of `count` arguments, names included, may be this one.
+    /// Returns true if the arity allows `count` arguments, including the names.
     pub const fn takes(&self, count: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { arity <= count } else { arity == count }
     }
 
-    /// The keys among a command's arguments (the name at 0).
+    /// Returns the keys among the arguments in `command`, whose name is at index 0.
     pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let KeyPositions { first, last, step } = self.keys;
         let count = command.count();
@@ -111,7 +114,7 @@ impl CommandInfo {
         positions.filter_map(move |position| command.get(position))
     }
 
-    /// The subcommand of this name, in any case.
+    /// Looks up a subcommand by name, ignoring case.
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static CommandInfo> {
         let prefix = self.name.len() + 1;
         self.subcommands
@@ -120,24 +123,24 @@ impl CommandInfo {
     }
 }
 
-/// The command of this name, in any case. A dozen nanoseconds.
+/// Looks up a command by name, ignoring case. Takes about 12 ns.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static CommandInfo> {
     let packed = pack(name)?;
-    let mut slot = hash(packed);
+    let mut bucket = hash(packed);
     loop {
-        let (candidate, index) = SLOTS[slot];
+        let (candidate, index) = BUCKETS[bucket];
         if candidate == packed {
             return Some(&COMMANDS[usize::from(index)]);
         }
         if candidate == 0 {
             return None;
         }
-        slot = (slot + 1) % SLOT_COUNT;
+        bucket = (bucket + 1) % BUCKET_COUNT;
     }
 }
 
-/// The row of a whole command: its subcommand's, if it has one.
+/// Returns the table entry for `command`, or for its subcommand if it has one.
 pub fn find(command: List<'_>) -> Option<&'static CommandInfo> {
     let info = lookup(command.get(0)?)?;
     match command.get(1) {
@@ -146,43 +149,47 @@ pub fn find(command: List<'_>) -> Option<&'static CommandInfo> {
     }
 }
 
-/// More than twice as many slots as names: a search ends soon.
-const SLOT_COUNT: usize = 256;
+/// Size of the hash table. It is less than half full, which keeps probe sequences short.
+const BUCKET_COUNT: usize = 256;
 
-/// The sixteenth byte of a packed name is its size.
+/// Maximum length of a name. A packed name has sixteen bytes, one of which holds the length.
 const NAME_SIZE_MAX: usize = 15;
 
-/// (name, row); a name of zero is an empty slot.
-static SLOTS: [(u128, u8); SLOT_COUNT] = slots();
+/// Open-addressing hash table of `(packed name, index into COMMANDS)`. A packed name of 0 marks an
+/// empty bucket.
+static BUCKETS: [(u128, u8); BUCKET_COUNT] = buckets();
 
-const fn slots() -> [(u128, u8); SLOT_COUNT] {
-    assert!(2 * COMMANDS.len() < SLOT_COUNT && COMMANDS.len() <= u8::MAX as usize);
-    let mut slots = [(0, 0); SLOT_COUNT];
+const fn buckets() -> [(u128, u8); BUCKET_COUNT] {
+    assert!(2 * COMMANDS.len() < BUCKET_COUNT && COMMANDS.len() <= u8::MAX as usize);
+    let mut buckets = [(0, 0); BUCKET_COUNT];
     let mut index = 0;
     while index < COMMANDS.len() {
         let name = COMMANDS[index].name.as_bytes();
         let mut letter = 0;
         while letter < name.len() {
-            assert!(name[letter].is_ascii_lowercase(), "only letters can be folded by a mask");
+            assert!(
+                name[letter].is_ascii_lowercase(),
+                "case folding by mask requires names of lower-case letters"
+            );
             letter += 1;
         }
         let packed = match pack(name) {
             Some(packed) => packed,
-            None => panic!("a name has at most fifteen letters"),
+            None => panic!("a command name has at most fifteen letters"),
         };
-        let mut slot = hash(packed);
-        while slots[slot].0 != 0 {
-            assert!(slots[slot].0 != packed, "a name has one row");
-            slot = (slot + 1) % SLOT_COUNT;
+        let mut bucket = hash(packed);
+        while buckets[bucket].0 != 0 {
+            assert!(buckets[bucket].0 != packed, "duplicate command name");
+            bucket = (bucket + 1) % BUCKET_COUNT;
         }
-        slots[slot] = (packed, index as u8);
+        buckets[bucket] = (packed, index as u8);
         index += 1;
     }
-    slots
+    buckets
 }
 
-/// A name as one number, never zero, without case. Of all bytes, only a letter's two cases become that
-/// letter: what is not a letter becomes something that is in no name.
+/// Packs a name into a non-zero, case-folded integer. Only the two cases of a letter fold to that
+/// letter, so input with any other byte cannot match a command name.
 #[inline]
 const fn pack(name: &[u8]) -> Option<u128> {
     if name.is_empty() || NAME_SIZE_MAX < name.len() {
@@ -203,7 +210,7 @@ const fn hash(packed: u128) -> usize {
     (folded.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56) as usize
 }
 
-const _: () = assert!(SLOT_COUNT == 1 << (64 - 56));
+const _: () = assert!(BUCKET_COUNT == 1 << (64 - 56));
 
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,10 @@
-//! Keys with their values, one after the other.
+//! Encoding of the key-value entries in a part. Entries follow each other without padding.
 //!
 //! ```text
 //! size  field
 //!    4  key_size
 //!    4  value_size
-//!    8  expires_at_ms    Unix milliseconds, 0 for never
+//!    8  expires_at_ms    Unix milliseconds, 0 for no expiry
 //!    …  key, value
 //! ```
 
@@ -14,24 +14,24 @@ use bytes::Bytes;
 
 use super::{BODY_SIZE_MAX, PART_SIZE};
 
-/// What an entry takes beside its key and value, in bytes.
+/// Size of an entry's fixed fields, in bytes.
 pub const ENTRY_OVERHEAD: usize = 16;
 
-/// Bytes of a part before its entries.
+/// Size of the fields that precede a part's entries, in bytes.
 const PART_HEAD_SIZE: usize = 8;
 
-/// One key.
+/// A key with its value and expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// Which.
+    /// The key.
     pub key: &'a [u8],
-    /// What.
+    /// The value.
     pub value: &'a [u8],
-    /// Unix milliseconds, 0 for never.
+    /// Expiry time in Unix milliseconds, or 0 for no expiry.
     pub expires_at_ms: u64,
 }
 
-/// The entries of a part, all of which are there.
+/// The entries of a part, already checked to be complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entries<'a> {
     count: u32,
@@ -39,43 +39,44 @@ pub struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
-    /// How many.
+    /// Returns the number of entries.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Their size in bytes.
+    /// Returns the encoded size of the entries, in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Each, in order.
+    /// Iterates over the entries in order.
     pub fn iter(&self) -> impl Iterator<Item = Entry<'a>> + use<'a> {
         let mut rest = self.bytes;
         core::iter::from_fn(move || {
-            let (entry, after) = split(rest)?;
+            let (entry, after) = read_entry(rest)?;
             rest = after;
             Some(entry)
         })
     }
 }
 
-/// Reads a part: its shard and its entries. `None`: it is none, or not exactly one.
+/// Decodes a part into its shard number and its entries. Returns `None` unless `bytes` is exactly
+/// one valid part.
 pub fn part(bytes: &[u8]) -> Option<(u32, Entries<'_>)> {
     if BODY_SIZE_MAX < bytes.len() {
         return None;
     }
-    let (shard, rest) = number(bytes)?;
-    let (count, bytes) = number(rest)?;
+    let (shard, rest) = read_u32(bytes)?;
+    let (count, bytes) = read_u32(rest)?;
     let entries = Entries { count, bytes };
     let mut rest = bytes;
     for _ in 0..count {
-        (_, rest) = split(rest)?;
+        (_, rest) = read_entry(rest)?;
     }
     rest.is_empty().then_some((shard, entries))
 }
 
-/// A part in the making.
+/// Encodes a part, one entry at a time.
 #[derive(Debug)]
 pub struct PartBuilder {
     bytes: Vec<u8>,
@@ -83,7 +84,7 @@ pub struct PartBuilder {
 }
 
 impl PartBuilder {
-    /// A part of this shard, without any entry.
+    /// Creates an empty part for `shard`.
     pub fn new(shard: u32) -> PartBuilder {
         let mut bytes = Vec::with_capacity(PART_HEAD_SIZE);
         bytes.extend_from_slice(&shard.to_le_bytes());
@@ -91,21 +92,25 @@ impl PartBuilder {
         PartBuilder { bytes, count: 0 }
     }
 
-    /// Whether an entry of these sizes belongs into this part, or a new one should begin with it.
-    pub fn has_room(&self, key_size: usize, value_size: usize) -> bool {
+    /// Returns true if an entry of this size fits in the part. Otherwise the caller must start a
+    /// new part. An empty part always returns true.
+    pub fn has_space(&self, key_size: usize, value_size: usize) -> bool {
         let size = self.bytes.len() + ENTRY_OVERHEAD + key_size + value_size;
         self.count == 0 || size <= PART_SIZE
     }
 
-    /// Adds an entry.
+    /// Appends an entry.
     ///
     /// # Panics
-    /// `has_room` says no, or no part has room for such an entry.
+    /// If `has_space` returns false for the entry, or the part would exceed `BODY_SIZE_MAX`.
     pub fn push(&mut self, entry: &Entry<'_>) {
         let Entry { key, value, expires_at_ms } = *entry;
-        assert!(self.has_room(key.len(), value.len()), "a part is closed before it is too large");
+        assert!(self.has_space(key.len(), value.len()), "the entry must fit in the part");
         let size = self.bytes.len() + ENTRY_OVERHEAD + key.len() + value.len();
-        assert!(size <= BODY_SIZE_MAX, "the doors refuse keys and values over the limit");
+        assert!(
+            size <= BODY_SIZE_MAX,
+            "oversized keys and values are rejected when they are written"
+        );
         self.bytes.reserve(size - self.bytes.len());
         self.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes());
         self.bytes.extend_from_slice(&(value.len() as u32).to_le_bytes());
@@ -115,28 +120,28 @@ impl PartBuilder {
         self.count += 1;
     }
 
-    /// How many entries it has.
+    /// Returns the number of entries.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// The part, as it is sent and stored.
+    /// Returns the encoded part, as it is sent and stored.
     pub fn finish(mut self) -> Bytes {
         self.bytes[4..PART_HEAD_SIZE].copy_from_slice(&self.count.to_le_bytes());
         Bytes::from(self.bytes)
     }
 }
 
-fn split(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
-    let (key_size, rest) = number(bytes)?;
-    let (value_size, rest) = number(rest)?;
+fn read_entry(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
+    let (key_size, rest) = read_u32(bytes)?;
+    let (value_size, rest) = read_u32(rest)?;
     let (expires_at_ms, rest) = rest.split_first_chunk()?;
     let (key, rest) = rest.split_at_checked(key_size as usize)?;
     let (value, rest) = rest.split_at_checked(value_size as usize)?;
     Some((Entry { key, value, expires_at_ms: u64::from_le_bytes(*expires_at_ms) }, rest))
 }
 
-fn number(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    Some((u32::from_le_bytes(*number), rest))
+fn read_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (value, rest) = bytes.split_first_chunk()?;
+    Some((u32::from_le_bytes(*value), rest))
 }

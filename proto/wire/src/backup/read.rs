@@ -1,4 +1,4 @@
-//! Reads a backup frame by frame, and believes none of it before it has been checked.
+//! Reads a backup frame by frame. A frame is returned only after it has been validated.
 
 use alloc::borrow::ToOwned;
 
@@ -10,104 +10,104 @@ use super::{
     head_checksum,
 };
 
-/// Where a file is not what was written, and how that shows.
+/// The location and kind of an error in a backup file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {offset}: {fault}")]
 pub struct Damage {
-    /// Of the frame that is wrong, or where one should be.
+    /// File offset of the invalid or missing frame.
     pub offset: u64,
-    /// What is wrong.
+    /// The kind of error.
     pub fault: Fault,
 }
 
-/// What is wrong with a file.
+/// The reason why a backup file is invalid or unreadable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Fault {
-    /// It never was one of ours, or its first bytes are damaged.
+    /// The file is not a backup, or its first bytes are corrupt.
     #[error("this is not a backup of Evenkeel, or its beginning is damaged")]
     NotABackup,
-    /// Nothing is wrong with it: a newer release can read it.
+    /// The file has a newer format version. It is not corrupt, and a newer release can read it.
     #[error(
         "it is of format {0}, this release reads up to {VERSION}: use the release that wrote it"
     )]
     Newer(u8),
-    /// It ends too early.
+    /// The file ends before the last frame is complete.
     #[error("the file ends here, and the backup does not: it was cut off")]
-    CutOff,
-    /// It goes on.
+    Truncated,
+    /// There are bytes after the last frame.
     #[error("something follows the end of the backup")]
     Trailing,
-    /// Bytes changed, or belong to another place or another file.
+    /// The frame head is corrupt, or the frame belongs to another offset or another file.
     #[error("the head of this part is damaged, or belongs elsewhere")]
     Head,
-    /// Bytes changed.
+    /// The body checksum does not match.
     #[error("the bytes of this part are damaged: their checksum does not match")]
     Body,
-    /// A part is missing, or there twice, or in the wrong order.
+    /// A frame is missing, duplicated or out of order.
     #[error("another part belongs here")]
     Order,
-    /// The checksums hold, and yet it says nothing that makes sense.
+    /// The checksums match, but the frame cannot be decoded.
     #[error("this part cannot be understood")]
     Malformed,
-    /// The numbers at a shard's end, or the file's, are not those of what was there.
+    /// The totals recorded for a shard or for the file differ from the parts that were read.
     #[error("the counts do not match what is in the file")]
     Counts,
-    /// Each part is right, and the whole is not.
+    /// Every frame is valid, but the checksum over the whole file does not match.
     #[error("the checksum over the whole file does not match")]
     Digest,
 }
 
-/// What a frame says.
+/// A decoded frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame<'a> {
-    /// The first one.
+    /// The first frame.
     Header(Header),
-    /// Some keys of a shard.
+    /// A shard number and some of that shard's entries.
     Part(u32, Entries<'a>),
-    /// A shard, all of it.
+    /// The end of a shard.
     ShardEnd(ShardEnd),
-    /// The last one.
+    /// The last frame.
     End(End),
 }
 
-/// How far a file has been read, and what must follow.
+/// Tracks the read position in a backup file and the frames that may come next.
 #[derive(Debug, Clone, Default)]
 pub struct Reader {
     header: Option<Header>,
     has_ended: bool,
     offset: u64,
     index: u64,
-    /// The shard that is due, and what there was of it.
+    /// The shard currently being read.
     shard: u32,
-    of_shard: Size,
-    of_all: Size,
+    shard_total: Size,
+    file_total: Size,
     digest: Hasher,
 }
 
 impl Reader {
-    /// At the beginning of a file.
+    /// Creates a reader positioned at the start of a file.
     pub fn new() -> Reader {
         Reader::default()
     }
 
-    /// Where the next frame begins.
+    /// Returns the file offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Reads the frame at the start of `bytes`, which are those at `offset`, and says how many bytes it
-    /// took. `None`: it is not all there yet; how many bytes there must be is `needs`.
+    /// Decodes the next frame and returns it with its size in bytes. `bytes` must start at
+    /// `offset`. Returns `None` if the frame is incomplete; `needs` gives the required length.
     ///
     /// # Errors
-    /// See `Fault`; nothing behind it can be read.
+    /// See `Fault`. The rest of the file cannot be read after an error.
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, Damage> {
         let offset = self.offset;
         self.frame(bytes).map_err(|fault| Damage { offset, fault })
     }
 
-    /// How many bytes from `offset` on there must be for `next` to say more than `None`, as far as
-    /// `bytes` tell.
+    /// Returns the number of bytes, counted from `offset`, that `next` needs to decode a frame.
+    /// This is a lower bound until `bytes` includes the frame's size field.
     pub fn needs(&self, bytes: &[u8]) -> usize {
         match bytes.get(8..12).and_then(<[u8]>::first_chunk) {
             Some(size) => HEAD_SIZE + (u32::from_le_bytes(*size) as usize).min(BODY_SIZE_MAX),
@@ -115,26 +115,28 @@ impl Reader {
         }
     }
 
-    /// The file has `left` bytes from `offset` on: may it?
+    /// Checks for a clean end of file, given that `left` bytes remain after `offset`.
     ///
     /// # Errors
-    /// `Fault::CutOff`, `Fault::Trailing`.
+    /// `Fault::Truncated` if frames are missing, `Fault::Trailing` if bytes follow the last frame,
+    /// and `Fault::NotABackup` if the file is empty.
     pub fn at_end(&self, left: usize) -> Result<(), Damage> {
         let fault = match (self.has_ended, left, self.header.is_some()) {
             (true, 0, _) => return Ok(()),
             (true, ..) => Fault::Trailing,
             (false, 0, false) => Fault::NotABackup,
-            (false, ..) => Fault::CutOff,
+            (false, ..) => Fault::Truncated,
         };
         Err(Damage { offset: self.offset, fault })
     }
 
     fn frame<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, Fault> {
-        let starts_well = MAGIC.to_le_bytes().iter().zip(bytes).all(|(ours, byte)| ours == byte);
+        let has_magic =
+            MAGIC.to_le_bytes().iter().zip(bytes).all(|(expected, byte)| expected == byte);
         if self.has_ended {
             return if bytes.is_empty() { Ok(None) } else { Err(Fault::Trailing) };
         }
-        if !starts_well {
+        if !has_magic {
             return Err(if self.header.is_none() { Fault::NotABackup } else { Fault::Head });
         }
         let Some((head, rest)) = bytes.split_first_chunk::<HEAD_SIZE>() else { return Ok(None) };
@@ -153,7 +155,7 @@ impl Reader {
 
     fn check_head(&self, head: &[u8; HEAD_SIZE]) -> Result<(u8, usize, u32), Fault> {
         let number = |at: usize| {
-            let bytes = head[at..].first_chunk().expect("the head has a known size");
+            let bytes = head[at..].first_chunk().expect("the field lies within the head");
             u32::from_le_bytes(*bytes)
         };
         let id = self.header.as_ref().map_or(0, |header| header.id);
@@ -184,18 +186,18 @@ impl Reader {
             KIND_PART => {
                 let (shard, entries) = entries::part(body).ok_or(Fault::Malformed)?;
                 self.expect_shard(shard)?;
-                self.of_shard.add(entries.count(), entries.size());
-                self.of_all.add(entries.count(), entries.size());
+                self.shard_total.add(entries.count(), entries.size());
+                self.file_total.add(entries.count(), entries.size());
                 Ok(Frame::Part(shard, entries))
             }
             KIND_SHARD_END => {
                 let end = shard_end(body).ok_or(Fault::Malformed)?;
                 self.expect_shard(end.shard)?;
-                if end.size != self.of_shard {
+                if end.size != self.shard_total {
                     return Err(Fault::Counts);
                 }
                 self.shard += 1;
-                self.of_shard = Size::default();
+                self.shard_total = Size::default();
                 Ok(Frame::ShardEnd(end))
             }
             KIND_END => {
@@ -203,7 +205,7 @@ impl Reader {
                 if self.header.as_ref().is_some_and(|header| header.shard_count != self.shard) {
                     return Err(Fault::Order);
                 }
-                if end.size != self.of_all {
+                if end.size != self.file_total {
                     return Err(Fault::Counts);
                 }
                 if digest != self.digest.clone().finalize() {
@@ -223,12 +225,12 @@ impl Reader {
 }
 
 fn header(body: &[u8]) -> Option<Header> {
-    let (id, rest) = number(body)?;
-    let (cluster, rest) = number(rest)?;
-    let (epoch, rest) = number(rest)?;
-    let (started_ms, rest) = number(rest)?;
-    let (shard_count, rest) = short_number(rest)?;
-    let (size, software) = short_number(rest)?;
+    let (id, rest) = read_u64(body)?;
+    let (cluster, rest) = read_u64(rest)?;
+    let (epoch, rest) = read_u64(rest)?;
+    let (started_ms, rest) = read_u64(rest)?;
+    let (shard_count, rest) = read_u32(rest)?;
+    let (size, software) = read_u32(rest)?;
     let software = core::str::from_utf8(software).ok()?.to_owned();
     let fits = size as usize == software.len() && software.len() <= SOFTWARE_SIZE_MAX;
     let header = Header { id, cluster, epoch, started_ms, shard_count, software };
@@ -236,33 +238,33 @@ fn header(body: &[u8]) -> Option<Header> {
 }
 
 fn shard_end(body: &[u8]) -> Option<ShardEnd> {
-    let (shard, rest) = short_number(body)?;
-    let (position, rest) = number(rest)?;
-    let (taken_ms, rest) = number(rest)?;
+    let (shard, rest) = read_u32(body)?;
+    let (position, rest) = read_u64(rest)?;
+    let (taken_ms, rest) = read_u64(rest)?;
     let (size, rest) = size(rest)?;
     rest.is_empty().then_some(ShardEnd { shard, position, taken_ms, size })
 }
 
 fn file_end(body: &[u8]) -> Option<(End, u32)> {
-    let (finished_ms, rest) = number(body)?;
+    let (finished_ms, rest) = read_u64(body)?;
     let (size, rest) = size(rest)?;
-    let (digest, rest) = short_number(rest)?;
+    let (digest, rest) = read_u32(rest)?;
     rest.is_empty().then_some((End { finished_ms, size }, digest))
 }
 
 fn size(bytes: &[u8]) -> Option<(Size, &[u8])> {
-    let (key_count, rest) = number(bytes)?;
-    let (part_count, rest) = number(rest)?;
-    let (entry_bytes, rest) = number(rest)?;
+    let (key_count, rest) = read_u64(bytes)?;
+    let (part_count, rest) = read_u64(rest)?;
+    let (entry_bytes, rest) = read_u64(rest)?;
     Some((Size { key_count, part_count, entry_bytes }, rest))
 }
 
-fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn read_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk()?;
     Some((u64::from_le_bytes(*number), rest))
 }
 
-fn short_number(bytes: &[u8]) -> Option<(u32, &[u8])> {
+fn read_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (number, rest) = bytes.split_first_chunk()?;
     Some((u32::from_le_bytes(*number), rest))
 }

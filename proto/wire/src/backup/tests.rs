@@ -26,7 +26,7 @@ fn part_of(shard: u32, keys: &[&str]) -> bytes::Bytes {
     part.finish()
 }
 
-/// Each frame of a backup of three shards, the second of them empty.
+/// Returns the frames of a backup of three shards. The second shard is empty.
 fn frames() -> Vec<Vec<u8>> {
     let mut frames = vec![Vec::new()];
     let mut writer = Writer::begin(&header(3), &mut frames[0]);
@@ -53,11 +53,11 @@ fn frames() -> Vec<Vec<u8>> {
     frames
 }
 
-/// Reads a whole file; the keys in it, and where the shards were.
+/// Reads a whole file and returns its keys and its shard end frames.
 fn read(mut bytes: &[u8]) -> Result<(Vec<Vec<u8>>, Vec<ShardEnd>), Damage> {
     let (mut reader, mut keys, mut shards) = (Reader::new(), Vec::new(), Vec::new());
     while let Some((frame, size)) = reader.next(bytes)? {
-        assert!(size <= reader.needs(bytes), "what is needed is enough");
+        assert!(size <= reader.needs(bytes), "`needs` covers the frame");
         match frame {
             Frame::Part(_, entries) => keys.extend(entries.iter().map(|entry| entry.key.to_vec())),
             Frame::ShardEnd(end) => shards.push(end),
@@ -71,7 +71,7 @@ fn read(mut bytes: &[u8]) -> Result<(Vec<Vec<u8>>, Vec<ShardEnd>), Damage> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn backup_round_trips() {
     let (keys, shards) = read(&frames().concat()).unwrap();
     assert_eq!(keys, [&b"a"[..], b"b", b"c", b"", b"e"]);
     let positions: Vec<u64> = shards.iter().map(|end| end.position).collect();
@@ -80,11 +80,11 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn every_truncation_is_found() {
+fn every_truncation_is_detected() {
     let whole = frames().concat();
     for size in 0..whole.len() {
         let damage = read(&whole[..size]).unwrap_err();
-        let expected = if size == 0 { Fault::NotABackup } else { Fault::CutOff };
+        let expected = if size == 0 { Fault::NotABackup } else { Fault::Truncated };
         assert_eq!(damage.fault, expected, "{size} bytes");
         assert!(damage.offset <= size as u64);
     }
@@ -95,7 +95,7 @@ fn every_truncation_is_found() {
 }
 
 #[test]
-fn every_flipped_bit_is_found_in_the_frame_where_it_is() {
+fn every_bit_flip_is_reported_at_its_frame() {
     let frames = frames();
     let whole = frames.concat();
     let mut start = 0;
@@ -103,8 +103,8 @@ fn every_flipped_bit_is_found_in_the_frame_where_it_is() {
         for bit in 0..frame.len() * 8 {
             let mut damaged = whole.clone();
             damaged[start + bit / 8] ^= 1 << (bit % 8);
-            let damage = read(&damaged).expect_err("a bit is wrong");
-            // A size may have become so large that the file seems to end.
+            let damage = read(&damaged).expect_err("one bit is flipped");
+            // A corrupt size field can also make the file appear truncated.
             assert_eq!(damage.offset, start as u64, "bit {bit} of the frame at {start}: {damage}");
         }
         start += frame.len();
@@ -112,7 +112,7 @@ fn every_flipped_bit_is_found_in_the_frame_where_it_is() {
 }
 
 #[test]
-fn a_frame_that_is_missing_or_doubled_or_out_of_order_is_found() {
+fn missing_duplicate_or_reordered_frames_are_detected() {
     let frames = frames();
     for index in 0..frames.len() {
         let mut missing = frames.clone();
@@ -120,7 +120,7 @@ fn a_frame_that_is_missing_or_doubled_or_out_of_order_is_found() {
         assert!(read(&missing.concat()).is_err(), "frame {index} is missing");
         let mut doubled = frames.clone();
         doubled.insert(index, frames[index].clone());
-        assert!(read(&doubled.concat()).is_err(), "frame {index} is there twice");
+        assert!(read(&doubled.concat()).is_err(), "frame {index} is duplicated");
         for other in 0..index {
             let mut swapped = frames.clone();
             swapped.swap(index, other);
@@ -129,10 +129,9 @@ fn a_frame_that_is_missing_or_doubled_or_out_of_order_is_found() {
     }
 }
 
-/// Goal: a good frame of another backup is found out. Method: the same backup under another id, with one
-/// of its frames in the place where this one has the same.
+/// Substitutes the corresponding frame of a backup that differs only in its id.
 #[test]
-fn a_frame_of_another_backup_is_found() {
+fn frame_from_another_backup_is_detected() {
     let ours = frames();
     let mut target = Vec::new();
     let mut writer = Writer::begin(&Header { id: 99, ..header(3) }, &mut target);
@@ -145,16 +144,14 @@ fn a_frame_of_another_backup_is_found() {
     assert_eq!(read(&mixed.concat()), Err(damage));
 }
 
-/// Goal: what was begun and given up leaves no trace. Method: a shard that is begun twice, the file cut
-/// back in between.
 #[test]
-fn a_shard_can_be_taken_back_and_begun_again() {
+fn rollback_leaves_no_trace_of_a_partial_shard() {
     let mut file = Vec::new();
     let mut writer = Writer::begin(&header(3), &mut file);
     let before = writer.progress().clone();
     assert!(writer.part(&part_of(0, &["x", "y", "z"]), &mut file));
     file.truncate(before.offset as usize);
-    writer.back_to(before);
+    writer.rollback(before);
     assert!(writer.part(&part_of(0, &["a", "b"]), &mut file));
     assert!(writer.part(&part_of(0, &["c"]), &mut file));
     writer.end_shard(11, 1_001, &mut file);
@@ -166,32 +163,32 @@ fn a_shard_can_be_taken_back_and_begun_again() {
 }
 
 #[test]
-fn what_is_no_part_of_the_shard_is_not_written() {
+fn writer_rejects_invalid_parts() {
     let mut file = Vec::new();
     let mut writer = Writer::begin(&header(3), &mut file);
     let size = file.len();
     let good = part_of(0, &["a"]);
-    assert!(!writer.part(&part_of(1, &["a"]), &mut file), "another shard's");
-    assert!(!writer.part(&part_of(0, &[]), &mut file), "an empty one");
-    assert!(!writer.part(&good[..good.len() - 1], &mut file), "one that is cut off");
-    assert!(!writer.part(&[&good[..], b"x"].concat(), &mut file), "one that goes on");
+    assert!(!writer.part(&part_of(1, &["a"]), &mut file), "part of another shard");
+    assert!(!writer.part(&part_of(0, &[]), &mut file), "empty part");
+    assert!(!writer.part(&good[..good.len() - 1], &mut file), "truncated part");
+    assert!(!writer.part(&[&good[..], b"x"].concat(), &mut file), "part with trailing bytes");
     assert_eq!(file.len(), size);
 }
 
 #[test]
-fn the_first_entry_always_has_room_and_the_next_only_within_the_size_of_a_part() {
+fn only_the_first_entry_may_exceed_the_part_size() {
     let value = vec![7; 1024 * 1024];
     let key = vec![1; 4096];
     let mut part = PartBuilder::new(0);
     part.push(&Entry { key: &key, value: &value, expires_at_ms: 0 });
-    assert!(!part.has_room(0, 0));
+    assert!(!part.has_space(0, 0));
     let finished = part.finish();
     assert!(finished.len() <= BODY_SIZE_MAX);
     let (_, entries) = super::part(&finished).unwrap();
     assert_eq!(entries.iter().next().unwrap().value, value);
 
     let mut part = PartBuilder::new(0);
-    while part.has_room(10, 1_000) {
+    while part.has_space(10, 1_000) {
         part.push(&Entry { key: &key[..10], value: &value[..1_000], expires_at_ms: 0 });
     }
     let count = part.count();
@@ -200,7 +197,7 @@ fn the_first_entry_always_has_room_and_the_next_only_within_the_size_of_a_part()
 }
 
 #[test]
-fn a_newer_format_is_named_and_not_called_damaged() {
+fn newer_version_is_not_reported_as_corruption() {
     let mut file = frames().concat();
     file[4] = VERSION + 1;
     let checksum = head_checksum(0, 0, &file[..24]);

@@ -1,4 +1,4 @@
-//! Makes the frames of a backup, one after the other.
+//! Encodes the frames of a backup in file order.
 
 use alloc::vec::Vec;
 
@@ -9,20 +9,20 @@ use super::{
     SHARD_COUNT_MAX, SOFTWARE_SIZE_MAX, ShardEnd, Size, VERSION, entries, head_checksum,
 };
 
-/// How far a file is. What was written since can be taken back: see `Writer::back_to`.
+/// The state of a `Writer` at a frame boundary. `Writer::rollback` can return to it.
 #[derive(Debug, Clone)]
 pub struct Progress {
-    /// Where the next frame goes, in bytes.
+    /// File offset of the next frame.
     pub offset: u64,
-    /// Of all parts so far.
+    /// Totals over the parts written so far.
     pub size: Size,
     index: u64,
     shard: u32,
-    of_shard: Size,
+    shard_total: Size,
     digest: Hasher,
 }
 
-/// Appends frames to a buffer that its owner writes to a file, from the first byte to the last.
+/// Appends frames to a buffer, which the caller writes to the file sequentially.
 #[derive(Debug, Clone)]
 pub struct Writer {
     id: u64,
@@ -31,14 +31,14 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins a file.
+    /// Starts a backup by appending its header frame.
     ///
     /// # Panics
-    /// The header is over a limit, or its id is 0.
+    /// If the id is 0 or a header field exceeds its limit.
     pub fn begin(header: &Header, target: &mut Vec<u8>) -> Writer {
-        assert!(header.id != 0, "0 stands for no backup");
-        assert!(header.shard_count <= SHARD_COUNT_MAX, "a cluster has so many shards at most");
-        assert!(header.software.len() <= SOFTWARE_SIZE_MAX, "a name is short");
+        assert!(header.id != 0, "backup id 0 is reserved");
+        assert!(header.shard_count <= SHARD_COUNT_MAX, "too many shards");
+        assert!(header.software.len() <= SOFTWARE_SIZE_MAX, "the software name is too long");
         let mut body = Vec::new();
         for number in [header.id, header.cluster, header.epoch, header.started_ms] {
             body.extend_from_slice(&number.to_le_bytes());
@@ -51,7 +51,7 @@ impl Writer {
             size: Size::default(),
             index: 0,
             shard: 0,
-            of_shard: Size::default(),
+            shard_total: Size::default(),
             digest: Hasher::new(),
         };
         let mut writer = Writer { id: 0, shard_count: header.shard_count, progress };
@@ -60,33 +60,35 @@ impl Writer {
         writer
     }
 
-    /// How far it is.
+    /// Returns the current progress.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Takes back what was written since; the file must be cut to `progress.offset`.
-    pub fn back_to(&mut self, progress: Progress) {
-        assert!(progress.offset <= self.progress.offset, "what was written can be taken back");
+    /// Discards everything written after `progress`. The caller must truncate the file to
+    /// `progress.offset`.
+    pub fn rollback(&mut self, progress: Progress) {
+        assert!(progress.offset <= self.progress.offset, "cannot roll back to a later offset");
         self.progress = progress;
     }
 
-    /// A part of the shard that is due, as a node sent it. `false`: it is none, and nothing was written.
+    /// Appends a part of the current shard, as received from a node. Returns false and writes
+    /// nothing if the part is malformed, is empty or belongs to another shard.
     pub fn part(&mut self, part: &[u8], target: &mut Vec<u8>) -> bool {
         let Some((shard, entries)) = entries::part(part) else { return false };
         if shard != self.progress.shard || self.shard_count <= shard || entries.count() == 0 {
             return false;
         }
         self.progress.size.add(entries.count(), entries.size());
-        self.progress.of_shard.add(entries.count(), entries.size());
+        self.progress.shard_total.add(entries.count(), entries.size());
         self.frame(KIND_PART, part, target);
         true
     }
 
-    /// The shard that is due has no more parts. Returns what there was of it.
+    /// Appends the end frame of the current shard and returns its contents.
     pub fn end_shard(&mut self, position: u64, taken_ms: u64, target: &mut Vec<u8>) -> ShardEnd {
-        let Progress { shard, of_shard: size, .. } = self.progress;
-        assert!(shard < self.shard_count, "every shard ends once");
+        let Progress { shard, shard_total: size, .. } = self.progress;
+        assert!(shard < self.shard_count, "all shards have already ended");
         let mut body = Vec::new();
         body.extend_from_slice(&shard.to_le_bytes());
         body.extend_from_slice(&position.to_le_bytes());
@@ -94,13 +96,16 @@ impl Writer {
         put_size(&size, &mut body);
         self.frame(KIND_SHARD_END, &body, target);
         self.progress.shard += 1;
-        self.progress.of_shard = Size::default();
+        self.progress.shard_total = Size::default();
         ShardEnd { shard, position, taken_ms, size }
     }
 
-    /// All shards have ended: so does the file.
+    /// Appends the last frame. Panics unless all shards have ended.
     pub fn end(mut self, finished_ms: u64, target: &mut Vec<u8>) -> End {
-        assert!(self.progress.shard == self.shard_count, "a backup has all shards");
+        assert!(
+            self.progress.shard == self.shard_count,
+            "all shards must end before the backup does"
+        );
         let size = self.progress.size;
         let mut body = Vec::new();
         body.extend_from_slice(&finished_ms.to_le_bytes());
@@ -112,7 +117,7 @@ impl Writer {
     }
 
     fn frame(&mut self, kind: u8, body: &[u8], target: &mut Vec<u8>) {
-        assert!(body.len() <= BODY_SIZE_MAX, "bodies are bounded");
+        assert!(body.len() <= BODY_SIZE_MAX, "the frame body is too large");
         let start = target.len();
         target.extend_from_slice(&MAGIC.to_le_bytes());
         target.extend_from_slice(&[VERSION, kind, 0, 0]);
@@ -121,7 +126,7 @@ impl Writer {
         target.extend_from_slice(&self.progress.index.to_le_bytes());
         let checksum = head_checksum(self.id, self.progress.offset, &target[start..]);
         target.extend_from_slice(&checksum.to_le_bytes());
-        assert!(target.len() - start == HEAD_SIZE, "the head is as the table says");
+        assert!(target.len() - start == HEAD_SIZE, "the head must match the format");
         target.extend_from_slice(body);
         self.progress.digest.update(&target[start..]);
         self.progress.index += 1;

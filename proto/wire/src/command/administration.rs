@@ -1,4 +1,4 @@
-//! Commands that have subcommands: `CLIENT`, `CONFIG`, `CLUSTER` and the like.
+//! Parsed subcommands of `CLIENT`, `CONFIG`, `CLUSTER` and the other container commands.
 
 use crate::arguments::{List, Pairs};
 
@@ -7,44 +7,44 @@ use crate::arguments::{List, Pairs};
 pub enum ClientCommand<'a> {
     /// `ID`.
     Id,
-    /// `INFO`: this connection's line.
+    /// `INFO`: describes this connection.
     Info,
-    /// `LIST`: all lines.
+    /// `LIST`: describes all connections.
     List,
     /// `GETNAME`.
     GetName,
-    /// `SETNAME`: printable, without spaces; empty unsets.
+    /// `SETNAME`.
     SetName {
-        /// The name.
+        /// The name: printable ASCII without spaces. An empty name clears the current one.
         name: &'a [u8],
     },
     /// `SETINFO LIB-NAME|LIB-VER`.
     SetInfo {
-        /// Which of the two.
+        /// The attribute to set.
         attribute: ClientAttribute,
-        /// Printable, without spaces.
+        /// The value: printable ASCII without spaces.
         value: &'a [u8],
     },
     /// `KILL`.
     Kill {
-        /// Whom.
+        /// Selects the connections to close.
         filter: KillFilter<'a>,
     },
     /// `NO-EVICT`.
     NoEvict {
-        /// On or off.
+        /// True for `ON`, false for `OFF`.
         on: bool,
     },
     /// `NO-TOUCH`.
     NoTouch {
-        /// On or off.
+        /// True for `ON`, false for `OFF`.
         on: bool,
     },
     /// `REPLY`.
     Reply(ReplyMode),
 }
 
-/// What a client library tells about itself.
+/// An attribute that a client library reports with `CLIENT SETINFO`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientAttribute {
     /// `LIB-NAME`.
@@ -53,12 +53,12 @@ pub enum ClientAttribute {
     LibraryVersion,
 }
 
-/// Which connections `CLIENT KILL` ends.
+/// Selects the connections that `CLIENT KILL` closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KillFilter<'a> {
-    /// `KILL address:port`: the reply is `OK` or `ERR No such client`.
+    /// `KILL address:port`. The reply is `OK` or `ERR No such client`.
     AddressOnly(&'a [u8]),
-    /// Every filter that is given must match; the reply counts.
+    /// Selects connections that match all given filters. The reply is the number closed.
     All {
         /// `ID`.
         id: Option<u64>,
@@ -68,7 +68,7 @@ pub enum KillFilter<'a> {
         local_address: Option<&'a [u8]>,
         /// `USER`.
         user: Option<&'a [u8]>,
-        /// `SKIPME`, yes unless told.
+        /// `SKIPME`: exclude the calling connection. Defaults to true.
         skip_me: bool,
     },
 }
@@ -76,29 +76,29 @@ pub enum KillFilter<'a> {
 /// `CLIENT REPLY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyMode {
-    /// Answer; the reply is `OK`.
+    /// Enable replies. The reply is `OK`.
     On,
-    /// Answer nothing from now on, not this either.
+    /// Disable replies, including the reply to this command.
     Off,
-    /// Answer neither this nor the next command.
+    /// Suppress the replies to this command and the next.
     Skip,
 }
 
 /// `COMMAND`.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum CommandQuestion<'a> {
+pub enum CommandQuery<'a> {
     /// `COMMAND`.
     All,
     /// `COUNT`.
     Count,
     /// `INFO`.
     Info {
-        /// None means all.
+        /// Command names. An empty list selects all commands.
         names: List<'a>,
     },
     /// `DOCS`.
     Docs {
-        /// None means all.
+        /// Command names. An empty list selects all commands.
         names: List<'a>,
     },
     /// `LIST`.
@@ -108,7 +108,7 @@ pub enum CommandQuestion<'a> {
     },
     /// `GETKEYS`.
     GetKeys {
-        /// A whole command.
+        /// The command to inspect, with its arguments.
         command: List<'a>,
     },
 }
@@ -116,7 +116,7 @@ pub enum CommandQuestion<'a> {
 /// `COMMAND LIST FILTERBY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListFilter<'a> {
-    /// `MODULE`: nothing is in a module.
+    /// `MODULE`. Matches nothing, because there are no modules.
     Module,
     /// `ACLCAT`.
     Category(&'a [u8]),
@@ -129,12 +129,12 @@ pub enum ListFilter<'a> {
 pub enum ConfigCommand<'a> {
     /// `GET`.
     Get {
-        /// Globs, in any case.
+        /// Glob patterns (case-insensitive).
         patterns: List<'a>,
     },
     /// `SET`.
     Set {
-        /// Names and values.
+        /// Parameter names and values.
         pairs: Pairs<'a>,
     },
     /// `RESETSTAT`.
@@ -158,74 +158,74 @@ pub enum ClusterCommand<'a> {
     MyShardId,
     /// `KEYSLOT`.
     KeySlot {
-        /// Of which.
+        /// The key to hash.
         key: &'a [u8],
     },
     /// `COUNTKEYSINSLOT`.
     CountKeysInSlot {
-        /// Below 16,384.
+        /// The hash slot, below 16,384.
         slot: u16,
     },
     /// `GETKEYSINSLOT`.
     GetKeysInSlot {
-        /// Below 16,384.
+        /// The hash slot, below 16,384.
         slot: u16,
-        /// At most so many.
+        /// Maximum number of keys to return.
         count: u64,
     },
     /// `REPLICAS`, `SLAVES`.
     Replicas {
-        /// 40 hexadecimal digits, unchecked.
+        /// A node id of 40 hexadecimal digits. The parser does not validate it.
         node: &'a [u8],
     },
     /// `LINKS`.
     Links,
 }
 
-/// `EVENKEEL`: nodes by name, shards by number.
+/// `EVENKEEL`, the admin commands. Nodes are identified by name and shards by number.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum EvenkeelCommand<'a> {
     /// `SHARDS`.
     Shards,
     /// `TRANSFER shard [node]`.
     Transfer {
-        /// Which shard.
+        /// Shard number.
         shard: u16,
-        /// To whom; `None` for whoever is best.
+        /// The new leader, or `None` to let the cluster select the best candidate.
         node: Option<&'a [u8]>,
     },
     /// `MOVE shard node [node ...]`.
     Move {
-        /// Which shard.
+        /// Shard number.
         shard: u16,
-        /// Its voters, all of them.
+        /// The complete new set of voters.
         voters: List<'a>,
     },
     /// `DRAIN node`.
     Drain {
-        /// Which node.
+        /// Name of the node.
         node: &'a [u8],
     },
     /// `JOIN node`.
     Join {
-        /// Its name.
+        /// Name of the node.
         node: &'a [u8],
     },
     /// `REMOVE node`.
     Remove {
-        /// Which node.
+        /// Name of the node.
         node: &'a [u8],
     },
     /// `NODES`.
     Nodes,
     /// `BALANCE [WITHOUT node [node ...]]`.
     Balance {
-        /// These get nothing.
+        /// Nodes that must not be assigned any replicas.
         without: List<'a>,
     },
     /// `SCRUB [STATUS]`.
     Scrub {
-        /// A pass is to begin; otherwise only say how far the last one got.
+        /// True to start a scrub pass, false to only report the status of the latest one.
         begin: bool,
     },
     /// `SNAPSHOT`.
@@ -237,19 +237,19 @@ pub enum EvenkeelCommand<'a> {
 pub enum SnapshotCommand<'a> {
     /// `BEGIN shard`.
     Begin {
-        /// Which shard.
+        /// Shard number.
         shard: u16,
     },
     /// `NEXT token index`.
     Next {
-        /// From the reply to `BEGIN`.
+        /// The token returned by `BEGIN`.
         token: &'a [u8],
-        /// Of the part: 0, 1, 2, …; the same one may be asked for again.
+        /// Index of the part, starting at 0. The same part may be requested again.
         index: u64,
     },
     /// `END token`.
     End {
-        /// From the reply to `BEGIN`.
+        /// The token returned by `BEGIN`.
         token: &'a [u8],
     },
 }
@@ -259,7 +259,7 @@ pub enum SnapshotCommand<'a> {
 pub enum SlowLogCommand {
     /// `GET`.
     Get {
-        /// At most so many; all with `-1`, 10 unless told.
+        /// Maximum number of entries, or -1 for all. Defaults to 10.
         count: i64,
     },
     /// `LEN`.
@@ -275,17 +275,17 @@ pub enum LatencyCommand<'a> {
     Latest,
     /// `HISTORY`.
     History {
-        /// Of what.
+        /// The event name.
         event: &'a [u8],
     },
     /// `RESET`.
     Reset {
-        /// None means all.
+        /// Event names. An empty list selects all events.
         events: List<'a>,
     },
     /// `HISTOGRAM`.
     Histogram {
-        /// None means all.
+        /// Command names. An empty list selects all commands.
         commands: List<'a>,
     },
 }
@@ -299,9 +299,9 @@ pub enum AclCommand<'a> {
     List,
     /// `USERS`.
     Users,
-    /// `CAT`; `table::categories` has the reply.
+    /// `CAT`. `table::categories` builds the reply.
     Cat {
-        /// None means the categories themselves.
+        /// The category whose commands to list, or `None` to list the categories.
         category: Option<&'a [u8]>,
     },
 }

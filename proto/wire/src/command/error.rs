@@ -1,84 +1,85 @@
-//! Why bytes are not a command, in the words that Redis clients know.
+//! Command parse errors. The messages follow Redis where Redis has the same error.
 
 use alloc::string::String;
 
 use crate::limits::{KEY_SIZE_MAX, PATTERN_SIZE_MAX};
 
-/// The command was not understood. Nothing was done; `Display` is the reply, its code included.
+/// The command could not be parsed and was not executed. `Display` gives the error reply, including
+/// its error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// No such command.
+    /// The command name is unknown.
     #[error("ERR unknown command '{name}', with args beginning with: {arguments}")]
     Unknown {
-        /// As the client wrote it, cut and made printable.
+        /// The client's input, truncated and with control characters replaced.
         name: String,
-        /// `'a' 'b' `, cut.
+        /// The first arguments, formatted as `'a' 'b' ` and truncated.
         arguments: String,
     },
-    /// The command is there, this part of it is not.
+    /// The command is known, but the subcommand is not.
     #[error("ERR unknown subcommand '{name}'. Try {command} HELP.")]
     UnknownSubcommand {
-        /// As the client wrote it, cut and made printable.
+        /// The client's input, truncated and with control characters replaced.
         name: String,
-        /// In upper case.
+        /// The parent command, in upper case.
         command: String,
     },
-    /// Too few arguments, or too many.
+    /// The number of arguments is wrong.
     #[error("ERR wrong number of arguments for '{name}' command")]
     ArgumentCount {
-        /// In lower case; `client|setname` for a subcommand.
+        /// The command name in lower case. A subcommand has the form `client|setname`.
         name: String,
     },
-    /// An option that is unknown, or that excludes another one.
+    /// An option is unknown or conflicts with another option.
     #[error("ERR syntax error")]
     Syntax,
-    /// Not a decimal integer of 64 bits.
+    /// An argument is not a 64-bit decimal integer.
     #[error("ERR value is not an integer or out of range")]
     NotInteger,
-    /// Not a finite number.
+    /// An argument is not a finite number.
     #[error("ERR value is not a valid float")]
     NotFloat,
-    /// Zero, negative, or too far away.
+    /// The expiry time is zero, negative or too large.
     #[error("ERR invalid expire time in '{command}' command")]
     InvalidExpire {
-        /// In lower case.
+        /// The command name in lower case.
         command: &'static str,
     },
-    /// A key longer than `limits::KEY_SIZE_MAX`.
+    /// A key is longer than `limits::KEY_SIZE_MAX`.
     #[error("ERR a key is {size} bytes, at most {KEY_SIZE_MAX} are allowed")]
     KeySize {
-        /// Of the key.
+        /// Size of the key in bytes.
         size: usize,
     },
-    /// A pattern longer than `limits::PATTERN_SIZE_MAX`.
+    /// A pattern is longer than `limits::PATTERN_SIZE_MAX`.
     #[error("ERR a pattern is {size} bytes, at most {PATTERN_SIZE_MAX} are allowed")]
     PatternSize {
-        /// Of the pattern.
+        /// Size of the pattern in bytes.
         size: usize,
     },
-    /// `HELLO` with a version we do not speak.
+    /// `HELLO` requested an unsupported protocol version.
     #[error("NOPROTO unsupported protocol version")]
     ProtocolVersion,
-    /// A word that is none of the options.
+    /// An argument is not one of the command's options.
     #[error("ERR Unsupported option {option}")]
     UnsupportedOption {
-        /// As the client wrote it, cut and made printable.
+        /// The client's input, truncated and with control characters replaced.
         option: String,
     },
-    /// The same, in `HELLO`.
+    /// An option of `HELLO` is invalid.
     #[error("ERR Syntax error in HELLO option '{option}'")]
     HelloOption {
-        /// As the client wrote it, cut and made printable.
+        /// The client's input, truncated and with control characters replaced.
         option: String,
     },
-    /// The same, in `CLIENT SETINFO`.
+    /// The attribute in `CLIENT SETINFO` is unknown.
     #[error("ERR Unrecognized option '{option}'")]
     UnrecognizedOption {
-        /// As the client wrote it, cut and made printable.
+        /// The client's input, truncated and with control characters replaced.
         option: String,
     },
-    /// Everything that has a text of its own; the text starts with its code.
+    /// Any other error with a fixed message. The message starts with the error code.
     #[error("{0}")]
     Other(&'static str),
 }

@@ -1,4 +1,5 @@
-//! Arguments to a command: who it is, by the table; then what it says, by its group.
+//! Parses arguments into a `Command`: looks the name up in the command table, then calls the parser
+//! for the command's group.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,24 +15,24 @@ mod keys;
 mod server;
 mod strings;
 
-/// How much of a stranger's words comes back in an error.
+/// Maximum number of bytes of client input that an error message repeats.
 const ECHO_SIZE_MAX: usize = 128;
 
-/// Reads a command. No allocation, unless it ends in an error.
+/// Parses a command. Allocates only on error.
 ///
 /// # Errors
 ///
-/// See `CommandError`; its text is the reply.
+/// See `CommandError`. The error's text is the reply.
 #[inline]
 pub fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Command<'a>, CommandError> {
     parse_as(recognise(arguments)?, arguments)
 }
 
-/// Which command it is, by its name alone: the first half of `parse`.
+/// Looks up the command or subcommand by name. This is the first step of `parse`.
 ///
 /// # Errors
 ///
-/// There is no such command, or no such subcommand.
+/// The command or subcommand is unknown.
 #[inline]
 pub fn recognise(arguments: &Arguments<'_>) -> Result<&'static CommandInfo, CommandError> {
     let name = arguments.get(0).unwrap_or_default();
@@ -39,37 +40,38 @@ pub fn recognise(arguments: &Arguments<'_>) -> Result<&'static CommandInfo, Comm
     if info.subcommands.is_empty() { Ok(info) } else { subcommand(info, arguments) }
 }
 
-/// Reads a command that was recognised as `info`: the second half of `parse`.
+/// Parses the arguments of a command that `recognise` identified as `info`. This is the second step
+/// of `parse`.
 ///
 /// # Errors
 ///
-/// See `CommandError`; its text is the reply.
+/// See `CommandError`. The error's text is the reply.
 #[inline]
 pub fn parse_as<'a>(
     info: &'static CommandInfo,
     arguments: &'a Arguments<'_>,
 ) -> Result<Command<'a>, CommandError> {
-    let words = Words { info, arguments };
+    let args = Args { info, arguments };
     if !info.takes(arguments.count()) {
-        return Err(words.wrong_count());
+        return Err(args.wrong_count());
     }
     match info.group {
-        Group::String => strings::parse(words),
-        Group::Generic => keys::parse(words),
-        Group::Transactions => transaction(words),
-        Group::Connection => connection::parse(words),
-        Group::Server | Group::Cluster => server::parse(words),
+        Group::String => strings::parse(args),
+        Group::Generic => keys::parse(args),
+        Group::Transactions => transaction(args),
+        Group::Connection => connection::parse(args),
+        Group::Server | Group::Cluster => server::parse(args),
     }
 }
 
-fn transaction<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
-    Ok(match words.info.id {
+fn transaction<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
+    Ok(match args.info.id {
         Name::Multi => Command::Multi,
         Name::Exec => Command::Exec,
         Name::Discard => Command::Discard,
         Name::Unwatch => Command::Unwatch,
-        Name::Watch => Command::Watch { keys: words.keys(1)? },
-        other => unreachable!("{other:?} is not of this group"),
+        Name::Watch => Command::Watch { keys: args.keys(1)? },
+        other => unreachable!("{other:?} belongs to another command group"),
     })
 }
 
@@ -78,7 +80,7 @@ fn subcommand(
     arguments: &Arguments<'_>,
 ) -> Result<&'static CommandInfo, CommandError> {
     let Some(name) = arguments.get(1) else {
-        // Of those, `COMMAND` alone means something by itself.
+        // Only `COMMAND` is valid without a subcommand. The others fail the arity check.
         return Ok(info);
     };
     info.subcommand(name).ok_or_else(|| CommandError::UnknownSubcommand {
@@ -94,37 +96,37 @@ fn unknown(name: &[u8], arguments: &Arguments<'_>) -> CommandError {
         if ECHO_SIZE_MAX <= beginning.len() {
             break;
         }
-        let word = table::printable(argument, ECHO_SIZE_MAX - beginning.len());
-        beginning += &format!("'{word}' ");
+        let arg = table::printable(argument, ECHO_SIZE_MAX - beginning.len());
+        beginning += &format!("'{arg}' ");
     }
     CommandError::Unknown { name: table::printable(name, ECHO_SIZE_MAX), arguments: beginning }
 }
 
-/// A command's arguments, and the row they were checked against.
+/// A command's arguments and its entry in the command table.
 #[derive(Clone, Copy)]
-struct Words<'a> {
+struct Args<'a> {
     info: &'static CommandInfo,
     arguments: &'a Arguments<'a>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> Args<'a> {
     fn count(&self) -> usize {
         self.arguments.count()
     }
 
     #[inline]
-    fn word(&self, index: usize) -> Result<&'a [u8], CommandError> {
+    fn arg(&self, index: usize) -> Result<&'a [u8], CommandError> {
         self.arguments.get(index).ok_or_else(|| self.wrong_count())
     }
 
-    /// The word after an option: without one, the option is wrong, not the count.
+    /// Returns an option's value. A missing value is a syntax error, not an arity error.
     fn value(&self, index: usize) -> Result<&'a [u8], CommandError> {
         self.arguments.get(index).ok_or(CommandError::Syntax)
     }
 
     #[inline]
     fn key(&self, index: usize) -> Result<&'a [u8], CommandError> {
-        let key = self.word(index)?;
+        let key = self.arg(index)?;
         if KEY_SIZE_MAX < key.len() {
             return Err(CommandError::KeySize { size: key.len() });
         }
@@ -149,7 +151,7 @@ impl<'a> Words<'a> {
     }
 
     fn integer(&self, index: usize) -> Result<i64, CommandError> {
-        parse_integer(self.word(index)?).ok_or(CommandError::NotInteger)
+        parse_integer(self.arg(index)?).ok_or(CommandError::NotInteger)
     }
 
     #[cold]
@@ -158,27 +160,27 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Whether two words are the same, whatever their case.
-fn is(word: &[u8], expected: &str) -> bool {
-    word.eq_ignore_ascii_case(expected.as_bytes())
+/// Compares an argument with a keyword, ignoring ASCII case.
+fn is_keyword(arg: &[u8], expected: &str) -> bool {
+    arg.eq_ignore_ascii_case(expected.as_bytes())
 }
 
-/// On or off.
-fn switch(word: &[u8]) -> Result<bool, CommandError> {
-    match word {
-        word if is(word, "on") => Ok(true),
-        word if is(word, "off") => Ok(false),
+/// Parses `ON` or `OFF`.
+fn on_off(arg: &[u8]) -> Result<bool, CommandError> {
+    match arg {
+        arg if is_keyword(arg, "on") => Ok(true),
+        arg if is_keyword(arg, "off") => Ok(false),
         _ => Err(CommandError::Syntax),
     }
 }
 
-/// `… HELP`: the command before the bar.
+/// Builds the `HELP` command for the parent of `info`, which is the part of its name before `|`.
 fn help(info: &'static CommandInfo) -> Command<'static> {
     let command = info.name.split_once('|').map_or(info.name, |(command, _)| command);
     Command::Help { command }
 }
 
-/// A name may be seen in lists whose words are divided by spaces.
+/// Accepts only printable ASCII without spaces, because names appear in space-separated lists.
 fn check_name(name: &[u8], error: &'static str) -> Result<(), CommandError> {
     if name.iter().all(u8::is_ascii_graphic) { Ok(()) } else { Err(CommandError::Other(error)) }
 }

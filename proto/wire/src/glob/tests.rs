@@ -38,7 +38,7 @@ fn patterns_follow_redis() {
     check("[abc", &["a", "c"], &["d", "["]);
     check("x[", &[], &["x", "x["]);
     check("[a-", &["a", "-"], &["b"]);
-    // The bracket is the range's end, so the class ends with the pattern.
+    // The `]` is the upper bound of the range, so the class is unterminated.
     check("[a-]", &["a", "]", "^", "_"], &["-", "b"]);
     check(r"a\", &[r"a\"], &["a"]);
     check("user:*:name", &["user:1:name", "user::name"], &["user:1:names"]);
@@ -51,38 +51,39 @@ fn bytes_are_unsigned() {
     assert!(matches(b"?\0*", b"\xff\0\n"));
 }
 
-/// The product of the sizes is 4 million; trying every star again would take longer than the universe.
+/// The product of the lengths is 4 million. Backtracking at every `*` would take exponential time.
 #[test]
-fn many_stars_take_no_time() {
+fn many_stars_do_not_cause_exponential_backtracking() {
     let pattern = b"a*".repeat(1000);
     let text = b"a".repeat(2000);
     assert!(matches(&pattern, &text));
     assert!(!matches(&[&pattern[..], b"b"].concat(), &text));
 }
 
-/// The definition, word for word; exponential.
-fn slowly(pattern: &[u8], text: &[u8]) -> bool {
+/// Reference implementation that follows the definition directly. Takes exponential time.
+fn reference_match(pattern: &[u8], text: &[u8]) -> bool {
     match (pattern, text) {
         ([], _) => text.is_empty(),
-        ([b'*', behind @ ..], _) => {
-            slowly(behind, text) || (!text.is_empty() && slowly(pattern, &text[1..]))
+        ([b'*', tail @ ..], _) => {
+            reference_match(tail, text)
+                || (!text.is_empty() && reference_match(pattern, &text[1..]))
         }
         (_, []) => false,
         (_, [byte, rest @ ..]) => {
-            match_one(pattern, *byte).is_some_and(|size| slowly(&pattern[size..], rest))
+            match_one(pattern, *byte).is_some_and(|size| reference_match(&pattern[size..], rest))
         }
     }
 }
 
 proptest! {
     #[test]
-    fn the_fast_way_is_the_slow_way(pattern in r"[ab*?\[\]\\^-]{0,8}", text in "[ab]{0,8}") {
+    fn matcher_agrees_with_reference(pattern in r"[ab*?\[\]\\^-]{0,8}", text in "[ab]{0,8}") {
         let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
-        prop_assert_eq!(matches(pattern, text), slowly(pattern, text));
+        prop_assert_eq!(matches(pattern, text), reference_match(pattern, text));
     }
 
     #[test]
-    fn any_bytes_are_a_pattern(
+    fn any_bytes_are_a_valid_pattern(
         pattern in prop::collection::vec(any::<u8>(), 0..20),
         text in prop::collection::vec(any::<u8>(), 0..20),
     ) {

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn integers_are_read_strictly() {
+fn integers_are_parsed_strictly() {
     for (text, expected) in [
         ("0", Some(0)),
         ("-1", Some(-1)),
@@ -27,7 +27,7 @@ fn integers_are_read_strictly() {
 }
 
 #[test]
-fn fractions_are_finite_and_without_words() {
+fn floats_must_be_finite_decimals() {
     for (text, expected) in [
         ("1.5", Some(1.5)),
         ("-3", Some(-3.0)),
@@ -45,7 +45,7 @@ fn fractions_are_finite_and_without_words() {
 }
 
 #[test]
-fn fractions_are_written_without_exponent() {
+fn floats_are_formatted_without_exponent() {
     for (number, expected) in
         [(10.6, "10.6"), (5000.0, "5000"), (-0.0, "0"), (1e20, "100000000000000000000")]
     {

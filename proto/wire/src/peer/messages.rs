@@ -1,7 +1,7 @@
-//! The bodies of peer frames, as protobuf messages written down by hand.
+//! The bodies of peer frames, defined as protobuf messages with `prost` attributes.
 //!
-//! A field's number is for ever; a new field gets a new number and a default that older releases meant.
-//! Replica and node ids are one thing here, as they are in the core.
+//! Field numbers are never changed or reused. A new field gets a new number, and its default value
+//! must mean what older releases do. As in `evenkeel-core`, a node id is also a replica id.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,433 +9,454 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::consensus::{Ballot, Configuration};
+pub use crate::compat::messages::*;
 
-/// Who speaks. A node closes a connection whose `cluster` is not its own.
+/// The handshake, which identifies the sender. A node closes the connection if `cluster` differs
+/// from its own.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Hello {
-    /// The cluster both must belong to.
+    /// Id of the sender's cluster.
     #[prost(uint64, tag = "1")]
     pub cluster: u64,
-    /// The speaker's id.
+    /// The sender's node id.
     #[prost(uint64, tag = "2")]
     pub node: u64,
-    /// The speaker's name, for logs.
+    /// The sender's node name, for log messages.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// The oldest version of messages the speaker reads.
+    /// The oldest protocol version that the sender can read.
     #[prost(uint32, tag = "4")]
     pub version_min: u32,
-    /// The newest.
+    /// The newest protocol version that the sender can read.
     #[prost(uint32, tag = "5")]
     pub version_max: u32,
-    /// The epoch of the speaker's placement map.
+    /// The epoch of the sender's placement map.
     #[prost(uint64, tag = "6")]
     pub map_epoch: u64,
-    /// The name of the node that it is for; empty for any.
+    /// Name of the intended receiver, or empty for any node.
     #[prost(string, tag = "7")]
     pub to: String,
-    /// Where peers reach the speaker, while the map has it elsewhere; else empty.
+    /// The sender's advertised peer address if it differs from the one in the placement map,
+    /// otherwise empty.
     #[prost(string, tag = "31")]
     pub peer_address: String,
-    /// For how long the speaker's process has run, in microseconds; 0 from earlier releases.
+    /// Uptime of the sender's process in microseconds. Older releases send 0.
     #[prost(uint64, tag = "32")]
     pub age_us: u64,
-    /// It has heard nothing of the receiver for a while: what that sends does not arrive.
+    /// True if the sender has received nothing from the receiver for some time, which means that
+    /// the receiver's messages are not arriving.
     #[prost(bool, tag = "33")]
     pub hears_nothing: bool,
-    /// What founders drew when they were born, in place of their identities, as far as the speaker knows: they tell one
-    /// founding of a cluster from another. Only in the first greeting of a connection.
+    /// The bootstrap tokens known to the sender: each initial member's name, with its random token
+    /// in the `replica` field. They distinguish separate bootstraps of the same cluster. Set only
+    /// in the first `Hello` on a connection.
     #[prost(message, repeated, tag = "34")]
-    pub birthmarks: Vec<MetLife>,
-    /// The number of the last record that is durable in the speaker's log; 0 from earlier releases.
+    pub birthmarks: Vec<KnownMember>,
+    /// Sequence number of the last durable record in the sender's on-disk log. Older releases send
+    /// 0.
     #[prost(uint64, tag = "35")]
     pub durable: u64,
 }
 
-/// Work for a group's leader: commands, or one of `versions_of`, `open_session`, `placement`, `transfer`,
-/// `describe`, `progress` and `backup_begin`; or for a replica that holds a snapshot: `backup_next`, `backup_end`; or
-/// for any replica: `value_of`.
+/// A request to another node. It contains `commands`, or exactly one of the following fields
+/// instead:
+///
+/// - For the group's leader: `versions_of`, `open_session`, `placement`, `transfer`, `describe`,
+///   `progress` or `backup_begin`.
+/// - For the replica that holds a snapshot: `backup_next` or `backup_end`.
+/// - For any replica: `value_of`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Forward {
-    /// Comes back in the reply.
+    /// Request id, echoed in the reply.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The keyspace's number.
+    /// Keyspace number.
     #[prost(uint32, tag = "2")]
     pub keyspace: u32,
     /// The epoch of the sender's placement map.
     #[prost(uint64, tag = "3")]
     pub map_epoch: u64,
-    /// The shard all keys belong to.
+    /// The shard that all keys belong to.
     #[prost(uint32, tag = "4")]
     pub shard: u32,
-    /// The sender's session with the shard; 0 for reads.
+    /// The sender's client session with the shard, or 0 for a read.
     #[prost(uint64, tag = "5")]
     pub session: u64,
-    /// Numbers a write within its session.
+    /// Sequence number of a write within its session.
     #[prost(uint64, tag = "6")]
     pub sequence: u64,
-    /// Every write below has its answer: its saved reply may be forgotten.
+    /// The sender has received the replies to all writes below this sequence number, so their
+    /// cached replies can be dropped.
     #[prost(uint64, tag = "7")]
     pub acknowledged_below: u64,
-    /// A transaction is called off if one of these keys has another version by now.
+    /// The transaction aborts if the version of any of these keys has changed.
     #[prost(message, repeated, tag = "8")]
     pub watches: Vec<Watch>,
-    /// What to do.
+    /// The commands to execute.
     #[prost(message, repeated, tag = "9")]
     pub commands: Vec<ForwardedCommand>,
-    /// All or none of `commands`; the reply is an array.
+    /// Execute `commands` atomically. The reply is an array.
     #[prost(bool, tag = "10")]
     pub transaction: bool,
-    /// Instead of commands: the reply is an array of these keys' versions.
+    /// Requests the versions of these keys. The reply is an array.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub versions_of: Vec<Bytes>,
-    /// Instead of commands: open a session with this nonce; the reply is its id.
+    /// Opens a session with this nonce. The reply is the session id.
     #[prost(uint64, optional, tag = "12")]
     pub open_session: Option<u64>,
-    /// Instead of commands, in group 0: decide this change of the placement map.
+    /// Proposes this change to the placement map. Valid for group 0 only.
     #[prost(bytes = "bytes", optional, tag = "13")]
     pub placement: Option<Bytes>,
-    /// Instead of commands: hand leadership over to this replica; 0 for whoever is best.
+    /// Transfers leadership to this replica. 0 lets the leader select the best candidate.
     #[prost(uint64, optional, tag = "14")]
     pub transfer: Option<u64>,
-    /// Instead of commands: say who votes, and how far everybody is.
+    /// Requests the group's voters and their replication progress.
     #[prost(bool, tag = "15")]
     pub describe: bool,
-    /// Instead of commands: take a snapshot of the shard, under this number, for a client to fetch.
+    /// Takes a snapshot of the shard with this id, for a backup client to fetch.
     #[prost(uint64, optional, tag = "20")]
     pub backup_begin: Option<u64>,
-    /// Instead of commands: the reply is a part of a snapshot, or null behind the last one.
+    /// Requests a part of a snapshot. The reply is null after the last part.
     #[prost(message, optional, tag = "21")]
     pub backup_next: Option<BackupPart>,
-    /// Instead of commands: give the snapshot of this number up.
+    /// Releases the snapshot with this id.
     #[prost(uint64, optional, tag = "22")]
     pub backup_end: Option<u64>,
-    /// Instead of commands, of any replica that has this key under this version: the reply is its value,
-    /// or null if it is damaged there.
+    /// Requests the value of a key at this version from a replica that has it. The reply is null if
+    /// that replica's copy is corrupt.
     #[prost(message, optional, tag = "23")]
     pub value_of: Option<Watch>,
-    /// Instead of commands: say how far a replica must be that answers reads itself.
+    /// ReadIndex request: asks for the log index that a replica must reach before it serves reads
+    /// locally.
     #[prost(bool, tag = "28")]
     pub progress: bool,
-    /// `commands` is `FLUSHDB`, and only of keys that were written up to this slot. (Older releases delete
-    /// all that they have.)
+    /// Restricts the `FLUSHDB` in `commands` to keys written at or before this log index. Older
+    /// releases ignore the field and delete all keys.
     #[prost(uint64, optional, tag = "29")]
     pub flush_upto: Option<u64>,
-    /// The command is a range of keys, in as many of these shards as the node leads that is asked: the reply is
-    /// an array of those, of where more may begin, and of what the command asks for.
+    /// Runs the `KEYRANGE` in `commands` on those of these shards that the receiver leads. The
+    /// reply is an array of the shards covered, the position at which more keys may follow, and the
+    /// command's result.
     #[prost(uint32, repeated, tag = "30")]
     pub range_of: Vec<u32>,
-    /// Somebody may have this write already, under the same number: its answer must be in the log, even if nothing is
-    /// written.
+    /// True if this write is a retry, so another node may already have it under the same sequence
+    /// number. Its reply must then be recorded in the replication log, even if the write changes
+    /// nothing.
     #[prost(bool, tag = "31")]
     pub is_copy: bool,
-    /// Behind the keys of `flush_upto`, all others from this cursor on. The reply is an array then: how many, and the next
-    /// cursor unless that was all. (Older releases leave those, and say how many.)
+    /// After the keys selected by `flush_upto`, also deletes all other keys from this scan cursor
+    /// on. The reply is then an array of the number deleted and, unless the scan is complete, the
+    /// next cursor. Older releases ignore the field and reply with the number only.
     #[prost(uint64, optional, tag = "32")]
     pub flush_from: Option<u64>,
 }
 
-/// A part of a snapshot for a backup.
+/// Identifies one part of a backup snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BackupPart {
-    /// Of the snapshot.
+    /// Snapshot id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// 0, 1, 2, ...
+    /// Index of the part, starting at 0.
     #[prost(uint64, tag = "2")]
     pub index: u64,
 }
 
-/// What a client expects a key's version to be.
+/// A key and its expected version.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Watch {
-    /// Which.
+    /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// 0: absent.
+    /// The expected version, or 0 if the key is expected not to exist.
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
 
-/// A command, as a client sent it.
+/// A command as the client sent it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ForwardedCommand {
-    /// The name first.
+    /// The arguments, starting with the command name.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub arguments: Vec<Bytes>,
 }
 
-/// What became of a `Forward`.
+/// The result of a `Forward`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ForwardReply {
-    /// Of the `Forward`.
+    /// Id of the `Forward`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Absent: a newer release has more to say. What became of the work is then unknown.
+    /// The outcome. `None` if a newer release sent an unknown variant, in which case the request
+    /// may or may not have been executed.
     #[prost(oneof = "ForwardOutcome", tags = "2, 3, 4, 5, 6, 7")]
     pub outcome: Option<ForwardOutcome>,
-    /// The write is not in the log, since it had nothing to write. If another copy of it is on its way, that one may
-    /// find other keys there, and have another answer.
+    /// True if the write changed nothing and was therefore not logged. If a retry of it is in
+    /// flight, the retry may see different data and get a different reply.
     #[prost(bool, tag = "8")]
     pub may_still_come: bool,
-    /// It had to wait before it was looked up: what came behind it may have been told of an older state.
+    /// True if the read was delayed before its lookup, so later reads of the same pipeline may have
+    /// observed an older state.
     #[prost(bool, tag = "9")]
     pub is_late: bool,
 }
 
-/// Only after `Reply` and `Failed` may the work have been done.
+/// The outcome of a `Forward`. The request may have been executed only in the cases `Reply` and
+/// `Failed`.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum ForwardOutcome {
-    /// Done; the reply in RESP3.
+    /// The request was executed. Holds the reply, encoded in RESP3.
     #[prost(bytes = "bytes", tag = "2")]
     Reply(Bytes),
-    /// Ask elsewhere.
+    /// The receiver is not the leader. Retry on another node.
     #[prost(message, tag = "3")]
     NotLeader(NotLeader),
-    /// Get a newer placement map first.
+    /// The sender's placement map is outdated. Fetch a newer one before retrying.
     #[prost(message, tag = "4")]
     StaleEpoch(StaleEpoch),
-    /// Try again after a pause.
+    /// Retry after a delay.
     #[prost(message, tag = "5")]
     Busy(Busy),
-    /// Open a session first. This write was not applied now; whether it was before is unknown.
+    /// The session is unknown, and the sender must open a new one. This attempt was not applied,
+    /// but an earlier attempt may have been.
     #[prost(message, tag = "6")]
     UnknownSession(UnknownSession),
-    /// It cannot be done, or nobody knows whether it was; why, for people.
+    /// The request failed, or its outcome is unknown. Holds a human-readable reason.
     #[prost(string, tag = "7")]
     Failed(String),
 }
 
-/// See `ForwardOutcome`.
+/// The payload of `ForwardOutcome::NotLeader`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct NotLeader {
-    /// Who leads, as far as is known.
+    /// The current leader, if the responder knows it.
     #[prost(uint64, optional, tag = "1")]
     pub leader: Option<u64>,
 }
 
-/// See `ForwardOutcome`.
+/// The payload of `ForwardOutcome::StaleEpoch`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StaleEpoch {
-    /// The epoch of the responder's map.
+    /// The epoch of the responder's placement map.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
 }
 
-/// See `ForwardOutcome`.
+/// The payload of `ForwardOutcome::Busy`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Busy {}
 
-/// See `ForwardOutcome`.
+/// The payload of `ForwardOutcome::UnknownSession`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct UnknownSession {}
 
-/// The state of a shard follows, in chunks of this `id`.
+/// Starts the transfer of a shard snapshot. Chunks with the same `id` follow.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotBegin {
-    /// Chosen by the sender; grows.
+    /// Transfer id. The sender assigns increasing values.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The epoch of the sender's placement map.
     #[prost(uint64, tag = "2")]
     pub map_epoch: u64,
-    /// Which shard.
+    /// Shard number.
     #[prost(uint32, tag = "3")]
     pub shard: u32,
-    /// The replica that sends.
+    /// The sending replica.
     #[prost(uint64, tag = "4")]
     pub from: u64,
-    /// The replica that shall install it.
+    /// The replica that is to install the snapshot.
     #[prost(uint64, tag = "5")]
     pub to: u64,
-    /// The last slot it contains.
+    /// The last log index included in the snapshot.
     #[prost(uint64, tag = "6")]
     pub slot: u64,
-    /// The voters as of `slot`.
+    /// The voters as of that log index.
     #[prost(message, optional, tag = "7")]
     pub configuration: Option<Configuration>,
-    /// What is not keys: sessions, the shard's time. What is too large for this frame is in the chunks.
+    /// Replicated state other than keys: client sessions and the shard's clock. Bytes that do not
+    /// fit in this frame follow in the chunks.
     #[prost(bytes = "bytes", tag = "8")]
     pub state: Bytes,
 }
 
-/// Some keys of a shard.
+/// One chunk of a shard snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotChunk {
-    /// Of the `SnapshotBegin`.
+    /// The transfer id from `SnapshotBegin`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// 0, 1, 2, ...
+    /// Index of the chunk, starting at 0.
     #[prost(uint64, tag = "2")]
     pub index: u64,
-    /// The keys.
+    /// The keys in this chunk.
     #[prost(message, repeated, tag = "3")]
     pub items: Vec<SnapshotItem>,
-    /// More of what is not keys: to be put behind what came before.
+    /// Continuation of `SnapshotBegin::state`, appended to the bytes received so far.
     #[prost(bytes = "bytes", tag = "4")]
     pub state: Bytes,
 }
 
-/// One key of a shard.
+/// One key in a shard snapshot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SnapshotItem {
-    /// Which.
+    /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// What.
+    /// The value.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
-    /// The slot that wrote it.
+    /// The key's version, which is the log index of the entry that wrote it.
     #[prost(uint64, tag = "3")]
     pub version: u64,
-    /// Unix milliseconds, 0 for never.
+    /// Expiry time in Unix milliseconds, or 0 for no expiry.
     #[prost(uint64, tag = "4")]
     pub expires_at_ms: u64,
 }
 
-/// That was all of it.
+/// Ends a snapshot transfer.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct SnapshotEnd {
-    /// Of the `SnapshotBegin`.
+    /// The transfer id from `SnapshotBegin`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// How many chunks there were.
+    /// Total number of chunks sent.
     #[prost(uint64, tag = "2")]
     pub chunk_count: u64,
 }
 
-/// How far the receiver is.
+/// Reports the receiver's progress in a snapshot transfer.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotAck {
-    /// Of the `SnapshotBegin`.
+    /// The transfer id from `SnapshotBegin`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Chunks below this are taken: the sender may send some more.
+    /// Number of chunks that the receiver has accepted. The sender uses it for flow control.
     #[prost(uint64, tag = "2")]
     pub chunks_taken: u64,
-    /// It is installed and durable.
+    /// True once the snapshot is installed and durable.
     #[prost(bool, tag = "3")]
     pub installed: bool,
-    /// Not empty: it was refused, and why.
+    /// The reason for rejecting the snapshot, or empty if it was not rejected.
     #[prost(string, tag = "4")]
     pub refused: String,
-    /// Which shard.
+    /// Shard number.
     #[prost(uint32, tag = "5")]
     pub shard: u32,
 }
 
-/// "Which placement map do you have?"
+/// Requests the receiver's placement map.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct MapRequest {
-    /// The epoch of the asker's own.
+    /// The epoch of the sender's placement map.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
 }
 
-/// This one.
+/// The reply to a `MapRequest`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct MapReply {
-    /// Its epoch.
+    /// The epoch of the responder's placement map.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
-    /// The map; empty if it is not newer than the asker's.
+    /// The encoded map, or empty if it is not newer than the requester's.
     #[prost(bytes = "bytes", tag = "2")]
     pub placement: Bytes,
 }
 
-/// "I would like to belong to this cluster."
+/// A request to join the cluster.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Join {
-    /// Comes back in the reply.
+    /// Request id, echoed in the reply.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The candidate's id.
+    /// Id of the joining node.
     #[prost(uint64, tag = "2")]
     pub node: u64,
-    /// Its name.
+    /// Name of the joining node.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Where peers reach it, `host:port`.
+    /// Its peer address, as `host:port`.
     #[prost(string, tag = "4")]
     pub peer_address: String,
-    /// Where clients reach it, `host:port`.
+    /// Its client address, as `host:port`.
     #[prost(string, tag = "5")]
     pub client_address: String,
 }
 
-/// Yes or no.
+/// The reply to a `Join`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct JoinReply {
-    /// Of the `Join`.
+    /// Id of the `Join`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The epoch of `placement`.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// The map with the new node in it.
+    /// The encoded placement map, including the new node.
     #[prost(bytes = "bytes", tag = "3")]
     pub placement: Bytes,
-    /// Not empty: it was refused, and why.
+    /// The reason for rejecting the request, or empty if it was not rejected.
     #[prost(string, tag = "4")]
     pub refused: String,
-    /// Ask this node instead.
+    /// The node to which the request should be sent instead.
     #[prost(uint64, optional, tag = "5")]
     pub leader: Option<u64>,
-    /// The lives that the answering node has met: what it knows must not end with its disk.
+    /// The member incarnations known to the responder. They are passed on so that this record
+    /// survives the loss of the responder's disk.
     #[prost(message, repeated, tag = "6")]
-    pub met: Vec<MetLife>,
+    pub met: Vec<KnownMember>,
 }
 
-/// A life of a member that somebody has met.
+/// An incarnation of a member that some node has seen and recorded.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct MetLife {
-    /// Its name.
+pub struct KnownMember {
+    /// The member's node name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its identity.
+    /// The replica id of the incarnation.
     #[prost(uint64, tag = "2")]
     pub replica: u64,
 }
 
-/// "How are you?"
+/// Requests the status of the receiver's replicas.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StatusRequest {
-    /// Comes back in the reply.
+    /// Request id, echoed in the reply.
     #[prost(uint64, tag = "1")]
     pub id: u64,
 }
 
-/// Like this.
+/// The reply to a `StatusRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StatusReply {
-    /// Of the `StatusRequest`.
+    /// Id of the `StatusRequest`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Who answers.
+    /// The responder's node id.
     #[prost(uint64, tag = "2")]
     pub node: u64,
-    /// The epoch of its placement map.
+    /// The epoch of the responder's placement map.
     #[prost(uint64, tag = "3")]
     pub map_epoch: u64,
-    /// Its shards.
+    /// The status of each of the responder's replicas.
     #[prost(message, repeated, tag = "4")]
     pub shards: Vec<ShardStatus>,
 }
 
-/// One replica, as it sees itself.
+/// The status of a replica, as reported by that replica.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ShardStatus {
-    /// Which shard.
+    /// Shard number.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// Who leads, as far as it knows.
+    /// The current leader, if the replica knows it.
     #[prost(uint64, optional, tag = "2")]
     pub leader: Option<u64>,
-    /// The highest slot known chosen.
+    /// The commit index.
     #[prost(uint64, tag = "3")]
     pub commit: u64,
-    /// The highest slot applied.
+    /// The applied index.
     #[prost(uint64, tag = "4")]
     pub applied: u64,
     /// The highest ballot promised.

@@ -17,7 +17,7 @@ fn framed(message: &Message) -> BytesMut {
 }
 
 #[test]
-fn every_message_survives_the_way_in_pieces_and_back_to_back() {
+fn all_messages_round_trip_when_received_byte_by_byte() {
     let samples = samples();
     let mut sent = BytesMut::new();
     for message in &samples {
@@ -27,7 +27,7 @@ fn every_message_survives_the_way_in_pieces_and_back_to_back() {
     let mut read = Vec::new();
     for byte in sent {
         arrived.put_u8(byte);
-        if let Some(message) = decode(&mut arrived).expect("ours") {
+        if let Some(message) = decode(&mut arrived).expect("a valid frame") {
             read.push(message);
         }
     }
@@ -36,7 +36,7 @@ fn every_message_survives_the_way_in_pieces_and_back_to_back() {
 }
 
 #[test]
-fn no_flipped_bit_goes_unnoticed() {
+fn every_bit_flip_is_detected() {
     for message in samples() {
         let good = framed(&message);
         for bit in 0..8 * good.len() {
@@ -49,7 +49,7 @@ fn no_flipped_bit_goes_unnoticed() {
 }
 
 #[test]
-fn every_refusal_says_why() {
+fn decode_errors_state_the_cause() {
     fn check(change: impl FnOnce(&mut [u8]), expected: &str) {
         let mut bytes = framed(&Message::StatusRequest(StatusRequest { id: 1 }));
         change(&mut bytes);
@@ -77,11 +77,11 @@ fn every_refusal_says_why() {
         "the frame's body, of kind 13, is malformed",
     );
     let mut short = BytesMut::from(&b"GE"[..]);
-    assert!(decode(&mut short).is_err(), "two bytes are enough to know a stranger");
+    assert!(decode(&mut short).is_err(), "two bytes suffice to detect another protocol");
 }
 
 #[test]
-fn a_message_too_large_for_a_frame_is_refused_whole() {
+fn oversized_message_is_rejected_without_output() {
     let fits = |size: usize| {
         let mut bytes = BytesMut::from(&b"before"[..]);
         let placement = Bytes::from(vec![7; size]);
@@ -91,7 +91,7 @@ fn a_message_too_large_for_a_frame_is_refused_whole() {
         }
         result.is_ok()
     };
-    assert!(fits(FRAME_BODY_SIZE_MAX - 5), "five bytes say which field, and how long");
+    assert!(fits(FRAME_BODY_SIZE_MAX - 5), "the field tag and length take five bytes");
     assert!(!fits(FRAME_BODY_SIZE_MAX - 4));
 }
 
@@ -100,16 +100,18 @@ fn byte_fields_are_views_of_the_frame() {
     let placement = Bytes::from(vec![7; 1000]);
     let mut bytes = framed(&Message::MapReply(MapReply { epoch: 1, placement }));
     let memory = bytes.as_ptr_range();
-    let Ok(Some(Message::MapReply(reply))) = decode(&mut bytes) else { panic!("it is a map") };
+    let Ok(Some(Message::MapReply(reply))) = decode(&mut bytes) else {
+        panic!("expected a MapReply")
+    };
     assert!(memory.contains(&reply.placement.as_ptr()));
 }
 
 proptest! {
     #[test]
-    fn hostile_bytes_do_no_harm(kind in 0u8..20, body in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_do_not_panic(kind in 0u8..20, body in proptest::collection::vec(any::<u8>(), 0..300)) {
         let mut bytes = BytesMut::from(&body[..]);
         let _ = decode(&mut bytes);
-        // And behind honest checksums.
+        // Repeat with the same bytes in a frame that has valid checksums.
         let mut frame = framed(&Message::MapReply(MapReply::default()));
         frame[3] = kind;
         frame[4..8].copy_from_slice(&(body.len() as u32).to_le_bytes());
@@ -120,7 +122,7 @@ proptest! {
         frame.extend_from_slice(&body);
         match decode(&mut frame) {
             Ok(Some(_)) => prop_assert!(frame.is_empty()),
-            Ok(None) => prop_assert!(false, "it was all there"),
+            Ok(None) => prop_assert!(false, "the frame is complete"),
             Err(PeerError::Body { .. } | PeerError::Kind { .. }) => (),
             Err(error) => prop_assert!(false, "{}", error),
         }

@@ -1,7 +1,7 @@
-//! Bytes to replies, of either protocol, from a peer that may say anything.
+//! Decodes RESP2 and RESP3 replies from untrusted input.
 //!
-//! A large array may come in thousands of pieces. `Scanner` finds its end without starting over at each
-//! piece, and without an allocation; `decode` then reads it once.
+//! A large array can arrive in thousands of reads. `Scanner` finds the end of a reply incrementally
+//! and without allocating. `decode` then builds the value once.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -13,16 +13,16 @@ use super::Reply;
 use crate::limits;
 use crate::number::{parse_float, parse_integer};
 
-/// What a reply may cost us.
+/// Limits on the size of a decoded reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Arrays within arrays.
+    /// Maximum nesting depth.
     pub depth_max: usize,
-    /// Values at all depths together.
+    /// Maximum number of values, counted over all nesting levels.
     pub value_count_max: usize,
-    /// Bytes of one string.
+    /// Maximum size of a bulk string, in bytes.
     pub bulk_size_max: usize,
-    /// Bytes of a line: errors, simple strings, lengths.
+    /// Maximum size of a line (an error, a simple string or a length), in bytes.
     pub line_size_max: usize,
 }
 
@@ -37,28 +37,29 @@ impl Default for Limits {
     }
 }
 
-/// The bytes are not a reply, and no later byte will make them one: close the connection.
+/// The input is not a valid reply, and more input cannot fix that. The caller should close the
+/// connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplyError {
-    /// No reply starts like this.
+    /// A value starts with this byte, which is not a RESP type marker.
     #[error("a reply cannot start with {}", core::ascii::escape_default(*.0))]
     Mark(u8),
-    /// A length, a number or a boolean that is none.
+    /// The named element, such as a length, a number or a boolean, is malformed.
     #[error("the reply's {0} is malformed")]
     Malformed(&'static str),
-    /// More than we are ready to hold.
+    /// The reply exceeds one of the `Limits`.
     #[error("the reply's {what} exceeds {max}")]
     Limit {
-        /// What is too large.
+        /// The quantity that is too large.
         what: &'static str,
-        /// What is allowed.
+        /// The limit.
         max: usize,
     },
 }
 
-/// Reads the reply at the start of `bytes`; `None` if it is not all there yet. Also says how many bytes
-/// it took. Attributes (`|`) are read and dropped.
+/// Decodes the reply at the start of `bytes` and returns it with its encoded size. Returns `None`
+/// if the reply is incomplete. Attributes (`|`) are parsed and discarded.
 ///
 /// # Errors
 ///
@@ -72,25 +73,25 @@ pub fn decode(bytes: &[u8], limits: &Limits) -> Result<Option<(Reply, usize)>, R
     Ok(Some((reply, size)))
 }
 
-/// Where a reply ends, found in one pass however many pieces it comes in.
+/// Finds the end of a reply in a single pass, however the input is split into reads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Scanner {
-    /// Behind the last whole value.
+    /// Offset just past the last complete value.
     pub(super) position: usize,
-    /// Behind the last byte that was searched for a line break.
+    /// Offset up to which the input has been searched for a line break.
     searched: usize,
-    /// Values begun and not yet seen; the first call makes it 1.
+    /// Number of values that are announced but not yet scanned. The first call sets it to 1.
     pending: usize,
     value_count: usize,
 }
 
 impl Scanner {
-    /// Looks on where the last call stopped. `bytes` are those of the last call, and more behind.
-    /// Returns the size of the reply once all of it is there; the scanner is then as new.
+    /// Resumes scanning where the previous call stopped. `bytes` must start with the bytes passed
+    /// to that call. Once the reply is complete, returns its size and resets the scanner.
     ///
     /// # Errors
     ///
-    /// See `ReplyError`. Depth is checked by `decode` only.
+    /// See `ReplyError`. Only `decode` checks the nesting depth.
     pub fn scan(&mut self, bytes: &[u8], limits: &Limits) -> Result<Option<usize>, ReplyError> {
         if self.value_count == 0 {
             *self = Scanner { position: 0, searched: 0, pending: 1, value_count: 1 };
@@ -100,7 +101,7 @@ impl Scanner {
             let children = step.children;
             self.value_count = self.value_count.saturating_add(children);
             if limits.value_count_max < self.value_count {
-                return Err(too_many(limits));
+                return Err(value_count_error(limits));
             }
             self.pending = self.pending - 1 + children;
             self.position = step.end;
@@ -112,18 +113,18 @@ impl Scanner {
     }
 
     fn value(&mut self, bytes: &[u8], limits: &Limits) -> Result<Option<Step>, ReplyError> {
-        let Some(&mark) = bytes.get(self.position) else { return Ok(None) };
-        check_mark(mark)?;
+        let Some(&marker) = bytes.get(self.position) else { return Ok(None) };
+        check_marker(marker)?;
         let searched = self.searched.max(self.position + 1);
         let Some(line_end) = line_end(bytes, searched) else {
-            // The last byte may be the first half of a line break.
+            // The last byte may be the `\r` of a `\r\n`.
             self.searched = bytes.len().saturating_sub(1).max(searched);
             return check_line(bytes.len() - self.position, limits).map(|()| None);
         };
         check_line(line_end - self.position, limits)?;
         let line = &bytes[self.position + 1..line_end];
         let end = line_end + 2;
-        match mark {
+        match marker {
             b'$' | b'=' | b'!' => match length(line, "bulk length", limits.bulk_size_max)? {
                 Some(size) if bytes.len() < end + size + 2 => Ok(None),
                 Some(size) => Ok(Some(Step { end: end + size + 2, children: 0 })),
@@ -131,8 +132,8 @@ impl Scanner {
             },
             b'*' | b'~' | b'>' | b'%' | b'|' => {
                 let count = length(line, "array length", limits.value_count_max)?.unwrap_or(0);
-                // An attribute stands before the value it is about: one more value follows.
-                let children = match mark {
+                // An attribute precedes the value that it describes, so one more value follows.
+                let children = match marker {
                     b'%' => 2 * count,
                     b'|' => 2 * count + 1,
                     _ => count,
@@ -149,7 +150,7 @@ struct Step {
     children: usize,
 }
 
-/// Reads a reply that the scanner has seen the end of.
+/// Decodes a reply that `Scanner` has found to be complete.
 struct Reader<'a> {
     bytes: &'a [u8],
     position: usize,
@@ -162,9 +163,9 @@ impl<'a> Reader<'a> {
             return Err(ReplyError::Limit { what: "depth", max: self.limits.depth_max });
         }
         loop {
-            let (mark, line) = self.line()?;
-            if mark != b'|' {
-                return self.rest_of(mark, line, depth);
+            let (marker, line) = self.line()?;
+            if marker != b'|' {
+                return self.value_body(marker, line, depth);
             }
             let count = self.count(line)?.unwrap_or(0);
             for _ in 0..2 * count {
@@ -173,8 +174,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn rest_of(&mut self, mark: u8, line: &[u8], depth: usize) -> Result<Reply, ReplyError> {
-        Ok(match mark {
+    fn value_body(&mut self, marker: u8, line: &[u8], depth: usize) -> Result<Reply, ReplyError> {
+        Ok(match marker {
             b'+' => Reply::Simple(simple(line)),
             b'-' => Reply::Error(text(line)),
             b':' => Reply::Integer(parse_integer(line).ok_or(ReplyError::Malformed("integer"))?),
@@ -206,12 +207,12 @@ impl<'a> Reader<'a> {
                 Some(count) => Reply::Map(self.pairs(count, depth)?),
                 None => Reply::Null,
             },
-            mark => return Err(ReplyError::Mark(mark)),
+            marker => return Err(ReplyError::Mark(marker)),
         })
     }
 
     fn values(&mut self, count: usize, depth: usize) -> Result<Vec<Reply>, ReplyError> {
-        // The scanner has seen every one of them: the capacity is backed by bytes received.
+        // The scanner has seen all `count` values, so the allocation is bounded by the input size.
         let mut values = Vec::with_capacity(count);
         for _ in 0..count {
             values.push(self.value(depth + 1)?);
@@ -258,15 +259,15 @@ impl<'a> Reader<'a> {
     fn line(&mut self) -> Result<(u8, &'a [u8]), ReplyError> {
         let bytes = self.bytes;
         let start = self.position;
-        // The scanner has been here; the errors are for whoever calls without one.
-        let &mark = bytes.get(start).ok_or(ReplyError::Malformed("line"))?;
+        // These errors cannot occur for input that the scanner has accepted.
+        let &marker = bytes.get(start).ok_or(ReplyError::Malformed("line"))?;
         let end = line_end(bytes, start + 1).ok_or(ReplyError::Malformed("line"))?;
         self.position = end + 2;
-        Ok((mark, &bytes[start + 1..end]))
+        Ok((marker, &bytes[start + 1..end]))
     }
 }
 
-/// Where the `\r\n` at or behind `from` starts.
+/// Returns the offset of the first `\r\n` at or after `from`.
 fn line_end(bytes: &[u8], from: usize) -> Option<usize> {
     let mut from = from;
     loop {
@@ -279,8 +280,8 @@ fn line_end(bytes: &[u8], from: usize) -> Option<usize> {
     }
 }
 
-fn check_mark(mark: u8) -> Result<(), ReplyError> {
-    if b"+-:$*_#,(=!%~>|".contains(&mark) { Ok(()) } else { Err(ReplyError::Mark(mark)) }
+fn check_marker(marker: u8) -> Result<(), ReplyError> {
+    if b"+-:$*_#,(=!%~>|".contains(&marker) { Ok(()) } else { Err(ReplyError::Mark(marker)) }
 }
 
 fn check_line(size: usize, limits: &Limits) -> Result<(), ReplyError> {
@@ -288,11 +289,11 @@ fn check_line(size: usize, limits: &Limits) -> Result<(), ReplyError> {
     if size <= max { Ok(()) } else { Err(ReplyError::Limit { what: "line size", max }) }
 }
 
-fn too_many(limits: &Limits) -> ReplyError {
+fn value_count_error(limits: &Limits) -> ReplyError {
     ReplyError::Limit { what: "value count", max: limits.value_count_max }
 }
 
-/// A length of at most `max`; `None` for the null that RESP2 writes as -1.
+/// Parses a length of at most `max`. Returns `None` for -1, which is RESP2's null.
 fn length(line: &[u8], what: &'static str, max: usize) -> Result<Option<usize>, ReplyError> {
     match parse_integer(line) {
         Some(-1) => Ok(None),

@@ -1,5 +1,5 @@
-//! Replies to bytes. The `write_*` functions are for replies that are not worth a `Reply`; none of them
-//! goes through the formatting machinery, except for fractions.
+//! Encodes replies. The `write_*` functions encode a value directly, without building a `Reply`.
+//! Except for doubles, they avoid the cost of `core::fmt`.
 
 use alloc::string::String;
 use core::fmt::Write;
@@ -8,11 +8,11 @@ use bytes::BufMut;
 
 use super::{Protocol, Reply};
 
-/// Digits of `u64::MAX`, and a sign.
+/// Number of digits in `u64::MAX`, plus one byte for a sign.
 const DECIMAL_SIZE_MAX: usize = 21;
 
 impl Reply {
-    /// Appends this reply as `protocol` says it.
+    /// Appends this reply to `target`, encoded for `protocol`.
     pub fn encode<B: BufMut>(&self, protocol: Protocol, target: &mut B) {
         match self {
             Reply::Simple(text) => write_simple(text, target),
@@ -58,7 +58,7 @@ impl Reply {
     }
 }
 
-/// A bulk string: `$3\r\nfoo\r\n`.
+/// Appends a bulk string, such as `$3\r\nfoo\r\n`.
 #[inline]
 pub fn write_bulk<B: BufMut>(bytes: &[u8], target: &mut B) {
     write_number(b'$', bytes.len() as u64, target);
@@ -66,7 +66,7 @@ pub fn write_bulk<B: BufMut>(bytes: &[u8], target: &mut B) {
     target.put_slice(b"\r\n");
 }
 
-/// An integer: `:-12\r\n`.
+/// Appends an integer, such as `:-12\r\n`.
 #[inline]
 pub fn write_integer<B: BufMut>(number: i64, target: &mut B) {
     if 0 <= number {
@@ -77,18 +77,20 @@ pub fn write_integer<B: BufMut>(number: i64, target: &mut B) {
     }
 }
 
-/// A simple string: `+OK\r\n`. Line breaks become spaces: they would end the reply early.
+/// Appends a simple string, such as `+OK\r\n`. Line breaks would terminate the reply early, so they
+/// are replaced with spaces.
 #[inline]
 pub fn write_simple<B: BufMut>(text: &str, target: &mut B) {
     write_line(b'+', text, target);
 }
 
-/// An error: `-ERR why\r\n`. `text` starts with its code; line breaks become spaces.
+/// Appends an error, such as `-ERR reason\r\n`. `text` must start with the error code. Line breaks
+/// are replaced with spaces.
 pub fn write_error<B: BufMut>(text: &str, target: &mut B) {
     write_line(b'-', text, target);
 }
 
-/// Nothing, where bytes could have been.
+/// Appends a null bulk string.
 #[inline]
 pub fn write_null<B: BufMut>(protocol: Protocol, target: &mut B) {
     match protocol {
@@ -104,13 +106,13 @@ fn write_null_array<B: BufMut>(protocol: Protocol, target: &mut B) {
     }
 }
 
-/// The start of an array; `count` replies must follow.
+/// Appends an array header. The caller must append `count` values.
 #[inline]
 pub fn write_array_header<B: BufMut>(count: usize, target: &mut B) {
     write_number(b'*', count as u64, target);
 }
 
-/// The start of a map; `count` keys, each with its value, must follow.
+/// Appends a map header. The caller must append `count` key-value pairs.
 pub fn write_map_header<B: BufMut>(protocol: Protocol, count: usize, target: &mut B) {
     match protocol {
         Protocol::Resp2 => write_number(b'*', 2 * count as u64, target),
@@ -118,7 +120,7 @@ pub fn write_map_header<B: BufMut>(protocol: Protocol, count: usize, target: &mu
     }
 }
 
-/// The start of a message that answers nothing; `count` replies must follow.
+/// Appends the header of a push message. The caller must append `count` values.
 pub fn write_push_header<B: BufMut>(protocol: Protocol, count: usize, target: &mut B) {
     match protocol {
         Protocol::Resp2 => write_number(b'*', count as u64, target),
@@ -126,7 +128,7 @@ pub fn write_push_header<B: BufMut>(protocol: Protocol, count: usize, target: &m
     }
 }
 
-/// A fraction, in the fewest digits that read back as the same number.
+/// Appends a double, using the fewest digits that round-trip.
 pub fn write_double<B: BufMut>(number: f64, protocol: Protocol, target: &mut B) {
     let text = double_text(number);
     match protocol {
@@ -159,13 +161,13 @@ fn write_boolean<B: BufMut>(value: bool, protocol: Protocol, target: &mut B) {
     }
 }
 
-fn write_header<B: BufMut>(mark: u8, values: &[Reply], target: &mut B) {
-    write_number(mark, values.len() as u64, target);
+fn write_header<B: BufMut>(marker: u8, values: &[Reply], target: &mut B) {
+    write_number(marker, values.len() as u64, target);
 }
 
-/// `mark`, `number` in decimal, and a line break, in one piece.
+/// Appends `marker`, `number` in decimal and a line break, with a single write.
 #[inline]
-pub(crate) fn write_number<B: BufMut>(mark: u8, mut number: u64, target: &mut B) {
+pub(crate) fn write_number<B: BufMut>(marker: u8, mut number: u64, target: &mut B) {
     let mut line = [0; DECIMAL_SIZE_MAX + 2];
     let end = line.len();
     line[end - 2] = b'\r';
@@ -180,13 +182,13 @@ pub(crate) fn write_number<B: BufMut>(mark: u8, mut number: u64, target: &mut B)
         }
     }
     start -= 1;
-    line[start] = mark;
+    line[start] = marker;
     target.put_slice(&line[start..]);
 }
 
 #[inline]
-fn write_line<B: BufMut>(mark: u8, text: &str, target: &mut B) {
-    target.put_u8(mark);
+fn write_line<B: BufMut>(marker: u8, text: &str, target: &mut B) {
+    target.put_u8(marker);
     if text.bytes().any(|byte| byte == b'\r' || byte == b'\n') {
         for byte in text.bytes() {
             target.put_u8(if byte == b'\r' || byte == b'\n' { b' ' } else { byte });

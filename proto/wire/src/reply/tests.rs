@@ -21,7 +21,7 @@ fn check(reply: &Reply, resp2: &str, resp3: &str) {
 }
 
 #[test]
-fn each_type_is_said_in_both_protocols() {
+fn every_type_encodes_in_both_protocols() {
     let (one, a) = (Reply::Integer(1), Reply::text("a"));
     let map = Reply::Map(vec![(a.clone(), one.clone())]);
     check(&Reply::OK, "+OK\\r\\n", "+OK\\r\\n");
@@ -48,17 +48,17 @@ fn each_type_is_said_in_both_protocols() {
 }
 
 #[test]
-fn bytes_are_read_refused_or_waited_for() {
+fn decodes_valid_incomplete_and_invalid_input() {
     fn read(bytes: &str) -> Result<Option<(Reply, usize)>, ReplyError> {
         let limits =
             Limits { depth_max: 2, value_count_max: 9, bulk_size_max: 9, line_size_max: 40 };
         decode(bytes.as_bytes(), &limits)
     }
     let read_whole = |bytes: &str| read(bytes).map(|found| found.map(|(reply, _)| reply));
-    let refused = |bytes: &str, expected: &str| {
+    let assert_error = |bytes: &str, expected: &str| {
         assert_eq!(read(bytes).expect_err(bytes).to_string(), expected, "{bytes:?}");
     };
-    // Waited for: every prefix of something good.
+    // Every proper prefix of a valid reply is incomplete.
     let good = "*3\r\n$3\r\nabc\r\n|1\r\n+a\r\n:1\r\n#t\r\n%1\r\n_\r\n,1.5\r\n";
     for end in 0..good.len() {
         assert_eq!(read(&good[..end]), Ok(None), "{:?}", &good[..end]);
@@ -69,34 +69,34 @@ fn bytes_are_read_refused_or_waited_for() {
         Reply::Map(vec![(Reply::Null, Reply::Double(1.5))]),
     ]);
     assert_eq!(read(good), Ok(Some((expected, good.len()))));
-    // Only what belongs to the first reply is taken.
+    // Only the first reply is consumed.
     assert_eq!(read(":1\r\n:2\r\n"), Ok(Some((Reply::Integer(1), 4))));
     assert_eq!(read_whole("$-1\r\n"), Ok(Some(Reply::Null)));
     assert_eq!(read_whole("*-1\r\n"), Ok(Some(Reply::NullArray)));
     assert_eq!(read_whole("!5\r\nERR a\r\n"), Ok(Some(Reply::error("ERR a"))));
     assert_eq!(read_whole("(-12\r\n"), Ok(Some(Reply::BigNumber("-12".into()))));
     assert_eq!(read_whole("+a\rb\r\n"), Ok(Some(Reply::Simple("a\rb".into()))));
-    // Refused.
-    refused("hello\r\n", "a reply cannot start with h");
-    refused("\0", "a reply cannot start with \\x00");
-    refused("$10\r\n", "the reply's bulk length exceeds 9");
-    refused("$x\r\n", "the reply's bulk length is malformed");
-    refused("$-2\r\n", "the reply's bulk length is malformed");
-    refused("$1\r\nabc", "the reply's bulk string is malformed");
-    refused("*10\r\n", "the reply's array length exceeds 9");
-    refused("*5\r\n*4\r\n", "the reply's value count exceeds 9");
-    refused("*1\r\n*1\r\n*1\r\n:1\r\n", "the reply's depth exceeds 2");
-    refused(":1x\r\n", "the reply's integer is malformed");
-    refused("#x\r\n", "the reply's boolean is malformed");
-    refused(",x\r\n", "the reply's double is malformed");
-    refused("(1.5\r\n", "the reply's big number is malformed");
-    refused("=3\r\ntxt\r\n", "the reply's verbatim string is malformed");
-    refused(&"+".repeat(41), "the reply's line size exceeds 40");
+    // Invalid input.
+    assert_error("hello\r\n", "a reply cannot start with h");
+    assert_error("\0", "a reply cannot start with \\x00");
+    assert_error("$10\r\n", "the reply's bulk length exceeds 9");
+    assert_error("$x\r\n", "the reply's bulk length is malformed");
+    assert_error("$-2\r\n", "the reply's bulk length is malformed");
+    assert_error("$1\r\nabc", "the reply's bulk string is malformed");
+    assert_error("*10\r\n", "the reply's array length exceeds 9");
+    assert_error("*5\r\n*4\r\n", "the reply's value count exceeds 9");
+    assert_error("*1\r\n*1\r\n*1\r\n:1\r\n", "the reply's depth exceeds 2");
+    assert_error(":1x\r\n", "the reply's integer is malformed");
+    assert_error("#x\r\n", "the reply's boolean is malformed");
+    assert_error(",x\r\n", "the reply's double is malformed");
+    assert_error("(1.5\r\n", "the reply's big number is malformed");
+    assert_error("=3\r\ntxt\r\n", "the reply's verbatim string is malformed");
+    assert_error(&"+".repeat(41), "the reply's line size exceeds 40");
 }
 
-/// Cost is counted in bytes looked at, not in time: the scanner may not start over.
+/// Checks the scanner's position instead of the elapsed time: it must never restart.
 #[test]
-fn a_large_reply_in_small_pieces_is_scanned_once() {
+fn fragmented_reply_is_scanned_once() {
     let reply = Reply::Array(vec![Reply::text("0123456789"); 20_000]);
     let bytes = encoded(&reply, Protocol::Resp2);
     let limits = Limits::default();
@@ -104,7 +104,10 @@ fn a_large_reply_in_small_pieces_is_scanned_once() {
     for end in (0..bytes.len()).step_by(7) {
         let before = scanner.position;
         assert_eq!(scanner.scan(&bytes[..end], &limits), Ok(None));
-        assert!(before <= scanner.position && end < scanner.position + 24, "it keeps up");
+        assert!(
+            before <= scanner.position && end < scanner.position + 24,
+            "the scanner follows the input"
+        );
     }
     assert_eq!(scanner.scan(&bytes, &limits), Ok(Some(bytes.len())));
 }
@@ -135,24 +138,24 @@ fn any_reply() -> impl Strategy<Value = Reply> {
 
 proptest! {
     #[test]
-    fn what_is_said_in_resp3_is_read_back(reply in any_reply(), cut in any::<prop::sample::Index>()) {
+    fn resp3_round_trips(reply in any_reply(), split in any::<prop::sample::Index>()) {
         let bytes = encoded(&reply, Protocol::Resp3);
         let limits = Limits::default();
-        prop_assert_eq!(decode(&bytes[..cut.index(bytes.len())], &limits), Ok(None));
+        prop_assert_eq!(decode(&bytes[..split.index(bytes.len())], &limits), Ok(None));
         prop_assert_eq!(decode(&bytes, &limits), Ok(Some((reply, bytes.len()))));
     }
 
     #[test]
-    fn what_is_said_in_resp2_can_be_read(reply in any_reply()) {
+    fn resp2_reencodes_to_the_same_bytes(reply in any_reply()) {
         let bytes = encoded(&reply, Protocol::Resp2);
-        let (read, size) = decode(&bytes, &Limits::default()).expect("ours").expect("whole");
+        let (read, size) = decode(&bytes, &Limits::default()).expect("valid").expect("complete");
         prop_assert_eq!(size, bytes.len());
-        // And means the same when said again.
+        // Re-encoding gives the same bytes.
         prop_assert_eq!(encoded(&read, Protocol::Resp2), bytes);
     }
 
     #[test]
-    fn hostile_bytes_do_no_harm(
+    fn arbitrary_bytes_do_not_panic(
         bytes in proptest::collection::vec(
             prop_oneof![
                 4 => prop::sample::select(b"+-:$*_#,(=!%~>|0123456789\r\n".to_vec()),
@@ -168,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_reply_does_no_harm(reply in any_reply(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn corrupt_reply_does_not_panic(reply in any_reply(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
         let mut bytes = encoded(&reply, Protocol::Resp3);
         let at = at.index(bytes.len());
         bytes[at] = byte;
@@ -178,11 +181,11 @@ proptest! {
     }
 }
 
-/// Not a measurement, a fence: prints what a reply costs, for whoever runs it with `--ignored`.
+/// Microbenchmark that prints the time to encode a reply. Run it with `--ignored`.
 #[test]
-#[ignore = "prints a time; run by hand"]
-#[expect(clippy::disallowed_methods, reason = "this test is about real time")]
-fn cost_of_a_bulk_reply() {
+#[ignore = "microbenchmark; run manually"]
+#[expect(clippy::disallowed_methods, reason = "this test measures real time")]
+fn bench_bulk_reply() {
     let mut bytes = Vec::with_capacity(1 << 20);
     let started = std::time::Instant::now();
     for round in 0..1_000_000u32 {
@@ -191,5 +194,5 @@ fn cost_of_a_bulk_reply() {
         }
         write_bulk(b"0123456789abcdef", &mut bytes);
     }
-    println!("{} ns a reply", started.elapsed().as_nanos() / 1_000_000);
+    println!("{} ns per reply", started.elapsed().as_nanos() / 1_000_000);
 }

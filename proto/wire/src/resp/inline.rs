@@ -1,11 +1,13 @@
-//! Commands that somebody typed: words between blanks, quotes around blanks. Redis: `sdssplitargs`.
+//! Parses inline commands: whitespace-separated words with optional quoting, as in Redis's
+//! `sdssplitargs`.
 
 use alloc::vec::Vec;
 
 use super::{Limits, Parse, ProtocolError};
 use crate::arguments::{Arguments, Ranges};
 
-/// Reads the line at the start of `buffer`. `searched` remembers how far a line break was looked for.
+/// Parses the line at the start of `buffer`. `searched` carries, across calls, the offset up to
+/// which no line break was found.
 pub(super) fn parse<'a>(buffer: &'a [u8], searched: &mut usize, limits: &Limits) -> Parse<'a> {
     let from = core::mem::take(searched).min(buffer.len());
     let Some(size) = buffer[from..].iter().position(|&byte| byte == b'\n') else {
@@ -29,7 +31,7 @@ pub(super) fn parse<'a>(buffer: &'a [u8], searched: &mut usize, limits: &Limits)
     } else {
         Arguments::from_ranges(buffer, words(line))
     };
-    // A line of 64 KiB has at most half as many words.
+    // Checking after the split is safe: a 64 KiB line has at most 32,768 words.
     if limits.argument_count_max < arguments.count() {
         let count = arguments.count() as i64;
         let max = limits.argument_count_max;
@@ -42,7 +44,8 @@ pub(super) fn parse<'a>(buffer: &'a [u8], searched: &mut usize, limits: &Limits)
     }
 }
 
-/// Whether a line begins as only HTTP does. What a web page may choose freely comes behind such a line.
+/// Returns true if a line with this first word is HTTP. In a browser request, such a line precedes
+/// all content that a web page controls.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
 }
@@ -51,7 +54,7 @@ fn words(line: &[u8]) -> Ranges {
     let mut ranges = Ranges::EMPTY;
     let mut start = None;
     for (index, &byte) in line.iter().enumerate() {
-        match (is_blank(byte), start) {
+        match (is_whitespace(byte), start) {
             (true, Some(word)) => {
                 ranges.push(word, index);
                 start = None;
@@ -66,14 +69,16 @@ fn words(line: &[u8]) -> Ranges {
     ranges
 }
 
-/// The words without their quotes, one behind the other; `None` if a quote does not end well.
+/// Returns the unquoted words, concatenated, and their ranges. Returns `None` if a quote is
+/// unterminated or closes within a word.
 fn unquote(line: &[u8]) -> Option<(Vec<u8>, Ranges)> {
     let mut bytes = Vec::with_capacity(line.len());
     let mut ranges = Ranges::EMPTY;
     let mut rest = line;
     loop {
-        // The same blanks that end a word, or this would not go on: Rust's own trim knows fewer.
-        let Some(next) = rest.iter().position(|&byte| !is_blank(byte)) else {
+        // Skip exactly the bytes that end a word, or the loop would not advance. Rust's
+        // `trim_ascii` recognizes fewer whitespace bytes.
+        let Some(next) = rest.iter().position(|&byte| !is_whitespace(byte)) else {
             return Some((bytes, ranges));
         };
         rest = &rest[next..];
@@ -83,44 +88,45 @@ fn unquote(line: &[u8]) -> Option<(Vec<u8>, Ranges)> {
     }
 }
 
-/// Appends the first word of `line`; returns what is behind it.
+/// Appends the first word of `line` to `bytes` and returns the rest of the line.
 fn unquote_word<'a>(line: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     let mut rest = line;
     loop {
         match rest {
             [] => return Some(rest),
-            [blank, ..] if is_blank(*blank) => return Some(rest),
+            [space, ..] if is_whitespace(*space) => return Some(rest),
             [quote @ (b'"' | b'\''), quoted @ ..] => {
-                let behind = unquote_string(*quote, quoted, bytes)?;
-                let ends_word = behind.first().is_none_or(|&byte| is_blank(byte));
-                return ends_word.then_some(behind);
+                let tail = unquote_string(*quote, quoted, bytes)?;
+                let ends_word = tail.first().is_none_or(|&byte| is_whitespace(byte));
+                return ends_word.then_some(tail);
             }
-            [byte, behind @ ..] => {
+            [byte, tail @ ..] => {
                 bytes.push(*byte);
-                rest = behind;
+                rest = tail;
             }
         }
     }
 }
 
-/// Appends what is up to the closing `quote`; returns what is behind it.
+/// Appends the unescaped text up to the closing `quote` to `bytes` and returns the rest of the
+/// line.
 fn unquote_string<'a>(quote: u8, quoted: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     let mut rest = quoted;
     loop {
-        let (byte, behind) = match (quote, rest) {
+        let (byte, tail) = match (quote, rest) {
             (_, []) => return None,
-            (_, [byte, behind @ ..]) if *byte == quote => return Some(behind),
-            (b'\'', [b'\\', b'\'', behind @ ..]) => (b'\'', behind),
-            (b'"', [b'\\', b'x', high, low, behind @ ..])
+            (_, [byte, tail @ ..]) if *byte == quote => return Some(tail),
+            (b'\'', [b'\\', b'\'', tail @ ..]) => (b'\'', tail),
+            (b'"', [b'\\', b'x', high, low, tail @ ..])
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
             {
-                (digit(*high) * 16 + digit(*low), behind)
+                (digit(*high) * 16 + digit(*low), tail)
             }
-            (b'"', [b'\\', escaped, behind @ ..]) => (unescape(*escaped), behind),
-            (_, [byte, behind @ ..]) => (*byte, behind),
+            (b'"', [b'\\', escaped, tail @ ..]) => (unescape(*escaped), tail),
+            (_, [byte, tail @ ..]) => (*byte, tail),
         };
         bytes.push(byte);
-        rest = behind;
+        rest = tail;
     }
 }
 
@@ -143,6 +149,6 @@ fn digit(hexadecimal: u8) -> u8 {
     }
 }
 
-fn is_blank(byte: u8) -> bool {
+fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | 0x0B | 0x0C)
 }

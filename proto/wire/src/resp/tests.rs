@@ -15,8 +15,8 @@ const SMALL: Limits = Limits {
     command_size_max: 120,
 };
 
-/// What a parse amounts to, as text: `[GET] [a] /12` for a command of twelve bytes.
-fn told(parse: &Parse<'_>) -> String {
+/// Formats a parse result. For example, `[GET] [a] /12` is a command that consumed twelve bytes.
+fn describe(parse: &Parse<'_>) -> String {
     match parse {
         Parse::Incomplete => "incomplete".into(),
         Parse::Nothing { consumed } => format!("nothing /{consumed}"),
@@ -30,11 +30,11 @@ fn told(parse: &Parse<'_>) -> String {
 }
 
 fn check(bytes: &str, expected: &str) {
-    assert_eq!(told(&parse(bytes.as_bytes(), &SMALL)), expected, "{bytes:?}");
+    assert_eq!(describe(&parse(bytes.as_bytes(), &SMALL)), expected, "{bytes:?}");
 }
 
 #[test]
-fn arrays_of_bulk_strings_are_commands() {
+fn parses_arrays_of_bulk_strings() {
     check("*1\r\n$4\r\nPING\r\n", "[PING] /14");
     check("*2\r\n$3\r\nGET\r\n$0\r\n\r\n*1\r\n", "[GET] [] /19");
     check("*1\r\n$12\r\na\r\nb\0é $*'\"\r\n", r#"[a\r\nb\x00\xc3\xa9 $*\'\"] /23"#);
@@ -46,7 +46,7 @@ fn arrays_of_bulk_strings_are_commands() {
 }
 
 #[test]
-fn broken_arrays_are_refused_in_the_words_of_redis() {
+fn malformed_arrays_give_redis_errors() {
     check("*a\r\n", "ERR Protocol error: invalid multibulk length");
     check("*1\r1", "ERR Protocol error: invalid multibulk length");
     check("*99999999999999999999\r\n", "ERR Protocol error: invalid multibulk length");
@@ -71,7 +71,7 @@ fn broken_arrays_are_refused_in_the_words_of_redis() {
 }
 
 #[test]
-fn typed_lines_are_commands() {
+fn parses_inline_commands() {
     check("PING\r\n", "[PING] /6");
     check("PING\n", "[PING] /5");
     check("  SET  a\tb  \r\n", "[SET] [a] [b] /14");
@@ -99,17 +99,18 @@ fn typed_lines_are_commands() {
 }
 
 #[test]
-fn http_is_refused_by_its_first_line_or_the_second() {
-    let refused = "ERR Protocol error: this is no web server, and takes no commands from web pages";
-    check("POST / HTTP/1.1\r\n", refused);
-    check("post /\r\n", refused);
-    check("Host: 127.0.0.1:7001\r\n", refused);
+fn http_is_rejected_at_post_or_host_line() {
+    let http_error =
+        "ERR Protocol error: this is no web server, and takes no commands from web pages";
+    check("POST / HTTP/1.1\r\n", http_error);
+    check("post /\r\n", http_error);
+    check("Host: 127.0.0.1:7001\r\n", http_error);
     check("*1\r\n$4\r\nPOST\r\n", "[POST] /14");
     check("GET POST\r\n", "[GET] [POST] /10");
 }
 
 #[test]
-fn the_parser_goes_on_where_it_stopped() {
+fn parser_resumes_where_it_stopped() {
     let mut command = String::from("*1000\r\n");
     (0..1000).for_each(|index| command += &format!("${}\r\n{index}\r\n", index.to_string().len()));
     let bytes = command.as_bytes();
@@ -119,19 +120,19 @@ fn the_parser_goes_on_where_it_stopped() {
         let result = parser.parse(&bytes[..end], &Limits::DEFAULT);
         assert!(matches!(result, Parse::Incomplete), "{end}: {result:?}");
         let after = parser.pending.as_ref().map_or(0, |pending| pending.position);
-        assert!(before <= after && end < after + 12, "it neither starts over nor falls behind");
+        assert!(before <= after && end < after + 12, "the parser neither restarts nor lags");
         assert!(parser.missing(&bytes[..end]) <= bytes.len() - end);
     }
     let Parse::Command { arguments, consumed } = parser.parse(bytes, &Limits::DEFAULT) else {
-        panic!("it is all there")
+        panic!("the command is complete")
     };
     assert_eq!((arguments.count(), consumed), (1000, bytes.len()));
     assert!(arguments.iter().enumerate().all(|(index, word)| word == index.to_string().as_bytes()));
-    assert!(parser.pending.is_none(), "the next command starts anew");
+    assert!(parser.pending.is_none(), "the parser is reset for the next command");
 }
 
 #[test]
-fn what_is_missing_of_a_large_value_is_known_at_once() {
+fn missing_reports_the_rest_of_a_large_argument() {
     let bytes = b"*2\r\n$3\r\nGET\r\n$1000\r\nabc";
     let mut parser = Parser::default();
     assert!(matches!(parser.parse(bytes, &Limits::DEFAULT), Parse::Incomplete));
@@ -140,10 +141,10 @@ fn what_is_missing_of_a_large_value_is_known_at_once() {
 
 proptest! {
     #[test]
-    fn pieces_make_no_difference(
+    fn fragmentation_does_not_change_the_result(
         commands in proptest::collection::vec(
             proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..30), 1..20), 1..5),
-        cuts in proptest::collection::vec(1usize..40, 1..40),
+        read_sizes in proptest::collection::vec(1usize..40, 1..40),
     ) {
         let mut sent = Vec::new();
         for command in &commands {
@@ -153,17 +154,17 @@ proptest! {
         let mut parser = Parser::default();
         let mut read: Vec<Vec<Vec<u8>>> = vec![];
         let (mut start, mut end) = (0, 0);
-        for cut in cuts.iter().cycle() {
+        for read_size in read_sizes.iter().cycle() {
             match parser.parse(&sent[start..end], &Limits::DEFAULT) {
                 Parse::Command { arguments, consumed } => {
                     read.push(arguments.iter().map(<[u8]>::to_vec).collect());
-                    // Kept arguments are the same arguments.
-                    let kept = arguments.keep();
-                    prop_assert_eq!(&Arguments::from_kept(&kept), &arguments);
+                    // An owned copy equals the original.
+                    let owned = arguments.to_bytes();
+                    prop_assert_eq!(&Arguments::from_bytes(&owned), &arguments);
                     start += consumed;
                 }
                 Parse::Incomplete if end == sent.len() => break,
-                Parse::Incomplete => end = (end + cut).min(sent.len()),
+                Parse::Incomplete => end = (end + read_size).min(sent.len()),
                 other => prop_assert!(false, "{:?}", other),
             }
         }
@@ -172,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn hostile_bytes_do_no_harm(
+    fn arbitrary_bytes_parse_the_same_when_split(
         bytes in proptest::collection::vec(
             prop_oneof![
                 5 => prop::sample::select(b"*$0123456789-\r\n\"'\\x ".to_vec()),
@@ -180,20 +181,20 @@ proptest! {
             ],
             0..150,
         ),
-        cut in any::<prop::sample::Index>(),
+        read_size in any::<prop::sample::Index>(),
     ) {
-        let whole = told(&parse(&bytes, &SMALL));
+        let whole = describe(&parse(&bytes, &SMALL));
         let mut parser = Parser::default();
-        let first = told(&parser.parse(&bytes[..cut.index(bytes.len() + 1)], &SMALL));
+        let first = describe(&parser.parse(&bytes[..read_size.index(bytes.len() + 1)], &SMALL));
         if first == "incomplete" {
-            prop_assert_eq!(told(&parser.parse(&bytes, &SMALL)), whole);
+            prop_assert_eq!(describe(&parser.parse(&bytes, &SMALL)), whole);
         } else if !first.contains("too big") {
             prop_assert_eq!(first, whole);
         }
     }
 
     #[test]
-    fn typed_words_are_read_as_they_were_quoted(words in proptest::collection::vec(
+    fn quoted_inline_arguments_round_trip(words in proptest::collection::vec(
         proptest::collection::vec(any::<u8>(), 0..20), 1..30))
     {
         let mut line = Vec::new();
@@ -211,11 +212,11 @@ proptest! {
     }
 }
 
-/// Not a measurement, a fence: prints what a command costs, for whoever runs it with `--ignored`.
+/// Microbenchmark that prints the time to parse a command. Run it with `--ignored`.
 #[test]
-#[ignore = "prints a time; run by hand"]
-#[expect(clippy::disallowed_methods, reason = "this test is about real time")]
-fn cost_of_a_command() {
+#[ignore = "microbenchmark; run manually"]
+#[expect(clippy::disallowed_methods, reason = "this test measures real time")]
+fn bench_parse_command() {
     let bytes = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000001\r\n$5\r\nvalue\r\n".repeat(1000);
     let started = std::time::Instant::now();
     let mut parsed = 0u64;
@@ -227,16 +228,16 @@ fn cost_of_a_command() {
             rest = &rest[consumed..];
         }
     }
-    println!("{} ns a command", started.elapsed().as_nanos() / u128::from(parsed));
+    println!("{} ns per command", started.elapsed().as_nanos() / u128::from(parsed));
 }
 
 #[test]
-fn a_look_ahead_names_the_keys_of_whole_commands_and_stops_at_anything_odd() {
-    let words = |buffer: &'static [u8]| second_words(buffer).collect::<Vec<_>>();
+fn peek_keys_stops_at_incomplete_or_unsupported_commands() {
+    let words = |buffer: &'static [u8]| peek_keys(buffer).collect::<Vec<_>>();
     let get = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n*3\r\n$3\r\nSET\r\n$2\r\nbb\r\n$0\r\n\r\n";
     assert_eq!(words(get), [b"a".as_slice(), b"bb"]);
     assert_eq!(words(b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n*2\r\n$3\r\nGET\r\n$1\r\nb"), [b"a"]);
-    for odd in [
+    for input in [
         b"".as_slice(),
         b"GET a\r\n",
         b"*1\r\n$4\r\nPING\r\n",
@@ -249,6 +250,6 @@ fn a_look_ahead_names_the_keys_of_whole_commands_and_stops_at_anything_odd() {
         b"*2\r\n$3\r\nGET\r\n:1\r\n",
         b"*17\r\n$3\r\nGET\r\n$1\r\na\r\n",
     ] {
-        assert_eq!(second_words(odd).count(), 0, "{:?}", String::from_utf8_lossy(odd));
+        assert_eq!(peek_keys(input).count(), 0, "{:?}", String::from_utf8_lossy(input));
     }
 }

@@ -1,6 +1,6 @@
-//! One name a row.
+//! Identifiers for the entries of the command table.
 
-/// What a command is called, for code.
+/// Identifies a command or subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Name {
     /// `ACL`.

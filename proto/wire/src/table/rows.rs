@@ -1,4 +1,4 @@
-//! The rows. A command that is not here is not supported, and every client can see that.
+//! The entries of the command table. Clients can list them with `COMMAND`.
 
 use super::{
     CommandInfo, FLAG_ADMIN as ADMIN, FLAG_BLOCKING as BLOCKING, FLAG_DANGEROUS as DANGEROUS,
@@ -14,8 +14,8 @@ const ALL: KeyPositions = KeyPositions { first: 1, last: -1, step: 1 };
 const PAIRS: KeyPositions = KeyPositions { first: 1, last: -1, step: 2 };
 const SECOND: KeyPositions = KeyPositions { first: 2, last: 2, step: 1 };
 
-/// All commands, by group and name.
-#[rustfmt::skip] // A row is a line.
+/// All top-level commands, sorted by group and name.
+#[rustfmt::skip] // One entry per line.
 pub static COMMANDS: [CommandInfo; 77] = [
     row("append", Name::Append, 3, WRITE | DENYOOM | FAST, ONE, Group::String, "2.0.0", "Adds bytes at the end of a value."),
     row("decr", Name::Decr, 2, WRITE | DENYOOM | FAST, ONE, Group::String, "1.0.0", "Takes one from a number."),
@@ -96,7 +96,7 @@ pub static COMMANDS: [CommandInfo; 77] = [
     row("time", Name::Time, 1, LOADING | FAST, NONE, Group::Server, "2.6.0", "Returns the time."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const OBJECT: [CommandInfo; 5] = [
     row("object|encoding", Name::ObjectEncoding, 3, READONLY, SECOND, Group::Generic, "2.2.3", "Returns how a value is stored."),
     row("object|freq", Name::ObjectFreq, 3, READONLY, SECOND, Group::Generic, "4.0.0", "Returns how often a key is used."),
@@ -105,7 +105,7 @@ const OBJECT: [CommandInfo; 5] = [
     row("object|refcount", Name::ObjectRefCount, 3, READONLY, SECOND, Group::Generic, "2.2.3", "Returns 1."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const CLIENT: [CommandInfo; 11] = [
     row("client|getname", Name::ClientGetName, 2, LOADING, NONE, Group::Connection, "2.6.9", "Returns this connection's name."),
     row("client|help", Name::ClientHelp, 2, LOADING, NONE, Group::Connection, "5.0.0", "Lists the subcommands."),
@@ -120,7 +120,7 @@ const CLIENT: [CommandInfo; 11] = [
     row("client|setname", Name::ClientSetName, 3, LOADING, NONE, Group::Connection, "2.6.9", "Names this connection."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const CLUSTER: [CommandInfo; 13] = [
     row("cluster|countkeysinslot", Name::ClusterCountKeysInSlot, 3, LOADING, NONE, Group::Cluster, "3.0.0", "Counts the keys of a hash slot."),
     row("cluster|getkeysinslot", Name::ClusterGetKeysInSlot, 4, LOADING, NONE, Group::Cluster, "3.0.0", "Returns keys of a hash slot."),
@@ -137,7 +137,7 @@ const CLUSTER: [CommandInfo; 13] = [
     row("cluster|slots", Name::ClusterSlots, 2, LOADING, NONE, Group::Cluster, "3.0.0", "Lists which node has which hash slots."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const EVENKEEL: [CommandInfo; 11] = [
     row("evenkeel|balance", Name::EvenkeelBalance, -2, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Spreads votes evenly over the nodes; if they are, leaders."),
     row("evenkeel|drain", Name::EvenkeelDrain, 3, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Moves every vote of a node to others."),
@@ -152,7 +152,7 @@ const EVENKEEL: [CommandInfo; 11] = [
     row("evenkeel|transfer", Name::EvenkeelTransfer, -3, LOADING | ADMIN | DANGEROUS, NONE, Group::Cluster, "7.2.0", "Has another node lead a shard."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const ACL: [CommandInfo; 5] = [
     row("acl|cat", Name::AclCat, -2, LOADING, NONE, Group::Server, "6.0.0", "Lists categories, or a category's commands."),
     row("acl|help", Name::AclHelp, 2, LOADING, NONE, Group::Server, "6.0.0", "Lists the subcommands."),
@@ -161,7 +161,7 @@ const ACL: [CommandInfo; 5] = [
     row("acl|whoami", Name::AclWhoAmI, 2, LOADING, NONE, Group::Server, "6.0.0", "Returns this connection's user."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const COMMAND: [CommandInfo; 6] = [
     row("command|count", Name::CommandCount, 2, LOADING, NONE, Group::Server, "2.8.13", "Counts the commands."),
     row("command|docs", Name::CommandDocs, -2, LOADING, NONE, Group::Server, "7.0.0", "Describes commands for people."),
@@ -171,7 +171,7 @@ const COMMAND: [CommandInfo; 6] = [
     row("command|list", Name::CommandList, -2, LOADING, NONE, Group::Server, "7.0.0", "Lists the commands' names."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const CONFIG: [CommandInfo; 4] = [
     row("config|get", Name::ConfigGet, -3, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "2.0.0", "Returns settings."),
     row("config|help", Name::ConfigHelp, 2, LOADING, NONE, Group::Server, "5.0.0", "Lists the subcommands."),
@@ -179,13 +179,13 @@ const CONFIG: [CommandInfo; 4] = [
     row("config|set", Name::ConfigSet, -4, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "2.0.0", "Changes settings."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const DEBUG: [CommandInfo; 2] = [
     row("debug|help", Name::DebugHelp, 2, LOADING, NONE, Group::Server, "5.0.0", "Lists the subcommands."),
     row("debug|sleep", Name::DebugSleep, 3, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "1.0.0", "Answers this connection later."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const LATENCY: [CommandInfo; 5] = [
     row("latency|help", Name::LatencyHelp, 2, LOADING, NONE, Group::Server, "2.8.13", "Lists the subcommands."),
     row("latency|histogram", Name::LatencyHistogram, -2, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "7.0.0", "Returns how long commands take."),
@@ -194,19 +194,19 @@ const LATENCY: [CommandInfo; 5] = [
     row("latency|reset", Name::LatencyReset, -2, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "2.8.13", "Forgets latencies."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const MEMORY: [CommandInfo; 2] = [
     row("memory|help", Name::MemoryHelp, 2, LOADING, NONE, Group::Server, "4.0.0", "Lists the subcommands."),
     row("memory|usage", Name::MemoryUsage, -3, READONLY, SECOND, Group::Server, "4.0.0", "Returns how many bytes a key takes."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const MODULE: [CommandInfo; 2] = [
     row("module|help", Name::ModuleHelp, 2, LOADING, NONE, Group::Server, "5.0.0", "Lists the subcommands."),
     row("module|list", Name::ModuleList, 2, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "4.0.0", "Returns an empty list."),
 ];
 
-#[rustfmt::skip] // A row is a line.
+#[rustfmt::skip] // One entry per line.
 const SLOWLOG: [CommandInfo; 4] = [
     row("slowlog|get", Name::SlowLogGet, -2, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "2.2.12", "Returns slow commands."),
     row("slowlog|help", Name::SlowLogHelp, 2, LOADING, NONE, Group::Server, "6.2.0", "Lists the subcommands."),
@@ -214,7 +214,7 @@ const SLOWLOG: [CommandInfo; 4] = [
     row("slowlog|reset", Name::SlowLogReset, 2, LOADING | ADMIN | DANGEROUS, NONE, Group::Server, "2.2.12", "Forgets slow commands."),
 ];
 
-#[expect(clippy::too_many_arguments, reason = "a table's row has as many as the table has columns")]
+#[expect(clippy::too_many_arguments, reason = "one parameter per table column")]
 const fn row(
     name: &'static str,
     id: Name,

@@ -4,20 +4,20 @@ use std::println;
 
 use super::*;
 use crate::arguments::Arguments;
-use crate::command::CommandQuestion;
+use crate::command::CommandQuery;
 use crate::reply::{Protocol, Reply};
 
 #[test]
-fn every_name_is_found_in_any_case_and_nothing_else() {
+fn lookup_ignores_case_and_rejects_other_names() {
     for info in &COMMANDS {
         for name in [info.name.into(), info.name.to_uppercase()] {
-            let found = lookup(name.as_bytes()).expect("it has a row");
+            let found = lookup(name.as_bytes()).expect("the command is in the table");
             assert_eq!(found.name, info.name);
         }
         let mut mixed = Vec::from(info.name.as_bytes());
         mixed[0] = mixed[0].to_ascii_uppercase();
-        assert_eq!(lookup(&mixed).expect("it has a row").name, info.name);
-        // Every byte but the letter's own two cases is another name.
+        assert_eq!(lookup(&mixed).expect("the command is in the table").name, info.name);
+        // Replacing a letter with any byte other than its two cases gives a different name.
         for at in 0..mixed.len() {
             for byte in 0..=255u8 {
                 let mut other = mixed.clone();
@@ -34,44 +34,44 @@ fn every_name_is_found_in_any_case_and_nothing_else() {
 }
 
 #[test]
-fn rows_are_sound() {
+fn table_entries_are_consistent() {
     for info in COMMANDS.iter().flat_map(|info| core::iter::once(info).chain(info.subcommands)) {
         assert_ne!(info.arity, 0, "{}", info.name);
         assert!(!(info.has(FLAG_WRITE) && info.has(FLAG_READONLY)), "{}", info.name);
         assert!(info.summary.ends_with('.'), "{}", info.name);
         assert!(info.keys.first == 0 || info.keys.step > 0, "{}", info.name);
-        let most = i64::from(info.arity).abs();
-        assert!(i64::from(info.keys.first) < most && i64::from(info.keys.last) < most);
+        let arity = i64::from(info.arity).abs();
+        assert!(i64::from(info.keys.first) < arity && i64::from(info.keys.last) < arity);
     }
     for info in &COMMANDS {
         assert!(info.subcommands.is_sorted_by_key(|info| info.name), "{}", info.name);
         for subcommand in info.subcommands {
-            let (prefix, name) = subcommand.name.split_once('|').expect("two words");
+            let (prefix, name) = subcommand.name.split_once('|').expect("a `parent|child` name");
             assert_eq!(prefix, info.name);
             assert!(info.subcommand(name.to_uppercase().as_bytes()).is_some());
         }
     }
 }
 
-fn ask(command: &str) -> Reply {
+fn reply_to(command: &str) -> Reply {
     let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
     let arguments = Arguments::from_slices(&words);
-    let question = match crate::command::parse(&arguments).expect("a command") {
-        crate::command::Command::Command(question) => question,
+    let query = match crate::command::parse(&arguments).expect("a command") {
+        crate::command::Command::Command(query) => query,
         other => panic!("{other:?}"),
     };
-    answer(&question)
+    command_reply(&query)
 }
 
 fn check(command: &str, expected: &str) {
     let mut bytes = Vec::new();
-    ask(command).encode(Protocol::Resp3, &mut bytes);
+    reply_to(command).encode(Protocol::Resp3, &mut bytes);
     let text = String::from_utf8(bytes).expect("text").replace("\r\n", " ");
     assert_eq!(text.trim_end(), expected, "{command}");
 }
 
 #[test]
-fn keys_are_where_clients_expect_them() {
+fn getkeys_returns_the_key_arguments() {
     check("COMMAND GETKEYS get a", "*1 $1 a");
     check("COMMAND GETKEYS MSET a 1 b 2", "*2 $1 a $1 b");
     check("COMMAND GETKEYS del a b c", "*3 $1 a $1 b $1 c");
@@ -84,7 +84,7 @@ fn keys_are_where_clients_expect_them() {
 }
 
 #[test]
-fn entries_have_the_shape_of_redis_7() {
+fn entries_have_the_redis_7_format() {
     check(
         "COMMAND INFO get nothing",
         "*2 *10 $3 get :2 ~2 +readonly +fast :1 :1 :1 ~3 +@string +@read +@fast *0 \
@@ -106,12 +106,12 @@ fn entries_have_the_shape_of_redis_7() {
     );
     check("COMMAND LIST FILTERBY MODULE x", "*0");
     check("COMMAND LIST FILTERBY ACLCAT blocking", "*1 $4 wait");
-    let Reply::Array(all) = ask("COMMAND") else { panic!("an array") };
-    assert_eq!(ask("COMMAND COUNT"), Reply::Integer(all.len() as i64));
-    let Reply::Array(info) = ask("COMMAND INFO") else { panic!("an array") };
+    let Reply::Array(all) = reply_to("COMMAND") else { panic!("an array") };
+    assert_eq!(reply_to("COMMAND COUNT"), Reply::Integer(all.len() as i64));
+    let Reply::Array(info) = reply_to("COMMAND INFO") else { panic!("an array") };
     assert_eq!(info.len(), all.len());
     let Reply::Map(docs) =
-        answer(&CommandQuestion::Docs { names: Arguments::from_slices(&[]).list(0) })
+        command_reply(&CommandQuery::Docs { names: Arguments::from_slices(&[]).list(0) })
     else {
         panic!("a map")
     };
@@ -119,7 +119,7 @@ fn entries_have_the_shape_of_redis_7() {
 }
 
 #[test]
-fn categories_and_help_name_what_is_there() {
+fn categories_and_help_list_existing_commands() {
     let Reply::Array(names) = categories(None) else { panic!("an array") };
     for name in names {
         let Reply::Bulk(name) = name else { panic!("a name") };
@@ -138,11 +138,11 @@ fn categories_and_help_name_what_is_there() {
     assert_eq!(lines, expected.map(Reply::simple));
 }
 
-/// Not a measurement, a fence: prints what a lookup costs, for whoever runs it with `--ignored`.
+/// Microbenchmark that prints the time of a lookup. Run it with `--ignored`.
 #[test]
-#[ignore = "prints a time; run by hand"]
-#[expect(clippy::disallowed_methods, reason = "this test is about real time")]
-fn cost_of_a_lookup() {
+#[ignore = "microbenchmark; run manually"]
+#[expect(clippy::disallowed_methods, reason = "this test measures real time")]
+fn bench_lookup() {
     let started = std::time::Instant::now();
     let mut found = 0u128;
     for _ in 0..10_000 {
@@ -150,9 +150,9 @@ fn cost_of_a_lookup() {
             found += u128::from(lookup(core::hint::black_box(info.name.as_bytes())).is_some());
         }
     }
-    let longest = (0..SLOT_COUNT)
-        .filter(|&slot| SLOTS[slot].0 != 0)
-        .map(|slot| (slot + SLOT_COUNT - hash(SLOTS[slot].0)) % SLOT_COUNT);
-    println!("{} ns a lookup", started.elapsed().as_nanos() / found);
+    let longest = (0..BUCKET_COUNT)
+        .filter(|&bucket| BUCKETS[bucket].0 != 0)
+        .map(|bucket| (bucket + BUCKET_COUNT - hash(BUCKETS[bucket].0)) % BUCKET_COUNT);
+    println!("{} ns per lookup", started.elapsed().as_nanos() / found);
     println!("longest probe {:?}", longest.max());
 }

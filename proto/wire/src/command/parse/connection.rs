@@ -1,6 +1,6 @@
-//! `HELLO`, `AUTH`, `CLIENT` and what else is about the client itself.
+//! Parses connection commands such as `HELLO`, `AUTH` and `CLIENT`.
 
-use super::{ECHO_SIZE_MAX, Words, check_name, help, is, switch};
+use super::{Args, ECHO_SIZE_MAX, check_name, help, is_keyword, on_off};
 use crate::command::{
     ClientAttribute, ClientCommand, Command, CommandError, Hello, KillFilter, ReplyMode,
 };
@@ -11,99 +11,102 @@ use crate::table::{self, Name};
 const CLIENT_NAME_ERROR: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
-pub(super) fn parse<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
-    Ok(match words.info.id {
-        Name::Ping if 2 < words.count() => return Err(words.wrong_count()),
-        Name::Ping => Command::Ping { message: words.list(1).get(0) },
-        Name::Echo => Command::Echo { message: words.word(1)? },
-        Name::Hello => Command::Hello(hello(words)?),
-        Name::Auth => match words.count() {
-            2 => Command::Auth { user: b"default", password: words.word(1)? },
-            3 => Command::Auth { user: words.word(1)?, password: words.word(2)? },
+pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
+    Ok(match args.info.id {
+        Name::Ping if 2 < args.count() => return Err(args.wrong_count()),
+        Name::Ping => Command::Ping { message: args.list(1).get(0) },
+        Name::Echo => Command::Echo { message: args.arg(1)? },
+        Name::Hello => Command::Hello(hello(args)?),
+        Name::Auth => match args.count() {
+            2 => Command::Auth { user: b"default", password: args.arg(1)? },
+            3 => Command::Auth { user: args.arg(1)?, password: args.arg(2)? },
             _ => return Err(CommandError::Syntax),
         },
-        Name::Select => Command::Select { index: words.integer(1)? },
+        Name::Select => Command::Select { index: args.integer(1)? },
         Name::Quit => Command::Quit,
         Name::Reset => Command::Reset,
-        Name::ClientHelp => help(words.info),
-        _ => Command::Client(client(words)?),
+        Name::ClientHelp => help(args.info),
+        _ => Command::Client(client(args)?),
     })
 }
 
-fn client<'a>(words: Words<'a>) -> Result<ClientCommand<'a>, CommandError> {
-    Ok(match words.info.id {
+fn client<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
+    Ok(match args.info.id {
         Name::ClientId => ClientCommand::Id,
         Name::ClientInfo => ClientCommand::Info,
-        Name::ClientList => client_list(words)?,
+        Name::ClientList => client_list(args)?,
         Name::ClientGetName => ClientCommand::GetName,
         Name::ClientSetName => {
-            let name = words.word(2)?;
+            let name = args.arg(2)?;
             check_name(name, CLIENT_NAME_ERROR)?;
             ClientCommand::SetName { name }
         }
-        Name::ClientSetInfo => client_info(words)?,
-        Name::ClientKill => ClientCommand::Kill { filter: kill_filter(words)? },
-        Name::ClientNoEvict => ClientCommand::NoEvict { on: switch(words.word(2)?)? },
-        Name::ClientNoTouch => ClientCommand::NoTouch { on: switch(words.word(2)?)? },
-        Name::ClientReply => ClientCommand::Reply(match words.word(2)? {
-            word if is(word, "on") => ReplyMode::On,
-            word if is(word, "off") => ReplyMode::Off,
-            word if is(word, "skip") => ReplyMode::Skip,
+        Name::ClientSetInfo => client_info(args)?,
+        Name::ClientKill => ClientCommand::Kill { filter: kill_filter(args)? },
+        Name::ClientNoEvict => ClientCommand::NoEvict { on: on_off(args.arg(2)?)? },
+        Name::ClientNoTouch => ClientCommand::NoTouch { on: on_off(args.arg(2)?)? },
+        Name::ClientReply => ClientCommand::Reply(match args.arg(2)? {
+            arg if is_keyword(arg, "on") => ReplyMode::On,
+            arg if is_keyword(arg, "off") => ReplyMode::Off,
+            arg if is_keyword(arg, "skip") => ReplyMode::Skip,
             _ => return Err(CommandError::Syntax),
         }),
-        // The command without a subcommand.
-        _ => return Err(words.wrong_count()),
+        // `CLIENT` without a subcommand.
+        _ => return Err(args.wrong_count()),
     })
 }
 
-/// Every connection is a normal one: that filter changes nothing, others are not known.
-fn client_list<'a>(words: Words<'a>) -> Result<ClientCommand<'a>, CommandError> {
-    match (words.count(), words.list(2).get(0), words.list(3).get(0)) {
+/// All connections have the type `normal`, so that filter is accepted and ignored. Other filters
+/// are syntax errors.
+fn client_list<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
+    match (args.count(), args.list(2).get(0), args.list(3).get(0)) {
         (2, _, _) => Ok(ClientCommand::List),
-        (4, Some(option), Some(kind)) if is(option, "type") && is(kind, "normal") => {
+        (4, Some(option), Some(kind))
+            if is_keyword(option, "type") && is_keyword(kind, "normal") =>
+        {
             Ok(ClientCommand::List)
         }
         _ => Err(CommandError::Syntax),
     }
 }
 
-fn client_info<'a>(words: Words<'a>) -> Result<ClientCommand<'a>, CommandError> {
-    let (attribute, error) = match words.word(2)? {
-        word if is(word, "lib-name") => (
+fn client_info<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
+    let (attribute, error) = match args.arg(2)? {
+        arg if is_keyword(arg, "lib-name") => (
             ClientAttribute::LibraryName,
             "ERR lib-name cannot contain spaces, newlines or special characters.",
         ),
-        word if is(word, "lib-ver") => (
+        arg if is_keyword(arg, "lib-ver") => (
             ClientAttribute::LibraryVersion,
             "ERR lib-ver cannot contain spaces, newlines or special characters.",
         ),
-        word => {
-            let option = table::printable(word, ECHO_SIZE_MAX);
+        arg => {
+            let option = table::printable(arg, ECHO_SIZE_MAX);
             return Err(CommandError::UnrecognizedOption { option });
         }
     };
-    let value = words.word(3)?;
+    let value = args.arg(3)?;
     check_name(value, error)?;
     Ok(ClientCommand::SetInfo { attribute, value })
 }
 
-fn kill_filter<'a>(words: Words<'a>) -> Result<KillFilter<'a>, CommandError> {
-    if words.count() == 3 {
-        return Ok(KillFilter::AddressOnly(words.word(2)?));
+fn kill_filter<'a>(args: Args<'a>) -> Result<KillFilter<'a>, CommandError> {
+    if args.count() == 3 {
+        return Ok(KillFilter::AddressOnly(args.arg(2)?));
     }
     let (mut id, mut address, mut local_address, mut user) = (None, None, None, None);
     let mut skip_me = true;
     let mut index = 2;
-    while index < words.count() {
-        let value = words.value(index + 1)?;
-        match words.word(index)? {
-            word if is(word, "id") => id = Some(client_id(value)?),
-            word if is(word, "addr") => address = Some(value),
-            word if is(word, "laddr") => local_address = Some(value),
-            word if is(word, "user") => user = Some(value),
-            word if is(word, "skipme") && is(value, "yes") => skip_me = true,
-            word if is(word, "skipme") && is(value, "no") => skip_me = false,
-            word if is(word, "type") && is(value, "normal") => (),
+    while index < args.count() {
+        let value = args.value(index + 1)?;
+        match args.arg(index)? {
+            arg if is_keyword(arg, "id") => id = Some(client_id(value)?),
+            arg if is_keyword(arg, "addr") => address = Some(value),
+            arg if is_keyword(arg, "laddr") => local_address = Some(value),
+            arg if is_keyword(arg, "user") => user = Some(value),
+            arg if is_keyword(arg, "skipme") && is_keyword(value, "yes") => skip_me = true,
+            arg if is_keyword(arg, "skipme") && is_keyword(value, "no") => skip_me = false,
+            arg if is_keyword(arg, "type") && is_keyword(value, "normal") => (),
             _ => return Err(CommandError::Syntax),
         }
         index += 2;
@@ -111,14 +114,14 @@ fn kill_filter<'a>(words: Words<'a>) -> Result<KillFilter<'a>, CommandError> {
     Ok(KillFilter::All { id, address, local_address, user, skip_me })
 }
 
-fn client_id(word: &[u8]) -> Result<u64, CommandError> {
-    let id = parse_integer(word).and_then(|id| u64::try_from(id).ok()).filter(|&id| 0 < id);
+fn client_id(arg: &[u8]) -> Result<u64, CommandError> {
+    let id = parse_integer(arg).and_then(|id| u64::try_from(id).ok()).filter(|&id| 0 < id);
     id.ok_or(CommandError::Other("ERR client-id should be greater than 0"))
 }
 
-fn hello<'a>(words: Words<'a>) -> Result<Hello<'a>, CommandError> {
+fn hello<'a>(args: Args<'a>) -> Result<Hello<'a>, CommandError> {
     let mut hello = Hello::default();
-    let Some(version) = words.list(1).get(0) else { return Ok(hello) };
+    let Some(version) = args.list(1).get(0) else { return Ok(hello) };
     hello.protocol = match parse_integer(version) {
         Some(2) => Some(Protocol::Resp2),
         Some(3) => Some(Protocol::Resp3),
@@ -129,14 +132,14 @@ fn hello<'a>(words: Words<'a>) -> Result<Hello<'a>, CommandError> {
         }
     };
     let mut index = 2;
-    while index < words.count() {
-        let rest = words.list(index);
+    while index < args.count() {
+        let rest = args.list(index);
         match (rest.get(0), rest.get(1), rest.get(2)) {
-            (Some(option), Some(user), Some(password)) if is(option, "auth") => {
+            (Some(option), Some(user), Some(password)) if is_keyword(option, "auth") => {
                 hello.auth = Some((user, password));
                 index += 3;
             }
-            (Some(option), Some(name), _) if is(option, "setname") => {
+            (Some(option), Some(name), _) if is_keyword(option, "setname") => {
                 check_name(name, CLIENT_NAME_ERROR)?;
                 hello.name = Some(name);
                 index += 2;

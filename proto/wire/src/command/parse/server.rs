@@ -1,26 +1,26 @@
-//! `COMMAND`, `CONFIG`, `CLUSTER` and what else is about the server.
+//! Parses server and cluster commands such as `COMMAND`, `CONFIG` and `CLUSTER`.
 
-use super::{Words, help, is, keys};
+use super::{Args, help, is_keyword, keys};
 use crate::command::{
-    AclCommand, ClusterCommand, Command, CommandError, CommandQuestion, ConfigCommand,
+    AclCommand, ClusterCommand, Command, CommandError, CommandQuery, ConfigCommand,
     EvenkeelCommand, LatencyCommand, ListFilter, SlowLogCommand, SnapshotCommand,
 };
 use crate::limits::SLOT_COUNT;
 use crate::number::{parse_float, parse_integer};
 use crate::table::{Group, Name};
 
-/// An hour: who sleeps longer has another problem.
+/// Maximum duration of `DEBUG SLEEP`: one hour.
 const SLEEP_MS_MAX: f64 = 3_600_000.0;
 
-pub(super) fn parse<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
-    if words.info.name.ends_with("|help") {
-        return Ok(help(words.info));
+pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
+    if args.info.name.ends_with("|help") {
+        return Ok(help(args.info));
     }
-    Ok(match words.info.id {
-        Name::Info => Command::Info { sections: words.list(1) },
+    Ok(match args.info.id {
+        Name::Info => Command::Info { sections: args.list(1) },
         Name::DbSize => Command::DbSize,
-        Name::FlushDb => flush(words, Command::FlushDb)?,
-        Name::FlushAll => flush(words, Command::FlushAll)?,
+        Name::FlushDb => flush_command(args, Command::FlushDb)?,
+        Name::FlushAll => flush_command(args, Command::FlushAll)?,
         Name::Time => Command::Time,
         Name::Role => Command::Role,
         Name::LastSave => Command::LastSave,
@@ -28,29 +28,29 @@ pub(super) fn parse<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
         Name::ReadWrite => Command::ReadWrite,
         Name::Asking => Command::Asking,
         Name::ModuleList => Command::ModuleList,
-        Name::MemoryUsage => memory_usage(words)?,
-        Name::DebugSleep => Command::DebugSleep { ms: sleep_ms(words)? },
+        Name::MemoryUsage => memory_usage(args)?,
+        Name::DebugSleep => Command::DebugSleep { ms: sleep_ms(args)? },
         Name::ConfigGet => {
-            let patterns = words.list(2);
+            let patterns = args.list(2);
             keys::check_pattern_size(patterns.iter().map(|pattern| pattern.len().max(1)).sum())?;
             Command::Config(ConfigCommand::Get { patterns })
         }
-        Name::ConfigSet => Command::Config(ConfigCommand::Set { pairs: words.pairs(2)? }),
+        Name::ConfigSet => Command::Config(ConfigCommand::Set { pairs: args.pairs(2)? }),
         Name::ConfigResetStat => Command::Config(ConfigCommand::ResetStat),
-        Name::SlowLogGet => Command::SlowLog(SlowLogCommand::Get { count: slow_count(words)? }),
+        Name::SlowLogGet => Command::SlowLog(SlowLogCommand::Get { count: slowlog_count(args)? }),
         Name::SlowLogLen => Command::SlowLog(SlowLogCommand::Len),
         Name::SlowLogReset => Command::SlowLog(SlowLogCommand::Reset),
         Name::LatencyLatest => Command::Latency(LatencyCommand::Latest),
-        Name::LatencyHistory => Command::Latency(LatencyCommand::History { event: words.word(2)? }),
-        Name::LatencyReset => Command::Latency(LatencyCommand::Reset { events: words.list(2) }),
+        Name::LatencyHistory => Command::Latency(LatencyCommand::History { event: args.arg(2)? }),
+        Name::LatencyReset => Command::Latency(LatencyCommand::Reset { events: args.list(2) }),
         Name::LatencyHistogram => {
-            Command::Latency(LatencyCommand::Histogram { commands: words.list(2) })
+            Command::Latency(LatencyCommand::Histogram { commands: args.list(2) })
         }
         Name::AclWhoAmI => Command::Acl(AclCommand::WhoAmI),
         Name::AclList => Command::Acl(AclCommand::List),
         Name::AclUsers => Command::Acl(AclCommand::Users),
-        Name::AclCat if 3 < words.count() => return Err(words.wrong_count()),
-        Name::AclCat => Command::Acl(AclCommand::Cat { category: words.list(2).get(0) }),
+        Name::AclCat if 3 < args.count() => return Err(args.wrong_count()),
+        Name::AclCat => Command::Acl(AclCommand::Cat { category: args.list(2).get(0) }),
         Name::EvenkeelShards
         | Name::EvenkeelTransfer
         | Name::EvenkeelMove
@@ -60,49 +60,49 @@ pub(super) fn parse<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
         | Name::EvenkeelNodes
         | Name::EvenkeelBalance
         | Name::EvenkeelScrub
-        | Name::EvenkeelSnapshot => Command::Evenkeel(evenkeel(words)?),
-        _ if words.info.group == Group::Cluster => Command::Cluster(cluster(words)?),
-        _ => Command::Command(command(words)?),
+        | Name::EvenkeelSnapshot => Command::Evenkeel(evenkeel(args)?),
+        _ if args.info.group == Group::Cluster => Command::Cluster(cluster(args)?),
+        _ => Command::Command(command(args)?),
     })
 }
 
-fn evenkeel<'a>(words: Words<'a>) -> Result<EvenkeelCommand<'a>, CommandError> {
-    let shard = || shard(words, 2);
-    Ok(match words.info.id {
-        Name::EvenkeelTransfer if 4 < words.count() => return Err(words.wrong_count()),
+fn evenkeel<'a>(args: Args<'a>) -> Result<EvenkeelCommand<'a>, CommandError> {
+    let shard = || shard(args, 2);
+    Ok(match args.info.id {
+        Name::EvenkeelTransfer if 4 < args.count() => return Err(args.wrong_count()),
         Name::EvenkeelTransfer => {
-            EvenkeelCommand::Transfer { shard: shard()?, node: words.list(3).get(0) }
+            EvenkeelCommand::Transfer { shard: shard()?, node: args.list(3).get(0) }
         }
-        Name::EvenkeelMove => EvenkeelCommand::Move { shard: shard()?, voters: words.list(3) },
-        Name::EvenkeelDrain => EvenkeelCommand::Drain { node: words.word(2)? },
-        Name::EvenkeelJoin => EvenkeelCommand::Join { node: words.word(2)? },
-        Name::EvenkeelRemove => EvenkeelCommand::Remove { node: words.word(2)? },
+        Name::EvenkeelMove => EvenkeelCommand::Move { shard: shard()?, voters: args.list(3) },
+        Name::EvenkeelDrain => EvenkeelCommand::Drain { node: args.arg(2)? },
+        Name::EvenkeelJoin => EvenkeelCommand::Join { node: args.arg(2)? },
+        Name::EvenkeelRemove => EvenkeelCommand::Remove { node: args.arg(2)? },
         Name::EvenkeelNodes => EvenkeelCommand::Nodes,
-        Name::EvenkeelBalance if words.count() == 2 => {
-            EvenkeelCommand::Balance { without: words.list(2) }
+        Name::EvenkeelBalance if args.count() == 2 => {
+            EvenkeelCommand::Balance { without: args.list(2) }
         }
-        Name::EvenkeelBalance if is(words.word(2)?, "without") && 3 < words.count() => {
-            EvenkeelCommand::Balance { without: words.list(3) }
+        Name::EvenkeelBalance if is_keyword(args.arg(2)?, "without") && 3 < args.count() => {
+            EvenkeelCommand::Balance { without: args.list(3) }
         }
         Name::EvenkeelBalance => return Err(CommandError::Syntax),
-        Name::EvenkeelScrub if words.count() == 2 => EvenkeelCommand::Scrub { begin: true },
-        Name::EvenkeelScrub if words.count() == 3 && is(words.word(2)?, "status") => {
+        Name::EvenkeelScrub if args.count() == 2 => EvenkeelCommand::Scrub { begin: true },
+        Name::EvenkeelScrub if args.count() == 3 && is_keyword(args.arg(2)?, "status") => {
             EvenkeelCommand::Scrub { begin: false }
         }
         Name::EvenkeelScrub => return Err(CommandError::Syntax),
-        Name::EvenkeelSnapshot => EvenkeelCommand::Snapshot(snapshot(words)?),
+        Name::EvenkeelSnapshot => EvenkeelCommand::Snapshot(snapshot(args)?),
         _ => EvenkeelCommand::Shards,
     })
 }
 
-fn snapshot<'a>(words: Words<'a>) -> Result<SnapshotCommand<'a>, CommandError> {
-    let what = words.word(2)?;
-    match words.count() {
-        4 if is(what, "begin") => Ok(SnapshotCommand::Begin { shard: shard(words, 3)? }),
-        4 if is(what, "end") => Ok(SnapshotCommand::End { token: words.word(3)? }),
-        5 if is(what, "next") => {
-            let index = u64::try_from(words.integer(4)?).map_err(|_| PART_ERROR)?;
-            Ok(SnapshotCommand::Next { token: words.word(3)?, index })
+fn snapshot<'a>(args: Args<'a>) -> Result<SnapshotCommand<'a>, CommandError> {
+    let action = args.arg(2)?;
+    match args.count() {
+        4 if is_keyword(action, "begin") => Ok(SnapshotCommand::Begin { shard: shard(args, 3)? }),
+        4 if is_keyword(action, "end") => Ok(SnapshotCommand::End { token: args.arg(3)? }),
+        5 if is_keyword(action, "next") => {
+            let index = u64::try_from(args.integer(4)?).map_err(|_| PART_ERROR)?;
+            Ok(SnapshotCommand::Next { token: args.arg(3)?, index })
         }
         _ => Err(CommandError::Syntax),
     }
@@ -110,90 +110,90 @@ fn snapshot<'a>(words: Words<'a>) -> Result<SnapshotCommand<'a>, CommandError> {
 
 const PART_ERROR: CommandError = CommandError::Other("ERR the parts of a snapshot count from 0");
 
-fn shard(words: Words<'_>, at: usize) -> Result<u16, CommandError> {
-    let number = words.integer(at).ok().and_then(|number| u16::try_from(number).ok());
+fn shard(args: Args<'_>, at: usize) -> Result<u16, CommandError> {
+    let number = args.integer(at).ok().and_then(|number| u16::try_from(number).ok());
     number.ok_or(CommandError::Other("ERR a shard is a number: see EVENKEEL SHARDS"))
 }
 
-fn cluster<'a>(words: Words<'a>) -> Result<ClusterCommand<'a>, CommandError> {
-    Ok(match words.info.id {
+fn cluster<'a>(args: Args<'a>) -> Result<ClusterCommand<'a>, CommandError> {
+    Ok(match args.info.id {
         Name::ClusterInfo => ClusterCommand::Info,
         Name::ClusterNodes => ClusterCommand::Nodes,
         Name::ClusterSlots => ClusterCommand::Slots,
         Name::ClusterShards => ClusterCommand::Shards,
         Name::ClusterMyId => ClusterCommand::MyId,
         Name::ClusterMyShardId => ClusterCommand::MyShardId,
-        Name::ClusterKeySlot => ClusterCommand::KeySlot { key: words.word(2)? },
+        Name::ClusterKeySlot => ClusterCommand::KeySlot { key: args.arg(2)? },
         Name::ClusterCountKeysInSlot => {
-            ClusterCommand::CountKeysInSlot { slot: slot(words, "ERR Invalid slot")? }
+            ClusterCommand::CountKeysInSlot { slot: slot(args, "ERR Invalid slot")? }
         }
         Name::ClusterGetKeysInSlot => {
             let error = "ERR Invalid slot or number of keys";
-            let slot = slot(words, error)?;
-            let count = u64::try_from(words.integer(3)?).map_err(|_| CommandError::Other(error))?;
+            let slot = slot(args, error)?;
+            let count = u64::try_from(args.integer(3)?).map_err(|_| CommandError::Other(error))?;
             ClusterCommand::GetKeysInSlot { slot, count }
         }
         Name::ClusterReplicas | Name::ClusterSlaves => {
-            ClusterCommand::Replicas { node: words.word(2)? }
+            ClusterCommand::Replicas { node: args.arg(2)? }
         }
         Name::ClusterLinks => ClusterCommand::Links,
-        // The command without a subcommand.
-        _ => return Err(words.wrong_count()),
+        // `CLUSTER` without a subcommand.
+        _ => return Err(args.wrong_count()),
     })
 }
 
-fn command<'a>(words: Words<'a>) -> Result<CommandQuestion<'a>, CommandError> {
-    Ok(match words.info.id {
-        Name::Command => CommandQuestion::All,
-        Name::CommandCount => CommandQuestion::Count,
-        Name::CommandInfo => CommandQuestion::Info { names: words.list(2) },
-        Name::CommandDocs => CommandQuestion::Docs { names: words.list(2) },
-        Name::CommandGetKeys => CommandQuestion::GetKeys { command: words.list(2) },
-        Name::CommandList => CommandQuestion::List { filter: list_filter(words)? },
-        // Another command, without the subcommand it needs.
-        _ => return Err(words.wrong_count()),
+fn command<'a>(args: Args<'a>) -> Result<CommandQuery<'a>, CommandError> {
+    Ok(match args.info.id {
+        Name::Command => CommandQuery::All,
+        Name::CommandCount => CommandQuery::Count,
+        Name::CommandInfo => CommandQuery::Info { names: args.list(2) },
+        Name::CommandDocs => CommandQuery::Docs { names: args.list(2) },
+        Name::CommandGetKeys => CommandQuery::GetKeys { command: args.list(2) },
+        Name::CommandList => CommandQuery::List { filter: list_filter(args)? },
+        // Another container command without its required subcommand.
+        _ => return Err(args.wrong_count()),
     })
 }
 
-fn list_filter<'a>(words: Words<'a>) -> Result<Option<ListFilter<'a>>, CommandError> {
-    if words.count() == 2 {
+fn list_filter<'a>(args: Args<'a>) -> Result<Option<ListFilter<'a>>, CommandError> {
+    if args.count() == 2 {
         return Ok(None);
     }
-    if words.count() != 5 || !is(words.word(2)?, "filterby") {
+    if args.count() != 5 || !is_keyword(args.arg(2)?, "filterby") {
         return Err(CommandError::Syntax);
     }
-    match (words.word(3)?, words.word(4)?) {
-        (by, _) if is(by, "module") => Ok(Some(ListFilter::Module)),
-        (by, category) if is(by, "aclcat") => Ok(Some(ListFilter::Category(category))),
-        (by, pattern) if is(by, "pattern") => {
+    match (args.arg(3)?, args.arg(4)?) {
+        (by, _) if is_keyword(by, "module") => Ok(Some(ListFilter::Module)),
+        (by, category) if is_keyword(by, "aclcat") => Ok(Some(ListFilter::Category(category))),
+        (by, pattern) if is_keyword(by, "pattern") => {
             Ok(Some(ListFilter::Pattern(keys::pattern(pattern)?)))
         }
         _ => Err(CommandError::Syntax),
     }
 }
 
-/// Whether the flush happens in the background is ours to decide.
-fn flush<'a>(words: Words<'a>, command: Command<'a>) -> Result<Command<'a>, CommandError> {
-    match (words.count(), words.list(1).get(0)) {
+/// Parses `FLUSHDB` or `FLUSHALL`. The `ASYNC` and `SYNC` options are accepted and ignored.
+fn flush_command<'a>(args: Args<'a>, command: Command<'a>) -> Result<Command<'a>, CommandError> {
+    match (args.count(), args.list(1).get(0)) {
         (1, _) => Ok(command),
-        (2, Some(word)) if is(word, "async") || is(word, "sync") => Ok(command),
+        (2, Some(arg)) if is_keyword(arg, "async") || is_keyword(arg, "sync") => Ok(command),
         _ => Err(CommandError::Syntax),
     }
 }
 
-fn memory_usage<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
-    match (words.count(), words.list(3).get(0)) {
+fn memory_usage<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
+    match (args.count(), args.list(3).get(0)) {
         (3, _) => (),
-        (5, Some(word)) if is(word, "samples") => {
-            words.integer(4)?;
+        (5, Some(arg)) if is_keyword(arg, "samples") => {
+            args.integer(4)?;
         }
         _ => return Err(CommandError::Syntax),
     }
-    Ok(Command::MemoryUsage { key: words.key(2)? })
+    Ok(Command::MemoryUsage { key: args.key(2)? })
 }
 
-fn sleep_ms(words: Words<'_>) -> Result<u64, CommandError> {
-    let seconds = parse_float(words.word(2)?).ok_or(CommandError::NotFloat)?;
+fn sleep_ms(args: Args<'_>) -> Result<u64, CommandError> {
+    let seconds = parse_float(args.arg(2)?).ok_or(CommandError::NotFloat)?;
     let ms = seconds * 1000.0;
     if !(0.0..=SLEEP_MS_MAX).contains(&ms) {
         return Err(CommandError::Other("ERR a sleep is 0 to 3600 seconds"));
@@ -201,20 +201,20 @@ fn sleep_ms(words: Words<'_>) -> Result<u64, CommandError> {
     Ok(ms as u64)
 }
 
-fn slow_count(words: Words<'_>) -> Result<i64, CommandError> {
-    match (words.count(), words.list(2).get(0)) {
+fn slowlog_count(args: Args<'_>) -> Result<i64, CommandError> {
+    match (args.count(), args.list(2).get(0)) {
         (2, _) => Ok(10),
-        (3, Some(word)) => parse_integer(word)
+        (3, Some(arg)) => parse_integer(arg)
             .ok_or(CommandError::NotInteger)
-            .and_then(|count| if count < -1 { Err(SLOW_COUNT_ERROR) } else { Ok(count) }),
-        _ => Err(words.wrong_count()),
+            .and_then(|count| if count < -1 { Err(SLOWLOG_COUNT_ERROR) } else { Ok(count) }),
+        _ => Err(args.wrong_count()),
     }
 }
 
-const SLOW_COUNT_ERROR: CommandError =
+const SLOWLOG_COUNT_ERROR: CommandError =
     CommandError::Other("ERR count should be greater than or equal to -1");
 
-fn slot(words: Words<'_>, error: &'static str) -> Result<u16, CommandError> {
-    let slot = u16::try_from(words.integer(2)?).ok().filter(|&slot| slot < SLOT_COUNT);
+fn slot(args: Args<'_>, error: &'static str) -> Result<u16, CommandError> {
+    let slot = u16::try_from(args.integer(2)?).ok().filter(|&slot| slot < SLOT_COUNT);
     slot.ok_or(CommandError::Other(error))
 }

@@ -1,54 +1,55 @@
-//! `GET`, `SET` and what else works on values.
+//! Parses string commands such as `GET` and `SET`.
 
-use super::{Words, is};
+use super::{Args, is_keyword};
 use crate::command::{Command, CommandError, Deadline, Expiry, SetCondition, SetOptions};
 use crate::number::{parse_float, parse_integer};
 use crate::table::Name;
 
-/// 31 December 9999: no clock of ours will be behind this, so adding a clock does not overflow.
+/// Upper bound for the wall clock: the end of the year 9999. Relative expiry times are limited so
+/// that adding this value cannot overflow.
 const CLOCK_MS_MAX: i64 = 253_402_300_799_999;
 
-pub(super) fn parse<'a>(words: Words<'a>) -> Result<Command<'a>, CommandError> {
-    let key = words.key(1)?;
-    Ok(match words.info.id {
+pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
+    let key = args.key(1)?;
+    Ok(match args.info.id {
         Name::Get => Command::Get { key },
-        Name::Set => Command::Set { key, value: words.word(2)?, options: set_options(words)? },
+        Name::Set => Command::Set { key, value: args.arg(2)?, options: set_options(args)? },
         Name::Incr => Command::IncrBy { key, delta: 1 },
         Name::Decr => Command::IncrBy { key, delta: -1 },
-        Name::IncrBy => Command::IncrBy { key, delta: words.integer(2)? },
-        Name::DecrBy => Command::IncrBy { key, delta: negated(words.integer(2)?)? },
+        Name::IncrBy => Command::IncrBy { key, delta: args.integer(2)? },
+        Name::DecrBy => Command::IncrBy { key, delta: negated(args.integer(2)?)? },
         Name::IncrByFloat => {
-            let delta = words.word(2)?;
+            let delta = args.arg(2)?;
             parse_float(delta).ok_or(CommandError::NotFloat)?;
             Command::IncrByFloat { key, delta }
         }
-        Name::MGet => Command::MGet { keys: words.keys(1)? },
-        Name::MSet => Command::MSet { pairs: pairs(words)? },
-        Name::MSetNx => Command::MSetNx { pairs: pairs(words)? },
-        Name::SetNx => Command::SetNx { key, value: words.word(2)? },
+        Name::MGet => Command::MGet { keys: args.keys(1)? },
+        Name::MSet => Command::MSet { pairs: pairs(args)? },
+        Name::MSetNx => Command::MSetNx { pairs: pairs(args)? },
+        Name::SetNx => Command::SetNx { key, value: args.arg(2)? },
         Name::SetEx | Name::PSetEx => {
-            let unit = if words.info.id == Name::SetEx { Unit::Seconds } else { Unit::Ms };
-            let deadline = positive_deadline(words, 2, unit, false)?;
+            let unit = if args.info.id == Name::SetEx { Unit::Seconds } else { Unit::Ms };
+            let deadline = positive_deadline(args, 2, unit, false)?;
             let options = SetOptions { expiry: Expiry::At(deadline), ..SetOptions::default() };
-            Command::Set { key, value: words.word(3)?, options }
+            Command::Set { key, value: args.arg(3)?, options }
         }
         Name::GetSet => {
             let options = SetOptions { get: true, ..SetOptions::default() };
-            Command::Set { key, value: words.word(2)?, options }
+            Command::Set { key, value: args.arg(2)?, options }
         }
         Name::GetDel => Command::GetDel { key },
-        Name::GetEx => Command::GetEx { key, expiry: getex_expiry(words)? },
-        Name::Append => Command::Append { key, value: words.word(2)? },
+        Name::GetEx => Command::GetEx { key, expiry: getex_expiry(args)? },
+        Name::Append => Command::Append { key, value: args.arg(2)? },
         Name::StrLen => Command::StrLen { key },
         Name::GetRange | Name::SubStr => {
-            Command::GetRange { key, start: words.integer(2)?, end: words.integer(3)? }
+            Command::GetRange { key, start: args.integer(2)?, end: args.integer(3)? }
         }
         Name::SetRange => {
-            let offset = u64::try_from(words.integer(2)?)
+            let offset = u64::try_from(args.integer(2)?)
                 .map_err(|_| CommandError::Other("ERR offset is out of range"))?;
-            Command::SetRange { key, offset, value: words.word(3)? }
+            Command::SetRange { key, offset, value: args.arg(3)? }
         }
-        other => unreachable!("{other:?} is not of this group"),
+        other => unreachable!("{other:?} belongs to another command group"),
     })
 }
 
@@ -58,14 +59,15 @@ pub(super) enum Unit {
     Ms,
 }
 
-/// A deadline that the client gave as a number of `unit`s, from now or from 1970.
+/// Converts `number`, in `unit`, to an expiry time. It counts from the Unix epoch if `absolute` is
+/// set, and otherwise from now.
 pub(super) fn deadline(
-    words: Words<'_>,
+    args: Args<'_>,
     number: i64,
     unit: Unit,
     absolute: bool,
 ) -> Result<Deadline, CommandError> {
-    let invalid = CommandError::InvalidExpire { command: words.info.name };
+    let invalid = CommandError::InvalidExpire { command: args.info.name };
     let ms = match unit {
         Unit::Seconds => number.checked_mul(1000),
         Unit::Ms => Some(number),
@@ -77,48 +79,51 @@ pub(super) fn deadline(
     }
 }
 
-/// As `deadline`, of the number at `index`, where zero and less make no sense.
+/// Like `deadline`, but parses the argument at `index` and requires it to be positive.
 fn positive_deadline(
-    words: Words<'_>,
+    args: Args<'_>,
     index: usize,
     unit: Unit,
     absolute: bool,
 ) -> Result<Deadline, CommandError> {
-    let number = parse_integer(words.value(index)?).ok_or(CommandError::NotInteger)?;
+    let number = parse_integer(args.value(index)?).ok_or(CommandError::NotInteger)?;
     if number <= 0 {
-        return Err(CommandError::InvalidExpire { command: words.info.name });
+        return Err(CommandError::InvalidExpire { command: args.info.name });
     }
-    deadline(words, number, unit, absolute)
+    deadline(args, number, unit, absolute)
 }
 
-/// The option at `index`, if it is one of the four that say when a key ends.
-fn expiry_option(words: Words<'_>, index: usize) -> Result<Option<Deadline>, CommandError> {
-    let (unit, absolute) = match words.word(index)? {
-        word if is(word, "ex") => (Unit::Seconds, false),
-        word if is(word, "px") => (Unit::Ms, false),
-        word if is(word, "exat") => (Unit::Seconds, true),
-        word if is(word, "pxat") => (Unit::Ms, true),
+/// Parses the option at `index` and its value, if the option is `EX`, `PX`, `EXAT` or `PXAT`.
+fn expiry_option(args: Args<'_>, index: usize) -> Result<Option<Deadline>, CommandError> {
+    let (unit, absolute) = match args.arg(index)? {
+        arg if is_keyword(arg, "ex") => (Unit::Seconds, false),
+        arg if is_keyword(arg, "px") => (Unit::Ms, false),
+        arg if is_keyword(arg, "exat") => (Unit::Seconds, true),
+        arg if is_keyword(arg, "pxat") => (Unit::Ms, true),
         _ => return Ok(None),
     };
-    positive_deadline(words, index + 1, unit, absolute).map(Some)
+    positive_deadline(args, index + 1, unit, absolute).map(Some)
 }
 
 #[inline]
-fn set_options(words: Words<'_>) -> Result<SetOptions, CommandError> {
+fn set_options(args: Args<'_>) -> Result<SetOptions, CommandError> {
     let mut options = SetOptions::default();
     let mut index = 3;
-    while index < words.count() {
-        let word = words.word(index)?;
-        if is(word, "nx") && options.condition.is_none_or(|is| is == SetCondition::Absent) {
+    while index < args.count() {
+        let arg = args.arg(index)?;
+        if is_keyword(arg, "nx") && options.condition.is_none_or(|old| old == SetCondition::Absent)
+        {
             options.condition = Some(SetCondition::Absent);
-        } else if is(word, "xx") && options.condition.is_none_or(|is| is == SetCondition::Present) {
+        } else if is_keyword(arg, "xx")
+            && options.condition.is_none_or(|old| old == SetCondition::Present)
+        {
             options.condition = Some(SetCondition::Present);
-        } else if is(word, "get") {
+        } else if is_keyword(arg, "get") {
             options.get = true;
-        } else if is(word, "keepttl") && !matches!(options.expiry, Expiry::At(_)) {
+        } else if is_keyword(arg, "keepttl") && !matches!(options.expiry, Expiry::At(_)) {
             options.expiry = Expiry::Keep;
         } else if options.expiry == Expiry::Clear {
-            let deadline = expiry_option(words, index)?.ok_or(CommandError::Syntax)?;
+            let deadline = expiry_option(args, index)?.ok_or(CommandError::Syntax)?;
             options.expiry = Expiry::At(deadline);
             index += 1;
         } else {
@@ -129,17 +134,17 @@ fn set_options(words: Words<'_>) -> Result<SetOptions, CommandError> {
     Ok(options)
 }
 
-fn getex_expiry(words: Words<'_>) -> Result<Expiry, CommandError> {
-    match words.count() {
+fn getex_expiry(args: Args<'_>) -> Result<Expiry, CommandError> {
+    match args.count() {
         2 => Ok(Expiry::Keep),
-        3 if is(words.word(2)?, "persist") => Ok(Expiry::Clear),
-        4 => expiry_option(words, 2)?.map(Expiry::At).ok_or(CommandError::Syntax),
+        3 if is_keyword(args.arg(2)?, "persist") => Ok(Expiry::Clear),
+        4 => expiry_option(args, 2)?.map(Expiry::At).ok_or(CommandError::Syntax),
         _ => Err(CommandError::Syntax),
     }
 }
 
-fn pairs<'a>(words: Words<'a>) -> Result<crate::arguments::Pairs<'a>, CommandError> {
-    let pairs = words.pairs(1)?;
+fn pairs<'a>(args: Args<'a>) -> Result<crate::arguments::Pairs<'a>, CommandError> {
+    let pairs = args.pairs(1)?;
     match pairs.iter().map(|(key, _)| key.len()).find(|&size| crate::limits::KEY_SIZE_MAX < size) {
         Some(size) => Err(CommandError::KeySize { size }),
         None => Ok(pairs),

@@ -1,4 +1,4 @@
-//! One message of every kind, with something in every field.
+//! One sample of every message type, with every field set.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -180,7 +180,7 @@ fn others() -> Vec<Message> {
             peer_address: "h:1".into(),
             age_us: 4,
             hears_nothing: true,
-            birthmarks: vec![MetLife { name: "one".into(), replica: 5 }],
+            birthmarks: vec![KnownMember { name: "one".into(), replica: 5 }],
             durable: 6,
         }),
         Message::MapRequest(MapRequest { epoch: 3 }),
@@ -198,7 +198,7 @@ fn others() -> Vec<Message> {
             placement: BYTES,
             refused: "no".into(),
             leader: Some(1),
-            met: vec![MetLife { name: "one".into(), replica: 1 }],
+            met: vec![KnownMember { name: "one".into(), replica: 1 }],
         }),
         Message::StatusRequest(StatusRequest { id: 1 }),
         Message::StatusReply(StatusReply {

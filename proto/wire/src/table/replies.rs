@@ -1,4 +1,5 @@
-//! What the `COMMAND` family, `ACL CAT` and `… HELP` answer, in the shapes that clients expect.
+//! Builds the replies to `COMMAND`, `ACL CAT` and the `HELP` subcommands, in the formats that Redis
+//! clients expect.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -10,14 +11,15 @@ use super::{
     FLAG_LOADING, FLAG_NO_AUTH, FLAG_NO_MULTI, FLAG_READONLY, FLAG_WRITE, Group, find, lookup,
 };
 use crate::arguments::List;
-use crate::command::{CommandQuestion, ListFilter};
+use crate::command::{CommandQuery, ListFilter};
 use crate::glob;
 use crate::reply::Reply;
 
-/// What is said of a command takes a hundred times the memory of its name.
+/// Maximum number of names in `COMMAND INFO` or `COMMAND DOCS`. A command's description takes about
+/// a hundred times as much memory as its name.
 const NAME_COUNT_MAX: usize = 1_000;
 
-/// What a flag is called in `COMMAND INFO`.
+/// The names of the flags in `COMMAND INFO`.
 const FLAG_NAMES: [(u16, &str); 10] = [
     (FLAG_WRITE, "write"),
     (FLAG_READONLY, "readonly"),
@@ -31,7 +33,7 @@ const FLAG_NAMES: [(u16, &str); 10] = [
     (FLAG_BLOCKING, "blocking"),
 ];
 
-/// Categories that have a command.
+/// The ACL categories that contain at least one command.
 const CATEGORIES: [&str; 11] = [
     "keyspace",
     "read",
@@ -46,34 +48,34 @@ const CATEGORIES: [&str; 11] = [
     "transaction",
 ];
 
-/// The reply to `COMMAND` and its subcommands.
-pub fn answer(question: &CommandQuestion<'_>) -> Reply {
-    match question {
-        CommandQuestion::Info { names } | CommandQuestion::Docs { names }
+/// Builds the reply to `COMMAND` or one of its subcommands.
+pub fn command_reply(query: &CommandQuery<'_>) -> Reply {
+    match query {
+        CommandQuery::Info { names } | CommandQuery::Docs { names }
             if NAME_COUNT_MAX < names.count() =>
         {
             Reply::error(format!(
                 "ERR at most {NAME_COUNT_MAX} commands can be asked about at once"
             ))
         }
-        CommandQuestion::All => Reply::Array(COMMANDS.iter().map(entry).collect()),
-        CommandQuestion::Count => Reply::Integer(COMMANDS.len() as i64),
-        CommandQuestion::Info { names } if names.is_empty() => answer(&CommandQuestion::All),
-        CommandQuestion::Info { names } => Reply::Array(
+        CommandQuery::All => Reply::Array(COMMANDS.iter().map(entry).collect()),
+        CommandQuery::Count => Reply::Integer(COMMANDS.len() as i64),
+        CommandQuery::Info { names } if names.is_empty() => command_reply(&CommandQuery::All),
+        CommandQuery::Info { names } => Reply::Array(
             names.iter().map(|name| by_name(name).map_or(Reply::Null, entry)).collect(),
         ),
-        CommandQuestion::Docs { names } if names.is_empty() => {
+        CommandQuery::Docs { names } if names.is_empty() => {
             Reply::Map(COMMANDS.iter().map(documentation).collect())
         }
-        CommandQuestion::Docs { names } => {
+        CommandQuery::Docs { names } => {
             Reply::Map(names.iter().filter_map(by_name).map(documentation).collect())
         }
-        CommandQuestion::List { filter } => list(*filter),
-        CommandQuestion::GetKeys { command } => keys(*command),
+        CommandQuery::List { filter } => list(*filter),
+        CommandQuery::GetKeys { command } => keys(*command),
     }
 }
 
-/// The reply to `ACL CAT`.
+/// Builds the reply to `ACL CAT`.
 pub fn categories(category: Option<&[u8]>) -> Reply {
     let Some(name) = category else {
         return Reply::Array(CATEGORIES.iter().map(|name| Reply::text(name)).collect());
@@ -84,7 +86,7 @@ pub fn categories(category: Option<&[u8]>) -> Reply {
     Reply::Array(names_where(&|info| categories_of(info).contains(&category)))
 }
 
-/// The reply to `… HELP`: what the command's subcommands do.
+/// Builds the reply to `<command> HELP`, which lists the subcommands with their summaries.
 pub fn help(command: &str) -> Reply {
     let subcommands = lookup(command.as_bytes()).map_or(&[][..], |info| info.subcommands);
     let title = format!("{} <subcommand> [<argument> ...]:", command.to_ascii_uppercase());
@@ -96,7 +98,7 @@ pub fn help(command: &str) -> Reply {
     Reply::Array(lines.map(|line| Reply::Simple(line.into())).collect())
 }
 
-/// `get`, or `client|id`.
+/// Looks up a name such as `get` or `client|id`.
 fn by_name(name: &[u8]) -> Option<&'static CommandInfo> {
     match name.iter().position(|&byte| byte == b'|') {
         Some(at) => lookup(&name[..at])?.subcommand(&name[at + 1..]),
@@ -104,8 +106,8 @@ fn by_name(name: &[u8]) -> Option<&'static CommandInfo> {
     }
 }
 
-/// As Redis 7: name, arity, flags, first key, last key, step, categories, tips, key specifications,
-/// subcommands.
+/// Builds a `COMMAND INFO` entry in the Redis 7 format: name, arity, flags, first key, last key,
+/// step, categories, tips, key specifications and subcommands.
 fn entry(info: &CommandInfo) -> Reply {
     let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
     let categories = categories_of(info).into_iter();
@@ -130,7 +132,7 @@ fn key_specification(info: &CommandInfo) -> Option<Reply> {
     let (first, last) = (i64::from(info.keys.first), i64::from(info.keys.last));
     let flags: &[&'static str] =
         if info.has(FLAG_WRITE) { &["RW", "UPDATE"] } else { &["RO", "ACCESS"] };
-    // The last key counts from the first one, unless it counts from the end.
+    // `lastkey` is relative to the first key, unless it is negative.
     let last = if last < 0 { last } else { last - first };
     let range = [("lastkey", last), ("keystep", i64::from(info.keys.step)), ("limit", 0)];
     Some(map([
@@ -184,10 +186,10 @@ fn list(filter: Option<ListFilter<'_>>) -> Reply {
     })
 }
 
-/// Commands, and subcommands behind their command.
-fn names_where(holds: &dyn Fn(&CommandInfo) -> bool) -> Vec<Reply> {
+/// Returns the names of the commands that satisfy `predicate`. Subcommands follow their parent.
+fn names_where(predicate: &dyn Fn(&CommandInfo) -> bool) -> Vec<Reply> {
     let all = COMMANDS.iter().flat_map(|info| core::iter::once(info).chain(info.subcommands));
-    all.filter(|info| holds(info)).map(|info| Reply::text(info.name)).collect()
+    all.filter(|info| predicate(info)).map(|info| Reply::text(info.name)).collect()
 }
 
 fn keys(command: List<'_>) -> Reply {
@@ -205,7 +207,8 @@ fn category_named(name: &[u8]) -> Option<&'static str> {
     CATEGORIES.into_iter().find(|category| category.as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// A command that holds subcommands has none of its own.
+/// Returns a command's ACL categories, derived from its group and its own flags. A container
+/// command does not inherit the flags of its subcommands.
 fn categories_of(info: &CommandInfo) -> Vec<&'static str> {
     let group = match info.group {
         Group::String => Some("string"),
@@ -227,8 +230,9 @@ fn categories_of(info: &CommandInfo) -> Vec<&'static str> {
     group.into_iter().chain(flags).chain(slow).collect()
 }
 
-/// Bytes that a client sent, cut to `size_max` and made printable, for an error.
+/// Truncates client input to `size_max` bytes and replaces control characters, for use in an error
+/// message.
 pub(crate) fn printable(bytes: &[u8], size_max: usize) -> String {
-    let cut = &bytes[..bytes.len().min(size_max)];
-    String::from_utf8_lossy(cut).replace(|letter: char| letter.is_control(), " ").to_string()
+    let prefix = &bytes[..bytes.len().min(size_max)];
+    String::from_utf8_lossy(prefix).replace(|letter: char| letter.is_control(), " ").to_string()
 }

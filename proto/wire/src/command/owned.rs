@@ -1,4 +1,5 @@
-//! A command that outlives the buffer it came in: queued by `MULTI`, or sent on to another node.
+//! A command that outlives its receive buffer, because it is queued by `MULTI` or forwarded to
+//! another node.
 
 use alloc::vec::Vec;
 
@@ -6,29 +7,31 @@ use bytes::Bytes;
 
 use crate::arguments::Arguments;
 
-/// A command's arguments, kept. `command::parse(&owned.arguments())` reads it again.
+/// An owned copy of a command's arguments. Parse it with `command::parse(&owned.arguments())`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OwnedCommand {
-    /// The name first.
+    /// The arguments, starting with the command name.
     pub arguments: Vec<Bytes>,
 }
 
 impl OwnedCommand {
-    /// Copies the arguments, into one piece of memory.
+    /// Copies the arguments into one allocation.
     pub fn new(arguments: &Arguments<'_>) -> OwnedCommand {
-        OwnedCommand { arguments: arguments.keep() }
+        OwnedCommand { arguments: arguments.to_bytes() }
     }
 
-    /// For code that makes a command itself: `OwnedCommand::of(&[b"GET", key])`.
+    /// Builds a command from slices, for example `OwnedCommand::of(&[b"GET", key])`.
     pub fn of(arguments: &[&[u8]]) -> OwnedCommand {
         OwnedCommand::new(&Arguments::from_slices(arguments))
     }
 
-    /// These bytes for as long as they are wanted: without a copy, if they are a part of an argument.
+    /// Converts `bytes` to `Bytes`. Avoids the copy if `bytes` is a subslice of one of the
+    /// arguments.
     pub fn share(&self, bytes: &[u8]) -> Bytes {
-        // Those of one piece of memory are in order in it. Of others some may not be found, and are copied.
-        let behind = self.arguments.partition_point(|argument| argument.as_ptr() <= bytes.as_ptr());
-        let argument = behind.checked_sub(1).map(|at| &self.arguments[at]);
+        // Arguments that share one allocation are sorted by address. For other arguments the binary
+        // search may miss, which only costs a copy.
+        let after = self.arguments.partition_point(|argument| argument.as_ptr() <= bytes.as_ptr());
+        let argument = after.checked_sub(1).map(|at| &self.arguments[at]);
         match argument {
             Some(argument) if bytes.as_ptr_range().end <= argument.as_ptr_range().end => {
                 argument.slice_ref(bytes)
@@ -37,9 +40,9 @@ impl OwnedCommand {
         }
     }
 
-    /// The arguments, to be parsed.
+    /// Returns a view of the arguments for parsing.
     pub fn arguments(&self) -> Arguments<'_> {
-        Arguments::from_kept(&self.arguments)
+        Arguments::from_bytes(&self.arguments)
     }
 }
 
@@ -47,9 +50,8 @@ impl OwnedCommand {
 mod tests {
     use super::*;
 
-    /// Goal: a part of an argument is shared wherever it lies, and nothing else is taken for one.
     #[test]
-    fn parts_of_arguments_are_shared_and_the_rest_is_copied() {
+    fn share_copies_only_bytes_outside_the_arguments() {
         let command = OwnedCommand::of(&[b"SET", b"key", b"", b"value"]);
         for argument in &command.arguments {
             let shared = command.share(argument);
