@@ -1,4 +1,5 @@
-//! Who is connected: one `Client` a connection, seen by its own task and by `CLIENT LIST`.
+//! The registry of connected clients. Each `Client` is shared between its connection's task and
+//! commands such as `CLIENT LIST`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,35 +8,35 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
-/// Counts up from 1 for the life of the process.
+/// Counts up from 1 and is never reused within a process.
 pub(crate) type ClientId = u64;
 
-/// Why a connection ends that its client did not end.
+/// The reason why the server closes a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
-    /// `CLIENT KILL`, or a reason that has been logged: close at once.
+pub(crate) enum CloseReason {
+    /// Close immediately, because of `CLIENT KILL`, a timeout or a forced shutdown.
     Killed,
-    /// The gateway stops: finish what is in flight, then close.
+    /// The gateway is shutting down. Complete the commands in flight, then close.
     Stopping,
 }
 
-/// One connection, as others may see it.
+/// The part of a connection's state that other tasks can see.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: ClientId,
     pub(crate) address: SocketAddr,
     pub(crate) local_address: SocketAddr,
     pub(crate) connected_us: u64,
-    /// When bytes last came in.
+    /// Time of the last activity: input processed or output written.
     pub(crate) active_us: Cell<u64>,
-    /// Since when the kernel has refused to take what is written; 0 while it takes it.
+    /// Time at which the current socket write started to block, or 0 if it is not blocked.
     pub(crate) stalled_us: Cell<u64>,
     pub(crate) name: RefCell<String>,
     pub(crate) library_name: RefCell<String>,
     pub(crate) library_version: RefCell<String>,
     pub(crate) keyspace: Cell<u8>,
     pub(crate) protocol_version: Cell<u8>,
-    /// Commands queued since MULTI; `None` outside a transaction.
+    /// Number of commands queued since `MULTI`, or `None` outside a transaction.
     pub(crate) queued_count: Cell<Option<usize>>,
     pub(crate) watched_count: Cell<usize>,
     pub(crate) no_evict: Cell<bool>,
@@ -48,7 +49,7 @@ pub(crate) struct Client {
     pub(crate) in_bytes: Cell<u64>,
     pub(crate) out_bytes: Cell<u64>,
     pub(crate) command_count: Cell<u64>,
-    ending: Cell<Option<Ending>>,
+    close_reason: Cell<Option<CloseReason>>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -83,27 +84,27 @@ impl Client {
             in_bytes: Cell::new(0),
             out_bytes: Cell::new(0),
             command_count: Cell::new(0),
-            ending: Cell::new(None),
+            close_reason: Cell::new(None),
             waker: RefCell::new(None),
         }
     }
 
-    /// Tells the connection's task to end. What was told first and is stronger stays.
-    pub(crate) fn end(&self, ending: Ending) {
-        if self.ending.get() != Some(Ending::Killed) {
-            self.ending.set(Some(ending));
+    /// Asks the connection's task to close. An earlier `Killed` is never overridden.
+    pub(crate) fn close(&self, close_reason: CloseReason) {
+        if self.close_reason.get() != Some(CloseReason::Killed) {
+            self.close_reason.set(Some(close_reason));
         }
         if let Some(waker) = self.waker.borrow().as_ref() {
             waker.wake_by_ref();
         }
     }
 
-    /// Whether the connection was told to end.
-    pub(crate) fn ending(&self) -> Option<Ending> {
-        self.ending.get()
+    /// Returns the reason passed to `close`, if it has been called.
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
+        self.close_reason.get()
     }
 
-    /// Has `end` wake the task that polls with this context.
+    /// Registers the waker that `close` wakes.
     pub(crate) fn register(&self, context: &Context<'_>) {
         let mut waker = self.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
@@ -111,7 +112,7 @@ impl Client {
         }
     }
 
-    /// The line of `CLIENT LIST`, without its line end.
+    /// Formats the client's line in `CLIENT LIST`, without the line ending.
     pub(crate) fn line(&self, now_us: u64) -> String {
         let seconds = |since_us: u64| now_us.saturating_sub(since_us) / 1_000_000;
         let mut line = String::with_capacity(384);
@@ -153,7 +154,7 @@ impl Client {
             (self.no_evict.get(), 'e'),
             (self.no_touch.get(), 'T'),
             (self.read_only.get(), 'r'),
-            (self.ending.get().is_some(), 'c'),
+            (self.close_reason.get().is_some(), 'c'),
         ]
         .into_iter()
         .filter_map(|(set, flag)| set.then_some(flag))
@@ -162,7 +163,7 @@ impl Client {
     }
 }
 
-/// All connections, in order of their ids.
+/// All connected clients, sorted by id.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     by_id: RefCell<BTreeMap<ClientId, Rc<Client>>>,
@@ -170,7 +171,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Takes in a new connection.
+    /// Registers a new connection.
     pub(crate) fn insert(
         &self,
         address: SocketAddr,
@@ -184,29 +185,30 @@ impl Clients {
         client
     }
 
-    /// Forgets a connection that is gone.
+    /// Removes a closed connection.
     pub(crate) fn remove(&self, id: ClientId) {
         self.by_id.borrow_mut().remove(&id);
     }
 
-    /// Everyone, oldest first.
+    /// Returns all clients, oldest first.
     pub(crate) fn all(&self) -> Vec<Rc<Client>> {
         self.by_id.borrow().values().cloned().collect()
     }
 
-    /// How many there are.
+    /// Returns the number of clients.
     pub(crate) fn len(&self) -> usize {
         self.by_id.borrow().len()
     }
 
-    /// Calls `visit` for everyone, without copying the list; `visit` must not add or remove any.
+    /// Calls `visit` for each client without copying the list. `visit` must not add or remove
+    /// clients.
     pub(crate) fn for_each(&self, visit: impl FnMut(&Rc<Client>)) {
         self.by_id.borrow().values().for_each(visit);
     }
 }
 
-/// Whether a name fits where Redis' protocol puts names: no spaces, no control characters.
-pub(crate) fn is_name(bytes: &[u8]) -> bool {
+/// Returns true if `bytes` is valid as a client name in Redis: printable ASCII without spaces.
+pub(crate) fn is_valid_name(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 

@@ -1,5 +1,5 @@
-//! The commands that the door answers itself: they are about connections, clients, and the server as
-//! tools see it. Everything about keys goes to the service.
+//! Commands that the gateway handles itself: those about connections, clients and the server. Data
+//! commands go to the service.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,28 +17,28 @@ use evenkeel_wire::table;
 
 use crate::clients::Client;
 use crate::commands::cluster::View;
-use crate::door::Door;
 use crate::service::Service;
 use crate::session::Session;
 use crate::settings;
+use crate::shared::Shared;
 
+mod admin;
 mod client;
 pub(crate) mod cluster;
 mod connect;
 mod extras;
 pub(crate) mod info;
-mod operate;
 pub(crate) mod transaction;
 
-/// How the door answers.
+/// The result of a command that the gateway handles.
 pub(crate) enum Outcome {
-    /// This is the reply.
+    /// An immediate reply.
     Reply(Reply),
-    /// This is the reply, encoded for the connection's protocol.
+    /// An immediate reply, already encoded for the connection's protocol.
     Encoded(Bytes),
-    /// The reply comes later, and may have so many bytes.
-    Later { reply: PendingReply, reply_size: usize },
-    /// There is no reply (`CLIENT REPLY OFF`).
+    /// A pending reply and its estimated size in bytes.
+    Pending { reply: PendingReply, reply_size: usize },
+    /// No reply, as after `CLIENT REPLY OFF`.
     Nothing,
 }
 
@@ -47,22 +47,22 @@ impl Outcome {
         Outcome::Reply(Reply::error(text))
     }
 
-    /// A small reply that comes later.
-    fn later(reply: impl Future<Output = Reply> + 'static) -> Outcome {
-        Outcome::Later { reply: Box::pin(reply), reply_size: 0 }
+    /// Creates a pending reply of negligible size.
+    fn pending(reply: impl Future<Output = Reply> + 'static) -> Outcome {
+        Outcome::Pending { reply: Box::pin(reply), reply_size: 0 }
     }
 }
 
-/// Everything a command of the door may look at and change.
-pub(crate) struct Scene<'a, S> {
-    pub(crate) door: &'a Door<S>,
+/// The state that a command handler can read and modify.
+pub(crate) struct CommandContext<'a, S> {
+    pub(crate) shared: &'a Shared<S>,
     pub(crate) client: &'a Rc<Client>,
     pub(crate) session: &'a mut Session,
-    /// As they came: for the few commands whose typed form says too little.
+    /// The raw arguments, for the few commands whose parsed form omits a needed detail.
     pub(crate) arguments: &'a Arguments<'a>,
 }
 
-/// Whether the service answers this command, not the door.
+/// Returns true for a data command, which the service executes.
 #[inline]
 pub(crate) fn is_data(command: &Command<'_>) -> bool {
     !matches!(
@@ -101,76 +101,82 @@ pub(crate) fn is_data(command: &Command<'_>) -> bool {
     )
 }
 
-/// Answers a command for which `is_data` says no.
-pub(crate) fn answer<S: Service>(scene: &mut Scene<'_, S>, command: &Command<'_>) -> Outcome {
+/// Executes a command for which `is_data` returns false.
+pub(crate) fn execute<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    command: &Command<'_>,
+) -> Outcome {
     match command {
-        Command::Multi => transaction::multi(scene.session),
-        Command::Exec => transaction::exec(scene),
-        Command::Discard => transaction::discard(scene.session),
+        Command::Multi => transaction::multi(ctx.session),
+        Command::Exec => transaction::exec(ctx),
+        Command::Discard => transaction::discard(ctx.session),
         Command::Watch { keys } => {
-            transaction::watch(scene, keys.iter().map(Bytes::copy_from_slice).collect())
+            transaction::watch(ctx, keys.iter().map(Bytes::copy_from_slice).collect())
         }
-        Command::Unwatch => transaction::unwatch(scene.session),
+        Command::Unwatch => transaction::unwatch(ctx.session),
         Command::Ping { message: None } => Outcome::Reply(Reply::simple("PONG")),
         Command::Ping { message: Some(message) } | Command::Echo { message } => {
             Outcome::Reply(Reply::bulk(message))
         }
-        Command::Hello(hello) => connect::hello(scene, hello),
-        Command::Auth { user, .. } => connect::auth(user, scene.arguments.count() == 2),
-        Command::Select { index } => connect::select(scene.session, *index),
+        Command::Hello(hello) => connect::hello(ctx, hello),
+        Command::Auth { user, .. } => connect::auth(user, ctx.arguments.count() == 2),
+        Command::Select { index } => connect::select(ctx.session, *index),
         Command::Quit => {
-            scene.session.ended = true;
+            ctx.session.closing = true;
             Outcome::Reply(Reply::OK)
         }
-        Command::Reset => connect::reset(scene),
-        Command::Client(command) => client::answer(scene, command),
+        Command::Reset => connect::reset(ctx),
+        Command::Client(command) => client::execute(ctx, command),
         Command::ReadOnly | Command::ReadWrite => {
-            scene.client.read_only.set(matches!(command, Command::ReadOnly));
+            ctx.client.read_only.set(matches!(command, Command::ReadOnly));
             Outcome::Reply(Reply::OK)
         }
         Command::Asking => Outcome::Reply(Reply::OK),
-        Command::Command(question) => Outcome::Reply(table::answer(question)),
-        Command::Config(command) => config(scene, command),
+        Command::Command(query) => Outcome::Reply(table::command_reply(query)),
+        Command::Config(command) => config(ctx, command),
         Command::Info { sections } => {
-            Outcome::Reply(cluster::text(scene.door.info(sections.iter())))
+            Outcome::Reply(cluster::text(ctx.shared.info(sections.iter())))
         }
-        Command::Cluster(command) => cluster_command(scene, command),
-        Command::Evenkeel(command) => operate::answer(scene, command),
+        Command::Cluster(command) => cluster_command(ctx, command),
+        Command::Evenkeel(command) => admin::execute(ctx, command),
         Command::Time => Outcome::Reply(time(clock::wall_ms())),
-        Command::Role => Outcome::Reply(role(scene.door.service.status().proposals)),
-        Command::LastSave => Outcome::Reply(Reply::Integer((scene.door.started_ms / 1000) as i64)),
+        Command::Role => Outcome::Reply(role(ctx.shared.service.status().proposals)),
+        Command::LastSave => Outcome::Reply(Reply::Integer((ctx.shared.started_ms / 1000) as i64)),
         Command::Wait { .. } => {
-            let count = scene.door.service.replicas_in_sync(scene.session.keyspace);
+            let count = ctx.shared.service.replicas_in_sync(ctx.session.keyspace);
             Outcome::Reply(Reply::Integer(count as i64))
         }
-        Command::SlowLog(command) => slow_log(scene.door, command),
+        Command::SlowLog(command) => slow_log(ctx.shared, command),
         Command::Latency(command) => Outcome::Reply(latency(command)),
         Command::Acl(command) => acl(command),
         Command::ModuleList => Outcome::Reply(Reply::Array(Vec::new())),
         Command::DebugSleep { ms } => {
             let pause = Duration::from_millis(*ms);
-            Outcome::later(async move {
+            Outcome::pending(async move {
                 sleep(pause).await;
                 Reply::OK
             })
         }
         Command::Help { command } => Outcome::Reply(table::help(command)),
-        _ => unreachable!("the service answers it"),
+        _ => unreachable!("data commands go to the service"),
     }
 }
 
-/// Answers what `wire` does not know as a command: a few subcommands that only a server with clients
-/// can answer, or the parser's own error.
-pub(crate) fn answer_unparsed<S: Service>(scene: &mut Scene<'_, S>, error: String) -> Outcome {
-    extras::answer(scene).unwrap_or_else(|| Outcome::error(error))
+/// Handles a command that the parser rejected. Executes it if it is one of the subcommands in
+/// `extras`, and otherwise replies with the parse error.
+pub(crate) fn execute_unparsed<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    error: String,
+) -> Outcome {
+    extras::execute(ctx).unwrap_or_else(|| Outcome::error(error))
 }
 
-fn config<S: Service>(scene: &Scene<'_, S>, command: &ConfigCommand<'_>) -> Outcome {
-    let door = scene.door;
+fn config<S: Service>(ctx: &CommandContext<'_, S>, command: &ConfigCommand<'_>) -> Outcome {
+    let shared = ctx.shared;
     match command {
         ConfigCommand::Get { patterns } => {
             let patterns: Vec<&[u8]> = patterns.iter().collect();
-            let rows = settings::get(&door.settings.borrow(), &door.surroundings(), &patterns);
+            let rows = settings::get(&shared.settings.borrow(), &shared.environment(), &patterns);
             let row = |(name, value): (&'static str, String)| {
                 (Reply::text(name), Reply::Bulk(Bytes::from(value)))
             };
@@ -178,59 +184,62 @@ fn config<S: Service>(scene: &Scene<'_, S>, command: &ConfigCommand<'_>) -> Outc
         }
         ConfigCommand::Set { pairs } => {
             let pairs: Vec<(&[u8], &[u8])> = pairs.iter().collect();
-            let mut settings = door.settings.borrow_mut();
+            let mut settings = shared.settings.borrow_mut();
             match settings::set(&mut settings, &pairs) {
                 Ok(()) => {
-                    door.slowlog.borrow_mut().set_count_max(settings.slowlog_count_max);
+                    shared.slowlog.borrow_mut().set_count_max(settings.slowlog_count_max);
                     Outcome::Reply(Reply::OK)
                 }
                 Err(error) => Outcome::error(format!("ERR {error}")),
             }
         }
         ConfigCommand::ResetStat => {
-            door.metrics.reset();
+            shared.metrics.reset();
             Outcome::Reply(Reply::OK)
         }
     }
 }
 
-fn cluster_command<S: Service>(scene: &Scene<'_, S>, command: &ClusterCommand<'_>) -> Outcome {
-    let (door, keyspace) = (scene.door, scene.session.keyspace);
-    let reached = scene.client.local_address.ip();
+fn cluster_command<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    command: &ClusterCommand<'_>,
+) -> Outcome {
+    let (shared, keyspace) = (ctx.shared, ctx.session.keyspace);
+    let local_ip = ctx.client.local_address.ip();
     let cached =
-        |view| Outcome::Encoded(door.topology_reply(view, scene.session.protocol, reached));
+        |view| Outcome::Encoded(shared.topology_reply(view, ctx.session.protocol, local_ip));
     match command {
         ClusterCommand::Slots => cached(View::Slots),
         ClusterCommand::Shards => cached(View::Shards),
         ClusterCommand::Nodes => cached(View::Nodes),
         ClusterCommand::Info => cached(View::Info),
         ClusterCommand::MyId | ClusterCommand::MyShardId => {
-            let topology = door.service.topology();
+            let topology = shared.service.topology();
             Outcome::Reply(Reply::bulk(&topology.members[topology.me].id))
         }
         ClusterCommand::KeySlot { key } => {
             Outcome::Reply(Reply::Integer(i64::from(slots::slot(key))))
         }
         ClusterCommand::CountKeysInSlot { slot } => {
-            let count = door.service.count_keys_in_slot(keyspace, *slot);
+            let count = shared.service.count_keys_in_slot(keyspace, *slot);
             Outcome::Reply(Reply::Integer(count as i64))
         }
         ClusterCommand::GetKeysInSlot { slot, count } => {
             let count_max = usize::try_from(*count).unwrap_or(usize::MAX);
-            match door.service.keys_in_slot(keyspace, *slot, count_max) {
+            match shared.service.keys_in_slot(keyspace, *slot, count_max) {
                 Execution::Done(reply) => Outcome::Reply(reply),
-                Execution::Pending(reply) => Outcome::Later { reply, reply_size: REPLY_SIZE_MAX },
+                Execution::Pending(reply) => Outcome::Pending { reply, reply_size: REPLY_SIZE_MAX },
             }
         }
         ClusterCommand::Replicas { node } => {
-            match cluster::replicas(&door.service.topology(), node) {
+            match cluster::replicas(&shared.service.topology(), node) {
                 Some(reply) => Outcome::Reply(reply),
                 None => {
                     Outcome::error(format!("ERR Unknown node {}", String::from_utf8_lossy(node)))
                 }
             }
         }
-        ClusterCommand::Links => Outcome::Reply(cluster::links(&door.service.topology())),
+        ClusterCommand::Links => Outcome::Reply(cluster::links(&shared.service.topology())),
     }
 }
 
@@ -239,7 +248,7 @@ fn time(wall_ms: u64) -> Reply {
     Reply::Array(vec![Reply::bulk((wall_ms / 1000).to_string()), Reply::bulk(us.to_string())])
 }
 
-/// Every node is a primary; who follows whom differs from shard to shard, see `CLUSTER SHARDS`.
+/// Every node reports itself as a primary, because roles differ per shard. See `CLUSTER SHARDS`.
 fn role(offset: u64) -> Reply {
     Reply::Array(vec![
         Reply::text("master"),
@@ -248,8 +257,8 @@ fn role(offset: u64) -> Reply {
     ])
 }
 
-fn slow_log<S: Service>(door: &Door<S>, command: &SlowLogCommand) -> Outcome {
-    let mut log = door.slowlog.borrow_mut();
+fn slow_log<S: Service>(shared: &Shared<S>, command: &SlowLogCommand) -> Outcome {
+    let mut log = shared.slowlog.borrow_mut();
     match command {
         SlowLogCommand::Len => Outcome::Reply(Reply::Integer(log.len() as i64)),
         SlowLogCommand::Reset => {
@@ -273,7 +282,7 @@ fn slow_log<S: Service>(door: &Door<S>, command: &SlowLogCommand) -> Outcome {
     }
 }
 
-/// The latency monitor is off and stays off: latencies are in `INFO commandstats`.
+/// The latency monitor is always disabled. Latencies are reported in `INFO commandstats`.
 fn latency(command: &LatencyCommand<'_>) -> Reply {
     match command {
         LatencyCommand::Latest | LatencyCommand::History { .. } => Reply::Array(Vec::new()),
@@ -282,7 +291,7 @@ fn latency(command: &LatencyCommand<'_>) -> Reply {
     }
 }
 
-/// One user, who may do everything: this server has no accounts yet.
+/// The server has no accounts. There is one user, `default`, with all permissions.
 fn acl(command: &AclCommand<'_>) -> Outcome {
     match command {
         AclCommand::WhoAmI => Outcome::Reply(Reply::text("default")),
@@ -294,7 +303,7 @@ fn acl(command: &AclCommand<'_>) -> Outcome {
     }
 }
 
-/// What `SELECT` says to a number that is no keyspace.
+/// Returns the error for `SELECT` with an unknown keyspace number.
 fn keyspace_error(index: i64) -> String {
     let known: Vec<String> = KEYSPACE_NAMES
         .iter()

@@ -1,18 +1,19 @@
-//! One connection: one task, two halves that take turns.
+//! Serves one connection. Its task alternates between a read half and a write half.
 //!
 //! ```text
 //!   socket ─read─► query ─parse─► start ─► Replies ─write─► socket
-//!          └───────── intake ─────────┘    pending └ outlet ─┘
+//!          └──────── read half ───────┘    pending └─ write half ─┘
 //! ```
 //!
-//! The intake reads once, starts every complete command in the buffer, in order, and steps aside; the
-//! outlet then sends all that is ready with one write. So a pipelined batch costs one read and one
-//! write. The halves share their task: neither can run while the other does, and what one changes, the
-//! other sees at its next turn without being woken.
+//! The read half reads once, starts every complete command in the buffer in pipeline order, and
+//! yields. The write half then sends all ready replies with one write. A pipelined batch therefore
+//! costs one read and one write. Both halves run in the same task, so they never run concurrently,
+//! and each sees the other's changes the next time it is polled, without a wakeup.
 //!
-//! **Invariant.** What a client makes us hold is bounded by `Limits`: the intake stops reading while
-//! too much is pending or unread, and a client that leaves too much unread for too long is cut off. Nor does
-//! a pipeline keep the node's thread: after `TURN_US_MAX` all others have their turn before its next command.
+//! **Invariant.** `Limits` bounds the memory that a client can hold. The read half stops reading
+//! while too much is in flight or unsent, and a client that does not read its replies is
+//! disconnected. A pipeline also cannot monopolize the node's thread: after `TIME_SLICE_US` the
+//! connection yields to other tasks before it starts its next command.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -26,130 +27,134 @@ use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{clock, timeout, yield_now};
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
-use crate::clients::{Client, Ending};
-use crate::door::Door;
+use crate::clients::{Client, CloseReason};
 use crate::limits::{
-    AHEAD_COUNT_MAX, BUFFER_SIZE_KEPT, HEAR_OUT_MAX, LARGE_READ_SIZE_MAX, Limits, READ_SIZE_MAX,
-    READ_SIZE_MIN, TURN_US_MAX, WRITE_SIZE_MAX,
+    LARGE_READ_SIZE_MAX, LINGER_MAX, Limits, PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN,
+    RETAINED_BUFFER_SIZE, TIME_SLICE_US, WRITE_SIZE_MAX,
 };
 use crate::metrics::Counter;
+use crate::prefetch::prefetch_pipeline;
 use crate::replies::Replies;
 use crate::service::Service;
 use crate::session::Session;
+use crate::shared::Shared;
 use crate::stopwatch::Stopwatch;
-use crate::wave::fetch_ahead;
 
 mod start;
 
-/// See the module's text.
+/// The state shared by the read half and the write half.
 struct Connection<S> {
-    door: Rc<Door<S>>,
+    shared: Rc<Shared<S>>,
     client: Rc<Client>,
     replies: RefCell<Replies>,
-    /// Bytes the outlet has taken and not yet handed to the kernel.
+    /// Bytes that the write half has taken from `replies` and not yet written to the socket.
     sending: Cell<usize>,
-    /// Somebody moved: the other half may be able to move as well.
+    /// Set when one half has made progress that may unblock the other.
     progress: Cell<bool>,
-    /// When it began to start commands in this turn of its task, if it has.
+    /// Time at which the task first started commands during the current poll, if it has.
     busy_since_us: Cell<Option<u64>>,
-    /// It ends with an error, and its client may still be sending.
-    refused: Cell<bool>,
-    /// What the totals know of this connection's buffers.
-    counted_output: Share,
-    counted_query: Share,
-    counted_queued: Share,
+    /// The connection is closing with an error, and the client may still be sending.
+    has_fatal_error: Cell<bool>,
+    /// This connection's contributions to the gateway's total buffer sizes.
+    counted_output: Contribution,
+    counted_query: Contribution,
+    counted_queued: Contribution,
 }
 
-/// What the intake owns.
+/// The state owned by the read half.
 #[derive(Default)]
-struct Intake {
+struct ReadState {
     query: BytesMut,
     parser: Parser,
     session: Session,
     stopwatch: Stopwatch,
-    /// Commands of this turn so far.
+    /// Number of commands started in the current call of `start_all`.
     started: usize,
 }
 
-/// Why the intake stopped starting commands.
+/// The reason why the read half stopped starting commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stop {
-    /// The buffer has no further whole command.
-    NeedsBytes,
-    /// Too much is pending or unread.
-    NeedsRoom,
-    /// The next command waits for all earlier ones.
-    NeedsQuiet,
-    /// It has had the node's thread for long enough.
-    NeedsRest,
-    /// There is no next command: `QUIT`, or bytes that are not RESP.
+    /// The buffer contains no further complete command.
+    NeedsInput,
+    /// Too much is in flight or unsent.
+    Backpressure,
+    /// The next command must wait until all earlier commands have completed.
+    NeedsDrain,
+    /// The time slice is used up.
+    NeedsYield,
+    /// No further commands follow, because of `QUIT` or a protocol error.
     Ended,
 }
 
-/// Serves one client until either side has had enough.
-pub(crate) async fn serve<S: Service>(door: Rc<Door<S>>, client: Rc<Client>, stream: TcpStream) {
+/// Serves a client until either side closes the connection.
+pub(crate) async fn serve<S: Service>(
+    shared: Rc<Shared<S>>,
+    client: Rc<Client>,
+    stream: TcpStream,
+) {
     let (mut reader, mut writer) = stream.into_split();
     let connection = Connection {
-        door,
+        shared,
         client,
         replies: RefCell::default(),
         sending: Cell::new(0),
         progress: Cell::new(false),
         busy_since_us: Cell::new(None),
-        refused: Cell::new(false),
-        counted_output: Share::default(),
-        counted_query: Share::default(),
-        counted_queued: Share::default(),
+        has_fatal_error: Cell::new(false),
+        counted_output: Contribution::default(),
+        counted_query: Contribution::default(),
+        counted_queued: Contribution::default(),
     };
     let all_sent = {
-        let mut intake = pin!(connection.take_in(&mut reader));
-        let mut outlet = pin!(connection.send_out(&mut writer));
-        let mut taking_in = true;
+        let mut read_half = pin!(connection.read_loop(&mut reader));
+        let mut write_half = pin!(connection.write_loop(&mut writer));
+        let mut reading = true;
         poll_fn(|context| {
-            connection.poll(context, intake.as_mut(), &mut taking_in, outlet.as_mut())
+            connection.poll(context, read_half.as_mut(), &mut reading, write_half.as_mut())
         })
         .await
     };
     if all_sent {
-        let _gone_already = writer.shutdown().await;
-        if connection.refused.get() {
-            connection.hear_out(&mut reader).await;
+        let _ignored = writer.shutdown().await;
+        if connection.has_fatal_error.get() {
+            connection.linger(&mut reader).await;
         }
     }
 }
 
 impl<S: Service> Connection<S> {
-    /// Gives each half its turn until neither can move. Ready: the connection is over, and whether
-    /// everything was sent.
+    /// Polls both halves until neither makes progress. Returns `Ready` when the connection is
+    /// finished, with true if all replies were sent.
     fn poll(
         &self,
         context: &mut Context<'_>,
-        mut intake: Pin<&mut impl Future<Output = ()>>,
-        taking_in: &mut bool,
-        mut outlet: Pin<&mut impl Future<Output = io::Error>>,
+        mut read_half: Pin<&mut impl Future<Output = ()>>,
+        reading: &mut bool,
+        mut write_half: Pin<&mut impl Future<Output = io::Error>>,
     ) -> Poll<bool> {
         self.client.register(context);
         self.busy_since_us.set(None);
         loop {
             self.progress.set(false);
-            match self.client.ending() {
-                Some(Ending::Killed) => return Poll::Ready(false),
-                Some(Ending::Stopping) => *taking_in = false,
+            match self.client.close_reason() {
+                Some(CloseReason::Killed) => return Poll::Ready(false),
+                Some(CloseReason::Stopping) => *reading = false,
                 None => (),
             }
-            if *taking_in && intake.as_mut().poll(context).is_ready() {
-                *taking_in = false;
+            if *reading && read_half.as_mut().poll(context).is_ready() {
+                *reading = false;
             }
             self.poll_replies(context);
-            if outlet.as_mut().poll(context).is_ready() {
+            if write_half.as_mut().poll(context).is_ready() {
                 return Poll::Ready(false);
             }
-            let unread = self.count_output();
-            if self.door.settings.borrow().limits.output_size_max < unread {
-                self.cut_off(unread);
+            let unsent = self.count_output();
+            if self.shared.settings.borrow().limits.output_size_max < unsent {
+                self.record_output_overflow(unsent);
                 return Poll::Ready(false);
             }
-            if !*taking_in && unread == 0 && self.replies.borrow().pending_count() == 0 {
+            if !*reading && unsent == 0 && self.replies.borrow().pending_count() == 0 {
                 return Poll::Ready(true);
             }
             if !self.progress.get() {
@@ -164,124 +169,129 @@ impl<S: Service> Connection<S> {
             return;
         }
         let mut now_us = None;
-        let settled = replies.poll(context, self.door.reply_size_max(), |receipt, encoded| {
+        let completed = replies.poll(context, self.shared.reply_size_max(), |record, encoded| {
             let now_us = *now_us.get_or_insert_with(clock::monotonic_us);
-            self.door.settle(receipt, encoded, now_us, &self.client);
+            self.shared.record_completion(record, encoded, now_us, &self.client);
         });
-        if settled {
+        if completed {
             self.client.pending_count.set(replies.pending_count());
             self.progress.set(true);
         }
     }
 
-    /// Reads and starts commands until the client or its session ends.
-    async fn take_in(&self, reader: &mut TcpReader) {
-        let mut intake = Intake::default();
+    /// Reads and starts commands until the input or the session ends.
+    async fn read_loop(&self, reader: &mut TcpReader) {
+        let mut input = ReadState::default();
         let mut read_size = READ_SIZE_MIN;
         loop {
-            match self.start_all(&mut intake) {
+            match self.start_all(&mut input) {
                 Stop::Ended => return,
-                Stop::NeedsRoom => {
-                    self.step_aside(|| self.has_room(&self.door.limits())).await;
+                Stop::Backpressure => {
+                    self.wait_until(|| self.can_start(&self.shared.limits())).await;
                     continue;
                 }
-                Stop::NeedsQuiet => {
-                    self.step_aside(|| self.replies.borrow().pending_count() == 0).await;
+                Stop::NeedsDrain => {
+                    self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
                     continue;
                 }
-                Stop::NeedsRest => {
+                Stop::NeedsYield => {
                     yield_now().await;
-                    // The outlet may have moved meanwhile, and that is still the same turn.
-                    self.step_aside(|| self.busy_since_us.get().is_none()).await;
+                    // The write half can cause a re-poll within the same time slice. Wait until the
+                    // task has really been rescheduled.
+                    self.wait_until(|| self.busy_since_us.get().is_none()).await;
                     continue;
                 }
-                Stop::NeedsBytes => (),
+                Stop::NeedsInput => (),
             }
-            if !self.make_room(&mut intake.query, read_size) {
+            if !self.reserve_input(&mut input.query, read_size) {
                 return;
             }
             if self.replies.borrow().has_output() {
-                self.let_others_run().await;
+                self.yield_to_write_half().await;
             }
-            let room = intake.query.capacity() - intake.query.len();
-            let Ok(count @ 1..) = reader.read(&mut intake.query).await else { return };
-            self.door.metrics.network_in_bytes.add(count as u64);
+            let spare_capacity = input.query.capacity() - input.query.len();
+            let Ok(count @ 1..) = reader.read(&mut input.query).await else { return };
+            self.shared.metrics.network_in_bytes.add(count as u64);
             self.client.in_bytes.set(self.client.in_bytes.get() + count as u64);
-            if count == room {
+            if count == spare_capacity {
                 read_size = READ_SIZE_MAX.min(read_size * 2);
             }
-            self.keep_step(&intake).await;
+            self.join_prefetch_batch(&input).await;
         }
     }
 
-    /// Starts the complete commands in the buffer, in order, as long as there is room.
-    fn start_all(&self, intake: &mut Intake) -> Stop {
-        if intake.query.is_empty() {
-            return Stop::NeedsBytes;
+    /// Starts the complete commands in the buffer in pipeline order, until a limit is reached.
+    fn start_all(&self, input: &mut ReadState) -> Stop {
+        if input.query.is_empty() {
+            return Stop::NeedsInput;
         }
         let now_us = clock::monotonic_us();
         self.client.active_us.set(now_us);
-        intake.stopwatch.start(now_us);
-        intake.started = 0;
+        input.stopwatch.start(now_us);
+        input.started = 0;
         let busy_since_us = self.busy_since_us.get().unwrap_or(now_us);
         self.busy_since_us.set(Some(busy_since_us));
-        let mut limits = self.door.limits();
+        let mut limits = self.shared.limits();
         let mut taken = 0;
         let stop = loop {
-            if !self.has_room(&limits) {
-                break Stop::NeedsRoom;
+            if !self.can_start(&limits) {
+                break Stop::Backpressure;
             }
-            let is_due = intake.started.is_multiple_of(AHEAD_COUNT_MAX);
-            // What may take long has wound the stopwatch; of quick ones nobody asks the clock for each.
-            let looks = is_due && 0 < intake.started;
-            let now_us = if looks { clock::monotonic_us() } else { intake.stopwatch.since_us() };
-            if busy_since_us + TURN_US_MAX < now_us {
-                break Stop::NeedsRest;
+            let prefetch_due = input.started.is_multiple_of(PREFETCH_COUNT_MAX);
+            // Slow commands already update the stopwatch's time. For fast commands, read the clock
+            // only once per prefetch interval.
+            let reads_clock = prefetch_due && 0 < input.started;
+            let now_us =
+                if reads_clock { clock::monotonic_us() } else { input.stopwatch.since_us() };
+            if busy_since_us + TIME_SLICE_US < now_us {
+                break Stop::NeedsYield;
             }
-            if is_due {
-                let keyspace = intake.session.keyspace;
-                fetch_ahead(&*self.door.service, keyspace, &intake.query[taken..]);
+            if prefetch_due {
+                let keyspace = input.session.keyspace;
+                prefetch_pipeline(&*self.shared.service, keyspace, &input.query[taken..]);
             }
-            intake.started += 1;
-            match intake.parser.parse(&intake.query[taken..], &limits.of_parser()) {
-                Parse::Incomplete => break Stop::NeedsBytes,
+            input.started += 1;
+            match input.parser.parse(&input.query[taken..], &limits.parser_limits()) {
+                Parse::Incomplete => break Stop::NeedsInput,
                 Parse::Nothing { consumed } => taken += consumed,
                 Parse::Command { arguments, consumed } => {
-                    let (session, stopwatch) = (&mut intake.session, &mut intake.stopwatch);
+                    let (session, stopwatch) = (&mut input.session, &mut input.stopwatch);
                     if !self.start(session, stopwatch, &arguments, consumed, &limits) {
-                        break Stop::NeedsQuiet;
+                        break Stop::NeedsDrain;
                     }
                     taken += consumed;
-                    if session.ended {
+                    if session.closing {
                         break Stop::Ended;
                     }
                     if stopwatch.interrupted() {
-                        limits = self.door.limits(); // `CONFIG SET` may have changed them.
+                        limits = self.shared.limits(); // `CONFIG SET` may have changed them.
                     }
                 }
                 Parse::Error(error) => {
                     if error == ProtocolError::Http {
                         self.warn_of_http();
                     }
-                    self.door.metrics.protocol_errors.add(1);
-                    self.refuse(&error.to_string());
+                    self.shared.metrics.protocol_errors.add(1);
+                    self.close_with_error(&error.to_string());
                     break Stop::Ended;
                 }
             }
         };
-        intake.stopwatch.stop(clock::monotonic_us(), &self.door.metrics);
-        self.consume(&mut intake.query, taken);
+        input.stopwatch.stop(clock::monotonic_us(), &self.shared.metrics);
+        self.consume(&mut input.query, taken);
         stop
     }
 
-    /// Removes what was started; a buffer that grew large is given back once it is empty.
+    /// Removes the first `taken` bytes from the query buffer. Frees a large buffer once it is
+    /// empty.
     fn consume(&self, query: &mut BytesMut, taken: usize) {
         if taken < query.len() {
             query.advance(taken);
-            if BUFFER_SIZE_KEPT < taken && query.len() < BUFFER_SIZE_KEPT {
-                *query = BytesMut::from(&query[..]); // Else what was taken would stay, and nobody would count it.
+            if RETAINED_BUFFER_SIZE < taken && query.len() < RETAINED_BUFFER_SIZE {
+                // Otherwise the consumed bytes would stay allocated without being counted.
+                *query = BytesMut::from(&query[..]);
             }
-        } else if BUFFER_SIZE_KEPT < query.capacity() {
+        } else if RETAINED_BUFFER_SIZE < query.capacity() {
             *query = BytesMut::new();
         } else {
             query.clear();
@@ -290,17 +300,18 @@ impl<S: Service> Connection<S> {
         self.count_query(query.capacity());
     }
 
-    /// Makes room for the next read. False if all clients together ask for too much. (One client alone
-    /// cannot: the parser refuses a command that is too large when it is announced.)
-    fn make_room(&self, query: &mut BytesMut, read_size: usize) -> bool {
-        let limits = self.door.limits();
-        // Twice as much for each read of a large command: few reads of few bytes each.
+    /// Reserves buffer space for the next read. Replies with an error and returns false if that
+    /// would exceed the limit for all clients together. The parser enforces the per-client limit as
+    /// soon as a command's size is announced.
+    fn reserve_input(&self, query: &mut BytesMut, read_size: usize) -> bool {
+        let limits = self.shared.limits();
+        // Double the read size while a large command arrives, to keep the number of reads low.
         let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
         if query.capacity() - query.len() < spare {
-            let grows = BUFFER_SIZE_KEPT < query.len() + spare;
-            let total = self.door.metrics.query_bytes.get() as usize;
+            let grows = RETAINED_BUFFER_SIZE < query.len() + spare;
+            let total = self.shared.metrics.query_bytes.get() as usize;
             if grows && limits.query_size_total_max < total + spare {
-                self.refuse(&format!(
+                self.close_with_error(&format!(
                     "OOM all clients' unfinished commands together exceed {} bytes \
                      (`query_size_total_max`), try again later",
                     limits.query_size_total_max
@@ -320,45 +331,47 @@ impl<S: Service> Connection<S> {
         );
     }
 
-    /// Reads and drops what a client sends that has been refused, until it ends, or for so long as is fair.
-    async fn hear_out(&self, reader: &mut TcpReader) {
+    /// Reads and discards input after a fatal error reply, until the client closes the connection
+    /// or `LINGER_MAX` elapses.
+    async fn linger(&self, reader: &mut TcpReader) {
         let mut dropped = BytesMut::with_capacity(READ_SIZE_MAX);
-        let hearing = async {
+        let discard = async {
             while let Ok(1..) = reader.read(&mut dropped).await {
                 dropped.clear();
             }
         };
-        let mut hearing = pin!(timeout(HEAR_OUT_MAX, hearing));
+        let mut discard = pin!(timeout(LINGER_MAX, discard));
         poll_fn(|context| {
             self.client.register(context);
-            match self.client.ending() {
+            match self.client.close_reason() {
                 Some(_) => Poll::Ready(()),
-                None => hearing.as_mut().poll(context).map(drop),
+                None => discard.as_mut().poll(context).map(drop),
             }
         })
         .await;
     }
 
-    /// Sends what is ready, as long as the connection lasts.
-    async fn send_out(&self, writer: &mut TcpWriter) -> io::Error {
+    /// Sends replies as they become ready. Returns only if a write fails.
+    async fn write_loop(&self, writer: &mut TcpWriter) -> io::Error {
         let mut bytes = BytesMut::new();
         loop {
             poll_fn(|_| match self.replies.borrow_mut().take_output(&mut bytes) {
                 true => Poll::Ready(()),
-                false => Poll::Pending, // Nobody wakes us: the other half has its turn before ours.
+                // No waker is needed: `poll` polls this half after every source of replies.
+                false => Poll::Pending,
             })
             .await;
             self.sending.set(bytes.len());
-            for piece in bytes.chunks(WRITE_SIZE_MAX) {
-                if let Err(error) = self.send_piece(writer, piece).await {
+            for chunk in bytes.chunks(WRITE_SIZE_MAX) {
+                if let Err(error) = self.write_chunk(writer, chunk).await {
                     return error;
                 }
-                self.sending.set(self.sending.get() - piece.len());
+                self.sending.set(self.sending.get() - chunk.len());
                 self.progress.set(true);
             }
-            self.door.metrics.network_out_bytes.add(bytes.len() as u64);
+            self.shared.metrics.network_out_bytes.add(bytes.len() as u64);
             self.client.out_bytes.set(self.client.out_bytes.get() + bytes.len() as u64);
-            if BUFFER_SIZE_KEPT < bytes.capacity() {
+            if RETAINED_BUFFER_SIZE < bytes.capacity() {
                 bytes = BytesMut::new();
             } else {
                 bytes.clear();
@@ -366,9 +379,9 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Hands bytes to the kernel, and notes since when it does not take them.
-    async fn send_piece(&self, writer: &mut TcpWriter, piece: &[u8]) -> io::Result<()> {
-        let mut write = pin!(writer.write_all(piece));
+    /// Writes `chunk` to the socket and records when the write starts to block.
+    async fn write_chunk(&self, writer: &mut TcpWriter, chunk: &[u8]) -> io::Result<()> {
+        let mut write = pin!(writer.write_all(chunk));
         let result = poll_fn(|context| {
             let polled = write.as_mut().poll(context);
             if polled.is_pending() && self.client.stalled_us.get() == 0 {
@@ -378,33 +391,34 @@ impl<S: Service> Connection<S> {
         })
         .await;
         self.client.stalled_us.set(0);
-        self.client.active_us.set(clock::monotonic_us()); // Who reads is not idle.
+        self.client.active_us.set(clock::monotonic_us()); // A client that reads is not idle.
         result
     }
 
-    /// Whether one more command may start.
+    /// Returns true if the pipeline and output limits allow another command to start.
     #[inline]
-    fn has_room(&self, limits: &Limits) -> bool {
+    fn can_start(&self, limits: &Limits) -> bool {
         let replies = self.replies.borrow();
-        let unread = replies.size() + self.sending.get();
-        let metrics = &self.door.metrics;
+        let unsent = replies.size() + self.sending.get();
+        let metrics = &self.shared.metrics;
         let fits = |size: usize, total: &Counter, total_max: usize| {
-            size < BUFFER_SIZE_KEPT || total.get() < total_max as u64
+            size < RETAINED_BUFFER_SIZE || total.get() < total_max as u64
         };
         replies.pending_count() < limits.pipeline_count_max
             && replies.pending_size() < limits.pipeline_size_max
-            && unread < limits.output_size_high
+            && unsent < limits.output_size_high
             && fits(replies.pending_size(), &metrics.pending_bytes, limits.pipeline_size_total_max)
-            && fits(unread, &metrics.output_bytes, limits.output_size_total_max)
+            && fits(unsent, &metrics.output_bytes, limits.output_size_total_max)
     }
 
-    /// Waits for `condition`, which the other half or a pending reply brings about.
-    async fn step_aside(&self, condition: impl Fn() -> bool) {
+    /// Waits until `condition` holds. No waker is registered, so the condition must depend only on
+    /// events that poll this task anyway, such as a completed write or reply.
+    async fn wait_until(&self, condition: impl Fn() -> bool) {
         poll_fn(|_| if condition() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    /// Lets the outlet have its turn before the next read.
-    async fn let_others_run(&self) {
+    /// Yields to the write half before the next read.
+    async fn yield_to_write_half(&self) {
         let mut first = true;
         poll_fn(|_| {
             if std::mem::take(&mut first) {
@@ -417,68 +431,71 @@ impl<S: Service> Connection<S> {
         .await;
     }
 
-    /// Lets other connections read what they have, so that all their keys are fetched together.
-    async fn keep_step(&self, intake: &Intake) {
-        let (door, service) = (&self.door, &*self.door.service);
-        if !door.wave.join(service, intake.session.keyspace, &intake.query) {
+    /// Adds the buffered keys to the shared prefetch batch and yields, so that other ready
+    /// connections can add theirs before the batch is prefetched.
+    async fn join_prefetch_batch(&self, input: &ReadState) {
+        let (shared, service) = (&self.shared, &*self.shared.service);
+        if !shared.prefetch_batch.join(service, input.session.keyspace, &input.query) {
             return;
         }
         let mut first = true;
         poll_fn(|context| {
             if std::mem::take(&mut first) {
-                context.waker().wake_by_ref(); // Behind everybody who is ready by now.
+                // Reschedule after all tasks that are already runnable.
+                context.waker().wake_by_ref();
                 Poll::Pending
             } else {
                 Poll::Ready(())
             }
         })
         .await;
-        door.wave.crest(service);
+        shared.prefetch_batch.prefetch(service);
     }
 
-    /// Brings the totals up to date; returns this connection's unsent bytes.
+    /// Updates the total of unsent bytes and returns this connection's unsent bytes.
     fn count_output(&self) -> usize {
-        let unread = self.replies.borrow().size() + self.sending.get();
-        self.counted_output.count(unread, &self.door.metrics.output_bytes);
-        self.client.output_bytes.set(unread);
-        unread
+        let unsent = self.replies.borrow().size() + self.sending.get();
+        self.counted_output.update(unsent, &self.shared.metrics.output_bytes);
+        self.client.output_bytes.set(unsent);
+        unsent
     }
 
     fn count_query(&self, capacity: usize) {
-        self.counted_query.count(capacity, &self.door.metrics.query_bytes);
+        self.counted_query.update(capacity, &self.shared.metrics.query_bytes);
     }
 
-    fn cut_off(&self, unread_bytes: usize) {
+    fn record_output_overflow(&self, unread_bytes: usize) {
         tracing::warn!(
             id = self.client.id, address = %self.client.address, unread_bytes,
             "a client that does not read its replies was cut off"
         );
-        self.door.metrics.connections_cut_off.add(1);
+        self.shared.metrics.connections_output_closed.add(1);
     }
 }
 
 impl<S> Drop for Connection<S> {
-    /// Whatever ended the connection, the totals forget it.
+    /// Removes the connection's contributions from the totals, however it was closed.
     fn drop(&mut self) {
-        let metrics = &self.door.metrics;
-        self.counted_output.count(0, &metrics.output_bytes);
-        self.counted_query.count(0, &metrics.query_bytes);
-        self.counted_queued.count(0, &metrics.query_bytes);
+        let metrics = &self.shared.metrics;
+        self.counted_output.update(0, &metrics.output_bytes);
+        self.counted_query.update(0, &metrics.query_bytes);
+        self.counted_queued.update(0, &metrics.query_bytes);
         let replies = self.replies.borrow();
         metrics.commands_pending.subtract(replies.pending_count() as u64);
         metrics.pending_bytes.subtract(replies.pending_size() as u64);
     }
 }
 
-/// What a total knows of one connection. Small amounts are everybody's right and not counted.
+/// A connection's contribution to a gateway-wide total. Sizes up to `RETAINED_BUFFER_SIZE` are not
+/// counted.
 #[derive(Debug, Default)]
-struct Share(Cell<u64>);
+struct Contribution(Cell<u64>);
 
-impl Share {
-    /// The connection now has `size` bytes of what `total` counts.
+impl Contribution {
+    /// Sets this connection's contribution to `total` to `size` bytes.
     #[inline]
-    fn count(&self, size: usize, total: &Counter) {
-        let size = if size <= BUFFER_SIZE_KEPT { 0 } else { size as u64 };
+    fn update(&self, size: usize, total: &Counter) {
+        let size = if size <= RETAINED_BUFFER_SIZE { 0 } else { size as u64 };
         let counted = self.0.replace(size);
         if counted != size {
             total.subtract(counted);

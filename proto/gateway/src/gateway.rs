@@ -1,4 +1,4 @@
-//! A running gateway, from outside.
+//! The public handle of a running gateway.
 
 use std::cell::RefCell;
 use std::io;
@@ -9,74 +9,76 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::Task;
 use evenkeel_runtime::net::TcpListener;
 
-use crate::door::Door;
 use crate::limits::Limits;
 use crate::listener;
 use crate::process::Usage;
 use crate::service::Service;
+use crate::shared::Shared;
 
-/// What a gateway must be told.
+/// The configuration of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayConfig {
-    /// Where clients connect. Port 0 lets the kernel choose: see `Gateway::local_addr`.
+    /// The address to listen on. With port 0 the kernel picks a port; see `Gateway::local_addr`.
     pub listen: SocketAddr,
-    /// What clients may ask for.
+    /// Resource limits for clients.
     pub limits: Limits,
 }
 
 impl GatewayConfig {
-    /// The default limits.
+    /// Creates a configuration with the default limits.
     pub fn new(listen: SocketAddr) -> GatewayConfig {
         GatewayConfig { listen, limits: Limits::default() }
     }
 }
 
-/// A door that is open. Dropping it closes it without a word to those inside: `stop` is kinder.
+/// A running gateway. Dropping it closes all connections immediately. Use `stop` for a graceful
+/// shutdown.
 pub struct Gateway<S: Service = Node> {
-    door: Rc<Door<S>>,
+    shared: Rc<Shared<S>>,
     tasks: RefCell<Vec<Task<()>>>,
 }
 
 impl<S: Service> Gateway<S> {
-    /// Opens the door: from now on clients are served.
+    /// Binds the listen address and starts serving clients.
     ///
     /// # Errors
-    /// The address cannot be listened on; nothing was started.
+    /// The address cannot be bound. No tasks are started in that case.
     pub async fn start(service: Rc<S>, config: GatewayConfig) -> io::Result<Gateway<S>> {
         let listener = TcpListener::bind(config.listen).await?;
         let listen = listener.local_addr()?;
-        let door = Rc::new(Door::new(service, listen, config.limits));
+        let shared = Rc::new(Shared::new(service, listen, config.limits));
         let tasks = vec![
-            listener::listen(Rc::clone(&door), listener),
-            listener::keep_house(Rc::clone(&door)),
+            listener::listen(Rc::clone(&shared), listener),
+            listener::spawn_client_checks(Rc::clone(&shared)),
         ];
-        Ok(Gateway { door, tasks: RefCell::new(tasks) })
+        Ok(Gateway { shared, tasks: RefCell::new(tasks) })
     }
 
-    /// Where clients connect.
+    /// Returns the address that the gateway listens on.
     pub fn local_addr(&self) -> SocketAddr {
-        self.door.listen
+        self.shared.listen
     }
 
-    /// Clients connected at the moment.
+    /// Returns the number of connected clients.
     pub fn connection_count(&self) -> usize {
-        self.door.clients.len()
+        self.shared.clients.len()
     }
 
-    /// Has `INFO` ask here what the process uses. Until told, it reports zeros.
+    /// Sets the function from which `INFO` gets the process's resource usage. Until it is set,
+    /// `INFO` reports zeros.
     pub fn report_process(&self, usage: fn() -> Usage) {
-        self.door.usage.set(usage);
+        self.shared.usage.set(usage);
     }
 
-    /// Closes the door: accepts nobody, finishes and answers what is in flight (for at most
-    /// `Limits::stop_wait_max`), closes every connection. Returns when the last one is gone.
+    /// Shuts down gracefully: stops accepting connections, waits up to `Limits::stop_wait_max` for
+    /// the commands in flight to be answered, and closes every connection.
     pub async fn stop(&self) {
-        // The listener goes first, so that nobody slips in behind the last one.
+        // Stop the listener first, so that no new connection is accepted during the drain.
         let tasks = self.tasks.take();
         for task in &tasks {
             task.abort();
         }
-        listener::drain(&self.door).await;
+        listener::drain(&self.shared).await;
         for task in tasks {
             let _aborted = task.await;
         }
@@ -88,6 +90,6 @@ impl<S: Service> Drop for Gateway<S> {
         for task in self.tasks.borrow().iter() {
             task.abort();
         }
-        self.door.clients.for_each(|client| client.end(crate::clients::Ending::Killed));
+        self.shared.clients.for_each(|client| client.close(crate::clients::CloseReason::Killed));
     }
 }

@@ -1,98 +1,104 @@
-//! What one client, and all clients together, may ask of a node's memory and patience.
+//! Limits on the memory and time that clients can use, per connection and in total.
 //!
-//! **Invariant.** Everything that grows because of what a client sends, or does not read, stops at
-//! one of these numbers.
+//! **Invariant.** Every buffer or queue that grows because a client sends commands or does not read
+//! replies is bounded by one of these limits.
 
 use std::time::Duration;
 
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_wire::{limits, resp};
 
-/// The first read of a connection makes this much room, in bytes: ten thousand idle clients are
-/// cheap, and a batch of sixteen small commands still fits in one read.
+/// Initial read size of a connection, in bytes. It keeps ten thousand idle clients cheap and still
+/// holds a batch of sixteen small commands.
 pub(crate) const READ_SIZE_MIN: usize = 4 * 1024;
-/// A connection that fills its reads gets up to this much room for each, in bytes.
+/// Size up to which the read size doubles while reads fill the buffer, in bytes.
 pub(crate) const READ_SIZE_MAX: usize = 16 * 1024;
-/// Room for one read of a command larger than that, in bytes.
+/// Maximum read size while a larger command is being received, in bytes.
 pub(crate) const LARGE_READ_SIZE_MAX: usize = 1024 * 1024;
-/// Buffers above this size are given back once they are empty, in bytes. What stays below it is not
-/// counted against the totals: every client may always have so much.
-pub(crate) const BUFFER_SIZE_KEPT: usize = 16 * 1024;
-/// Bytes handed to the kernel at once; each such piece that leaves counts as progress of the client.
+/// Buffers larger than this many bytes are freed once they are empty. Buffers up to this size do
+/// not count against the global limits, so every client can always use this much.
+pub(crate) const RETAINED_BUFFER_SIZE: usize = 16 * 1024;
+/// Maximum size of one socket write, in bytes. Each completed write counts as progress by the
+/// client.
 pub(crate) const WRITE_SIZE_MAX: usize = 256 * 1024;
-/// Keys that one connection has fetched ahead of the commands that name them: as many as the first of a
-/// core's caches holds with small values.
-pub(crate) const AHEAD_COUNT_MAX: usize = 32;
-/// A connection with at least so many has enough to overlap, and waits for nobody else's.
-pub(crate) const AHEAD_COUNT_ALONE: usize = 6;
+/// Maximum number of keys that a connection prefetches ahead of its commands. This many keys with
+/// small values fit in a core's L1 cache.
+pub(crate) const PREFETCH_COUNT_MAX: usize = 32;
+/// A connection with at least this many buffered keys prefetches them itself instead of joining a
+/// batch with other connections.
+pub(crate) const PREFETCH_ALONE_COUNT_MIN: usize = 6;
 
-/// A connection starts commands for so long at a time, in microseconds: heartbeats wait for it too.
-pub(crate) const TURN_US_MAX: u64 = 2_000;
-/// Keys of all connections together that are fetched in one wave.
-pub(crate) const WAVE_COUNT_MAX: usize = 128;
-/// How often idle and stalled clients are looked for.
-pub(crate) const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the listener waits after the operating system refused a connection, so that it does not
-/// spin when file descriptors run out.
+/// Time for which a connection may start commands before it yields, in microseconds. Heartbeats run
+/// on the same thread and wait meanwhile.
+pub(crate) const TIME_SLICE_US: u64 = 2_000;
+/// Maximum number of keys in a prefetch batch, over all connections.
+pub(crate) const PREFETCH_BATCH_COUNT_MAX: usize = 128;
+/// Interval between checks for idle and stalled clients.
+pub(crate) const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Delay after a failed `accept`, so that the listener does not spin when file descriptors run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Longest client name, library name or library version, in bytes.
+/// Maximum size of a client name, library name or library version, in bytes.
 pub(crate) const CLIENT_NAME_SIZE_MAX: usize = 256;
-/// Arguments that the slow log keeps of a command, and bytes of each: Redis' numbers.
+/// Maximum number of arguments in a slow log entry, as in Redis.
 pub(crate) const SLOWLOG_ARGUMENT_COUNT_MAX: usize = 32;
-/// See `SLOWLOG_ARGUMENT_COUNT_MAX`.
+/// Maximum size of an argument in a slow log entry, in bytes, as in Redis.
 pub(crate) const SLOWLOG_ARGUMENT_SIZE_MAX: usize = 128;
-/// The slow log never keeps more entries, whatever `CONFIG SET` says.
+/// Maximum number of slow log entries, regardless of `CONFIG SET`.
 pub(crate) const SLOWLOG_COUNT_MAX: usize = 4096;
-/// How long bytes are read and dropped behind an error that ends a connection. Closed at once, it would be reset,
-/// and the error be lost to a client that is still sending.
-pub(crate) const HEAR_OUT_MAX: Duration = Duration::from_secs(5);
-/// The least `output_size_max` with which no client is cut off that reads, in bytes: see `set_output_max`.
+/// Maximum time for which input is read and discarded after a fatal error reply (lingering close).
+/// Closing at once would reset the connection, and a client that is still sending would lose the
+/// error.
+pub(crate) const LINGER_MAX: Duration = Duration::from_secs(5);
+/// The smallest `output_size_max` that never disconnects a client that reads its replies, in bytes.
+/// See `Limits::set_output_max`.
 pub const OUTPUT_SIZE_MIN: usize = 32 * 1024 * 1024;
-/// Different error words that INFO counts apart; the rest go under one name.
+/// Maximum number of error codes that `INFO` counts separately. Further codes share one counter.
 pub(crate) const ERROR_KIND_COUNT_MAX: usize = 64;
 
-/// The limits of one gateway. `Default` is right for one node on a shared machine.
+/// The limits of a gateway. The defaults suit one node on a shared machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections at a time; one more is told so and closed.
+    /// Maximum number of concurrent connections. Further connections get an error and are closed.
     pub connection_count_max: usize,
-    /// As many may `CONFIG SET maxclients` allow.
+    /// The highest value that `CONFIG SET maxclients` accepts.
     pub connection_count_highest: usize,
-    /// Arguments of one command, its name included.
+    /// Maximum number of arguments of a command, including its name.
     pub argument_count_max: usize,
-    /// One argument, in bytes.
+    /// Maximum size of an argument, in bytes.
     pub bulk_size_max: usize,
-    /// One inline command (a line without RESP framing), in bytes.
+    /// Maximum size of an inline command (a line without RESP framing), in bytes.
     pub inline_size_max: usize,
-    /// One whole command, in bytes: what a connection's query buffer may hold.
+    /// Maximum size of a whole command, in bytes. This bounds a connection's query buffer.
     pub query_size_max: usize,
-    /// All query buffers and transactions together, in bytes, small ones (16 KiB) apart.
+    /// Maximum total size of all query buffers and transactions, in bytes. Those of up to 16 KiB
+    /// are not counted.
     pub query_size_total_max: usize,
-    /// Commands of one connection that may wait for their outcome at the same time; more are not
-    /// read from the socket until one is done.
+    /// Maximum number of commands in flight on a connection. At the limit, the gateway stops
+    /// reading from the socket until a command completes.
     pub pipeline_count_max: usize,
-    /// Bytes of one connection's commands that may wait for their outcome at the same time, with those of their
-    /// replies, as far as these can be told.
+    /// Maximum size of the commands in flight on a connection, plus the estimated size of their
+    /// replies, in bytes.
     pub pipeline_size_max: usize,
-    /// All clients' bytes that wait for their outcome; above it, nobody with more than 16 KiB of them
-    /// may start another command until one is done.
+    /// Maximum total size of the commands in flight on all connections, in bytes. At the limit, a
+    /// connection with 16 KiB or more in flight cannot start another command until one completes.
     pub pipeline_size_total_max: usize,
-    /// Commands between MULTI and EXEC.
+    /// Maximum number of commands in a transaction.
     pub transaction_count_max: usize,
-    /// Bytes of the commands between MULTI and EXEC.
+    /// Maximum total size of the commands in a transaction, in bytes.
     pub transaction_size_max: usize,
-    /// Replies that a client has not read, in bytes, before its next commands are left waiting.
+    /// Soft limit on a connection's unsent replies, in bytes. At the limit, its next commands wait.
     pub output_size_high: usize,
-    /// Replies that a client has not read, in bytes, at which it is cut off at once.
+    /// Hard limit on a connection's unsent replies, in bytes. Above it, the client is disconnected
+    /// immediately.
     pub output_size_max: usize,
-    /// All unread replies together, in bytes; above it every client with more than 16 KiB of them
-    /// is left waiting.
+    /// Maximum total size of the unsent replies of all connections, in bytes. At the limit, the
+    /// commands of every connection with 16 KiB or more unsent wait.
     pub output_size_total_max: usize,
-    /// A client that reads nothing for so long while a reply waits for it is cut off.
+    /// A client that reads nothing for this long while replies are waiting is disconnected.
     pub output_stall_max: Duration,
-    /// A client that sends nothing for so long is disconnected; `None` for never.
+    /// A client that is idle for this long is disconnected. `None` disables the timeout.
     pub idle_max: Option<Duration>,
-    /// How long a graceful stop waits for commands in flight.
+    /// Maximum time for which a graceful shutdown waits for commands in flight.
     pub stop_wait_max: Duration,
 }
 
@@ -123,22 +129,24 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Sets `output_size_max`, and what a connection may have under way, so that one that reads does not come near
-    /// to it: a quarter each for what is unread and for what is pending, and the rest for the last reply.
+    /// Sets `output_size_max` and derives the per-connection limits from it, so that a client that
+    /// reads its replies stays below it. Unsent replies and commands in flight may each use a
+    /// quarter, which leaves half for the last reply.
     pub fn set_output_max(&mut self, output_size_max: usize) {
-        let usual = Limits::default();
+        let defaults = Limits::default();
         self.output_size_max = output_size_max;
-        self.output_size_high = usual.output_size_high.min(output_size_max / 4);
-        self.pipeline_size_max = usual.pipeline_size_max.min(output_size_max / 4);
+        self.output_size_high = defaults.output_size_high.min(output_size_max / 4);
+        self.pipeline_size_max = defaults.pipeline_size_max.min(output_size_max / 4);
     }
 
-    /// A larger reply becomes an error, in bytes: a client would be cut off for it though it reads.
+    /// Returns the maximum size of a reply, in bytes. A larger reply is replaced with an error,
+    /// because it could disconnect even a client that reads promptly.
     pub(crate) fn reply_size_max(&self) -> usize {
         self.output_size_max / 2
     }
 
-    /// What `wire` needs to know to read one connection.
-    pub(crate) fn of_parser(&self) -> resp::Limits {
+    /// Returns the limits for a connection's RESP parser.
+    pub(crate) fn parser_limits(&self) -> resp::Limits {
         resp::Limits {
             argument_count_max: self.argument_count_max,
             bulk_size_max: self.bulk_size_max,
@@ -149,9 +157,9 @@ impl Limits {
 }
 
 const _: () = {
-    assert!(AHEAD_COUNT_ALONE <= AHEAD_COUNT_MAX);
+    assert!(PREFETCH_ALONE_COUNT_MIN <= PREFETCH_COUNT_MAX);
     assert!(READ_SIZE_MIN <= READ_SIZE_MAX);
-    assert!(READ_SIZE_MAX <= BUFFER_SIZE_KEPT);
+    assert!(READ_SIZE_MAX <= RETAINED_BUFFER_SIZE);
     assert!(SLOWLOG_ARGUMENT_COUNT_MAX > 2);
     assert!(REPLY_SIZE_MAX <= OUTPUT_SIZE_MIN / 2);
 };

@@ -1,14 +1,14 @@
-//! What the door counts. Plain cells: everything runs on one thread.
+//! The gateway's counters. They are plain `Cell`s because the gateway runs on one thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use crate::limits::ERROR_KIND_COUNT_MAX;
 
-/// Where errors go whose first word is one too many to count apart.
+/// The counter for error codes beyond the first `ERROR_KIND_COUNT_MAX`.
 const ERROR_KIND_OTHER: &str = "OTHER";
 
-/// A number that goes up, and sometimes down again.
+/// A counter or gauge.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(Cell<u64>);
 
@@ -23,7 +23,7 @@ impl Counter {
 
     pub(crate) fn subtract(&self, amount: u64) {
         let value = self.0.get();
-        assert!(amount <= value, "what is subtracted was added before");
+        assert!(amount <= value, "a gauge cannot become negative");
         self.0.set(value - amount);
     }
 
@@ -32,51 +32,51 @@ impl Counter {
     }
 }
 
-/// What one command cost so far.
+/// Statistics for one command.
 #[derive(Debug, Default)]
 pub(crate) struct CommandCounters {
-    /// Times it was carried out, also when the reply was an error.
+    /// Number of executions, including those that returned an error.
     pub(crate) calls: Counter,
-    /// Time from its start to its reply, in microseconds.
+    /// Total time from start to reply, in microseconds.
     pub(crate) duration_us: Counter,
-    /// Times it was refused before it started.
+    /// Number of calls rejected before execution.
     pub(crate) rejected: Counter,
-    /// Times its reply was an error.
+    /// Number of executions that returned an error.
     pub(crate) failed: Counter,
 }
 
-/// Everything the door counts.
+/// All metrics of a gateway.
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    /// One for each command of the table, in its order.
+    /// Per-command statistics, indexed by command number (see `table`).
     pub(crate) commands: Vec<CommandCounters>,
     pub(crate) commands_processed: Counter,
     pub(crate) connections_open: Counter,
     pub(crate) connections_accepted: Counter,
-    /// Over the connection limit.
+    /// Connections rejected because of the connection limit.
     pub(crate) connections_rejected: Counter,
-    /// Cut off because they did not read.
-    pub(crate) connections_cut_off: Counter,
-    /// Silent for longer than the idle limit.
+    /// Connections closed because the client did not read its replies.
+    pub(crate) connections_output_closed: Counter,
+    /// Connections closed by the idle timeout.
     pub(crate) connections_idle_closed: Counter,
-    /// Bytes that are not a command.
+    /// Requests that were not valid RESP.
     pub(crate) protocol_errors: Counter,
     pub(crate) network_in_bytes: Counter,
     pub(crate) network_out_bytes: Counter,
-    /// Large query buffers and transactions, all together, at the moment.
+    /// Current total size of large query buffers and transactions.
     pub(crate) query_bytes: Counter,
-    /// Unread replies, all together, at the moment.
+    /// Current total size of unsent replies.
     pub(crate) output_bytes: Counter,
-    /// Commands waiting for their outcome at the moment.
+    /// Current number of commands in flight.
     pub(crate) commands_pending: Counter,
-    /// Their bytes.
+    /// Current total size of the commands in flight.
     pub(crate) pending_bytes: Counter,
     pub(crate) error_replies: Counter,
     errors: RefCell<BTreeMap<String, u64>>,
     rate: Rate,
 }
 
-/// Rates over the last second or so.
+/// Per-second rates, sampled about once a second.
 #[derive(Debug, Default)]
 struct Rate {
     sampled_us: Cell<u64>,
@@ -86,11 +86,11 @@ struct Rate {
     bytes_per_s: Cell<(u64, u64)>,
 }
 
-/// The shortest time over which a rate is taken, in microseconds.
+/// Minimum sampling interval for rates, in microseconds.
 const RATE_INTERVAL_US: u64 = 1_000_000;
 
 impl Metrics {
-    /// Zeros, with room for `command_count` commands.
+    /// Creates zeroed metrics for `command_count` commands.
     pub(crate) fn new(command_count: usize) -> Metrics {
         Metrics {
             commands: std::iter::repeat_with(CommandCounters::default)
@@ -100,7 +100,7 @@ impl Metrics {
             connections_open: Counter::default(),
             connections_accepted: Counter::default(),
             connections_rejected: Counter::default(),
-            connections_cut_off: Counter::default(),
+            connections_output_closed: Counter::default(),
             connections_idle_closed: Counter::default(),
             protocol_errors: Counter::default(),
             network_in_bytes: Counter::default(),
@@ -115,7 +115,8 @@ impl Metrics {
         }
     }
 
-    /// Counts an error reply under its first word, as clients know it: `ERR`, `MOVED`, …
+    /// Counts an error reply under its error code, which is its first word, such as `ERR` or
+    /// `MOVED`.
     pub(crate) fn count_error(&self, text: &str) {
         self.error_replies.add(1);
         let kind = text.split(' ').next().unwrap_or_default();
@@ -129,12 +130,12 @@ impl Metrics {
         }
     }
 
-    /// Error replies by first word, in order.
+    /// Returns the number of error replies per error code, sorted by code.
     pub(crate) fn errors(&self) -> Vec<(String, u64)> {
         self.errors.borrow().iter().map(|(kind, count)| (kind.clone(), *count)).collect()
     }
 
-    /// Takes the rates anew, if a second has passed.
+    /// Recomputes the rates if at least a second has passed since the last sample.
     pub(crate) fn sample(&self, now_us: u64) {
         let elapsed_us = now_us.saturating_sub(self.rate.sampled_us.get());
         if elapsed_us < RATE_INTERVAL_US {
@@ -151,17 +152,17 @@ impl Metrics {
         self.rate.sampled_us.set(now_us);
     }
 
-    /// Commands a second, as last sampled.
+    /// Returns the commands per second in the last sample.
     pub(crate) fn commands_per_s(&self) -> u64 {
         self.rate.commands_per_s.get()
     }
 
-    /// Bytes a second, in and out, as last sampled.
+    /// Returns the input and output bytes per second in the last sample.
     pub(crate) fn bytes_per_s(&self) -> (u64, u64) {
         self.rate.bytes_per_s.get()
     }
 
-    /// `CONFIG RESETSTAT`: forgets what happened, keeps what is.
+    /// Resets the counters for `CONFIG RESETSTAT`. Gauges keep their values.
     pub(crate) fn reset(&self) {
         for command in &self.commands {
             command.calls.reset();
@@ -173,7 +174,7 @@ impl Metrics {
             &self.commands_processed,
             &self.connections_accepted,
             &self.connections_rejected,
-            &self.connections_cut_off,
+            &self.connections_output_closed,
             &self.connections_idle_closed,
             &self.protocol_errors,
             &self.network_in_bytes,

@@ -1,4 +1,4 @@
-//! The node as the door's service. Translates; decides nothing.
+//! Implements `Service` for `Node` by delegating to the node's methods.
 
 use std::rc::Rc;
 
@@ -104,8 +104,8 @@ impl Service for Node {
         Node::count_keys_in_slot(self, keyspace, slot)
     }
 
-    /// A strong write has a majority before its client hears of it: half of the voters, rounded down,
-    /// beside the leader. Without any lag it is everybody who is connected.
+    /// An acknowledged write is on a majority: the leader and at least half of the voters, rounded
+    /// down. If no replica lags, all connected replicas are in sync.
     fn replicas_in_sync(&self, keyspace: u8) -> usize {
         if keyspace != KEYSPACE_DEFAULT {
             return 0;

@@ -1,25 +1,27 @@
-//! What the operating system says about this process. Only production asks: in a simulation the
-//! numbers would differ from run to run, so a gateway reports zeros until it is told where to ask.
+//! Resource usage of this process, as reported by the operating system.
+//!
+//! Only production uses this module, because the values would make a simulation nondeterministic. A
+//! gateway reports zeros until `Gateway::report_process` is called.
 
-/// What this process has used so far.
+/// Resource usage of this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// Resident memory, in bytes.
     pub resident_bytes: u64,
-    /// Processor time in user mode, in microseconds.
+    /// CPU time in user mode, in microseconds.
     pub cpu_user_us: u64,
-    /// Processor time in the kernel, in microseconds.
+    /// CPU time in kernel mode, in microseconds.
     pub cpu_system_us: u64,
     /// The process id.
     pub process_id: u32,
 }
 
-/// Clock ticks a second in `/proc`, on every Linux that we run on.
+/// Clock ticks per second in `/proc`, on all supported Linux systems.
 const TICKS_PER_S: u64 = 100;
-/// Bytes of a page in `/proc`, on x86-64 and on most of arm64.
+/// Page size in bytes, on x86-64 and on most arm64 systems.
 const PAGE_SIZE: u64 = 4096;
 
-/// Asks `/proc`; zeros where there is none. Cost: two small file reads.
+/// Reads the usage from two small files in `/proc`. Values that are unavailable are 0.
 pub fn usage() -> Usage {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let (cpu_user_us, cpu_system_us) = cpu_us(&read("/proc/self/stat"));
@@ -31,10 +33,11 @@ pub fn usage() -> Usage {
     }
 }
 
-/// Fields 14 and 15; the second field is the program's name and may contain anything.
+/// Parses `utime` and `stime`, fields 14 and 15. Counts from the last `)`, because field 2 is the
+/// program name and can contain any character.
 fn cpu_us(stat: &str) -> (u64, u64) {
-    let behind_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let mut ticks = behind_name.split_ascii_whitespace().skip(11).map(|field| field.parse::<u64>());
+    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+    let mut ticks = after_name.split_ascii_whitespace().skip(11).map(|field| field.parse::<u64>());
     let mut next_us = || match ticks.next() {
         Some(Ok(ticks)) => ticks * (1_000_000 / TICKS_PER_S),
         Some(Err(_)) | None => 0,

@@ -1,13 +1,14 @@
-//! The replies of one connection, in the order of its commands.
+//! The reply queue of a connection, which keeps replies in pipeline order.
 //!
 //! ```text
-//!   to be sent ◄── output ◄── queue: pending │ ready bytes │ pending │ pending
+//!   socket ◄── output ◄── queue: pending │ ready bytes │ pending │ pending
 //! ```
 //!
-//! While nothing is pending, replies are encoded straight into `output`: that is the hot path. Behind a
-//! pending one they wait as ready bytes; all pending ones are polled, so they make progress side by side.
+//! While no reply is pending, replies are encoded directly into `output`. This is the hot path. A
+//! reply that is ready before an earlier one waits in the queue in encoded form. All pending
+//! replies are polled, so their commands run concurrently.
 //!
-//! **Invariant.** Bytes leave in the order in which `write` and `wait` were called.
+//! **Invariant.** Replies are sent in the order in which `write` and `push_pending` were called.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -16,30 +17,32 @@ use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::PendingReply;
 use evenkeel_wire::reply::{Protocol, Reply, write_error};
 
-/// From this size on, moving a buffer is cheaper than copying it and keeping the other's memory.
+/// Buffers of at least this size are moved instead of copied. For them, the copy costs more than
+/// reusing the destination's allocation saves.
 const MOVED_SIZE_MIN: usize = 16 * 1024;
 
-/// Remembers what is needed to count a command once its reply is there.
+/// The data needed to update the metrics and the slow log when a pending command completes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Receipt {
-    /// Which command: a place in the metrics.
+pub(crate) struct CommandRecord {
+    /// The command's index in `Metrics::commands`.
     pub(crate) command: usize,
-    /// When it started, in microseconds of the monotonic clock.
+    /// Start time on the monotonic clock, in microseconds.
     pub(crate) started_us: u64,
-    /// What it holds until then, in bytes: the command as it came in, and the reply, as far as it could be told.
+    /// Bytes accounted to the command while it is pending: its request size plus the estimated
+    /// reply size.
     pub(crate) size: usize,
-    /// How many words it had, its name included.
+    /// Number of arguments, including the command name.
     pub(crate) argument_count: usize,
-    /// The word after its name, cut short: what the slow log will know.
+    /// The first argument after the name, truncated, for the slow log.
     pub(crate) argument: Bytes,
 }
 
 struct Pending {
     future: PendingReply,
     protocol: Protocol,
-    /// The client asked not to be answered.
-    silent: bool,
-    receipt: Receipt,
+    /// The client has disabled the reply with `CLIENT REPLY`.
+    suppressed: bool,
+    record: CommandRecord,
 }
 
 enum Entry {
@@ -47,7 +50,7 @@ enum Entry {
     Pending(Pending),
 }
 
-/// See the module's text.
+/// The unsent and pending replies of a connection.
 #[derive(Default)]
 pub(crate) struct Replies {
     output: BytesMut,
@@ -58,53 +61,55 @@ pub(crate) struct Replies {
 }
 
 impl Replies {
-    /// Writes a whole reply, or none, at the end of the line.
+    /// Calls `encode` with the buffer at the end of the queue. `encode` must append a complete
+    /// reply or nothing.
     #[inline]
     pub(crate) fn write<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
-        if self.queue.is_empty() { encode(&mut self.output) } else { self.write_behind(encode) }
+        if self.queue.is_empty() { encode(&mut self.output) } else { self.write_queued(encode) }
     }
 
     #[cold]
-    fn write_behind<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
+    fn write_queued<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
         if !matches!(self.queue.back(), Some(Entry::Ready(_))) {
             self.queue.push_back(Entry::Ready(BytesMut::new()));
         }
         let Some(Entry::Ready(buffer)) = self.queue.back_mut() else {
-            unreachable!("made ready just now")
+            unreachable!("the last entry is `Ready`")
         };
         let size_before = buffer.len();
         let result = encode(buffer);
-        assert!(size_before <= buffer.len(), "a reply is only ever appended");
+        assert!(size_before <= buffer.len(), "`encode` must only append");
         self.ready_size += buffer.len() - size_before;
         result
     }
 
-    /// Leaves a place at the end of the line for a reply that is still to come.
-    pub(crate) fn wait(
+    /// Reserves the next position in the queue for a reply that is not ready yet.
+    pub(crate) fn push_pending(
         &mut self,
         future: PendingReply,
         protocol: Protocol,
-        silent: bool,
-        receipt: Receipt,
+        suppressed: bool,
+        record: CommandRecord,
     ) {
         self.pending_count += 1;
-        self.pending_size += receipt.size;
-        self.queue.push_back(Entry::Pending(Pending { future, protocol, silent, receipt }));
+        self.pending_size += record.size;
+        self.queue.push_back(Entry::Pending(Pending { future, protocol, suppressed, record }));
     }
 
-    /// Polls everything that is pending. `settled` hears of each that ended, with its reply as encoded
-    /// (also when it is not sent). No reply is larger than `size_max`. Returns whether any did end.
+    /// Polls all pending replies and returns true if any completed. Calls `on_complete` with each
+    /// encoded reply, even if the reply is suppressed. A reply larger than `size_max` is replaced
+    /// with an error.
     pub(crate) fn poll(
         &mut self,
         context: &mut Context<'_>,
         size_max: usize,
-        mut settled: impl FnMut(&Receipt, &[u8]),
+        mut on_complete: impl FnMut(&CommandRecord, &[u8]),
     ) -> bool {
         if self.pending_count == 0 {
             return false;
         }
         let pending_before = self.pending_count;
-        // What is first in line is encoded where it is sent from.
+        // Replies at the head of the queue are encoded directly into `output`.
         while let Some(front) = self.queue.front_mut() {
             match front {
                 Entry::Ready(buffer) => {
@@ -114,11 +119,11 @@ impl Replies {
                 Entry::Pending(pending) => {
                     let Poll::Ready(reply) = pending.future.as_mut().poll(context) else { break };
                     self.pending_count -= 1;
-                    self.pending_size -= pending.receipt.size;
+                    self.pending_size -= pending.record.size;
                     let size_before = self.output.len();
                     encode(&reply, pending.protocol, size_max, &mut self.output);
-                    settled(&pending.receipt, &self.output[size_before..]);
-                    if pending.silent {
+                    on_complete(&pending.record, &self.output[size_before..]);
+                    if pending.suppressed {
                         self.output.truncate(size_before);
                     }
                 }
@@ -129,11 +134,11 @@ impl Replies {
             let Entry::Pending(pending) = entry else { continue };
             let Poll::Ready(reply) = pending.future.as_mut().poll(context) else { continue };
             self.pending_count -= 1;
-            self.pending_size -= pending.receipt.size;
+            self.pending_size -= pending.record.size;
             let mut buffer = BytesMut::new();
             encode(&reply, pending.protocol, size_max, &mut buffer);
-            settled(&pending.receipt, &buffer);
-            if pending.silent {
+            on_complete(&pending.record, &buffer);
+            if pending.suppressed {
                 buffer.clear();
             }
             self.ready_size += buffer.len();
@@ -142,35 +147,35 @@ impl Replies {
         self.pending_count != pending_before
     }
 
-    /// Swaps the bytes to be sent with an empty buffer; false if there are none.
+    /// Swaps the sendable bytes into `empty`. Returns false if there are none.
     pub(crate) fn take_output(&mut self, empty: &mut BytesMut) -> bool {
-        assert!(empty.is_empty(), "what was taken before has been sent");
+        assert!(empty.is_empty(), "the previous output must have been sent");
         std::mem::swap(&mut self.output, empty);
         !empty.is_empty()
     }
 
-    /// Bytes that wait to be sent, or to become sendable.
+    /// Returns the size of all encoded replies, whether sendable or queued after a pending reply.
     pub(crate) fn size(&self) -> usize {
         self.output.len() + self.ready_size
     }
 
-    /// Commands that have started and not ended.
+    /// Returns the number of commands in flight.
     pub(crate) fn pending_count(&self) -> usize {
         self.pending_count
     }
 
-    /// Bytes of those commands.
+    /// Returns the bytes accounted to the commands in flight.
     pub(crate) fn pending_size(&self) -> usize {
         self.pending_size
     }
 
-    /// Whether bytes can be sent now.
+    /// Returns true if there are bytes ready to send.
     pub(crate) fn has_output(&self) -> bool {
         !self.output.is_empty()
     }
 }
 
-/// Appends a reply, or, if it is larger than `size_max`, an error that says so.
+/// Appends `reply`, or an error if its encoding is larger than `size_max`.
 pub(crate) fn encode(reply: &Reply, protocol: Protocol, size_max: usize, output: &mut BytesMut) {
     let size_before = output.len();
     reply.encode(protocol, output);
@@ -183,7 +188,7 @@ pub(crate) fn encode(reply: &Reply, protocol: Protocol, size_max: usize, output:
     }
 }
 
-/// Adds `more` to what is sent next; large buffers are moved, not copied.
+/// Appends `more` to `output`. A large buffer is moved instead of copied if `output` is empty.
 fn append(output: &mut BytesMut, more: &mut BytesMut) {
     if output.is_empty() && MOVED_SIZE_MIN <= more.len() {
         std::mem::swap(output, more);

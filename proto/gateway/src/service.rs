@@ -1,10 +1,9 @@
-//! What the door needs of the house behind it.
+//! The node's interface as the gateway sees it.
 //!
-//! The gateway is generic over this trait, for two reasons. A node with its disk, peers and elections
-//! is too much to ask of a test about pipelining or `CLIENT KILL`; and the hot path is compiled into
-//! the connection's loop, without a virtual call a command. The trait speaks of keyspaces, commands
-//! and replies in the node's own types, and adds none: what it leaves out of `Node` is what the door
-//! has no business with.
+//! The gateway is generic over `Service` for two reasons. Tests of pipelining or `CLIENT KILL` can
+//! use a fake instead of a node with a disk, peers and elections. And the hot path is compiled into
+//! the connection loop, without a virtual call per command. The trait is the subset of `Node` that
+//! the gateway needs, expressed in the node's own types.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,25 +17,25 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
 
-/// What `WATCH` saw of each key, once it is known. The error is the reply.
+/// Resolves to the versions of the keys in a `WATCH`, or to an error reply.
 pub type PendingWatch = Pin<Box<dyn Future<Output = Result<Vec<Watched>, Reply>>>>;
 
-/// What comes of an operator's request, once it is known. The error is the reply's text.
+/// Resolves to the result of an admin command, or to the text of an error reply.
 pub type PendingOperation = Pin<Box<dyn Future<Output = Result<Operated, String>>>>;
 
-/// Where a reply may be written without making a `Reply` first.
+/// Lets the service encode a reply directly, without building a `Reply`.
 #[derive(Debug)]
 pub struct ReplyWriter<'a> {
-    /// Append here, in wire format.
+    /// The buffer to which the RESP-encoded reply is appended.
     pub output: &'a mut BytesMut,
-    /// The protocol of the connection.
+    /// The connection's protocol version.
     pub protocol: Protocol,
 }
 
-/// See the module's text.
+/// The backend that executes data and admin commands for the gateway.
 pub trait Service: 'static {
-    /// Starts a data command, or carries it out at once. Never waits. `command` was parsed from
-    /// `arguments`.
+    /// Executes a data command immediately or starts it asynchronously. Never blocks. `command` is
+    /// the parsed form of `arguments`.
     fn execute(
         self: &Rc<Self>,
         keyspace: u8,
@@ -45,8 +44,9 @@ pub trait Service: 'static {
         order: &Order,
     ) -> Execution;
 
-    /// Carries out a data command and writes its one reply, if that needs no waiting and is worth
-    /// sparing a `Reply`; otherwise does nothing and returns false. The hot path tries this first.
+    /// Fast path that the gateway tries before `execute`. If the command can complete immediately
+    /// and benefits from skipping `Reply`, executes it, writes exactly one reply and returns true.
+    /// Otherwise does nothing and returns false.
     fn execute_into(
         self: &Rc<Self>,
         keyspace: u8,
@@ -55,31 +55,32 @@ pub trait Service: 'static {
         order: &Order,
         writer: ReplyWriter<'_>,
     ) -> bool {
-        let _declined = (keyspace, arguments, command, order, writer);
+        let _unused = (keyspace, arguments, command, order, writer);
         false
     }
 
-    /// Bytes that the reply to a data command may have, as far as can be told beforehand: until it is there, the
-    /// connection counts as having so much under way.
+    /// Estimates the size of a data command's reply, in bytes. The estimate counts against the
+    /// pipeline limits while the command is in flight.
     fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        let _declined = (keyspace, command);
+        let _unused = (keyspace, command);
         0
     }
 
-    /// What `warm` needs to know of a key that a command is about to name; `None` if it is not worth
-    /// knowing. Cheap, and touches nothing but the key.
+    /// Returns the prefetch hint for a key of an upcoming command, or `None` if prefetching would
+    /// not help. Must be cheap and read only the key.
     fn hint(&self, keyspace: u8, key: &[u8]) -> Option<Hint> {
-        let _declined = (keyspace, key);
+        let _unused = (keyspace, key);
         None
     }
 
-    /// Commands about these keys are about to come: fetches what they will read, all at once.
+    /// Prefetches the data for these keys into the CPU caches, in one batch.
     fn warm(&self, hints: &[Hint]) {
-        let _declined = hints;
+        let _unused = hints;
     }
 
-    /// Starts a transaction: all commands or none, none if a watched key has changed (the reply is
-    /// then `NullArray`). Every command was parsed once already, and all are data commands.
+    /// Starts a transaction, which executes all commands or none. If a watched key has changed, the
+    /// reply is `NullArray`. All commands are data commands and have been parsed successfully
+    /// before.
     fn transaction(
         self: &Rc<Self>,
         keyspace: u8,
@@ -88,27 +89,29 @@ pub trait Service: 'static {
         order: &Order,
     ) -> Execution;
 
-    /// Looks at keys for `WATCH`.
+    /// Reads the current versions of `keys` for `WATCH`.
     fn watch(self: &Rc<Self>, keyspace: u8, keys: Vec<Bytes>, order: &Order) -> PendingWatch;
 
-    /// Does what an operator asks for.
+    /// Executes an admin command.
     fn operate(self: &Rc<Self>, operation: Operation) -> PendingOperation;
 
-    /// The keys of one slot that this node holds, in a stable order, at most `count_max`: an array.
+    /// Replies with an array of up to `count_max` of this node's keys in a hash slot, in a stable
+    /// order.
     fn keys_in_slot(self: &Rc<Self>, keyspace: u8, slot: u16, count_max: usize) -> Execution;
 
-    /// How many keys of one slot this node holds.
+    /// Returns the number of keys that this node holds in a hash slot.
     fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize;
 
-    /// How many other members hold everything that this node's shards of the keyspace committed.
+    /// Returns the number of other members that have all committed writes of this node's shards in
+    /// the keyspace.
     fn replicas_in_sync(&self, keyspace: u8) -> usize;
 
-    /// `Topology::generation`, without making the rest.
+    /// Returns `Topology::generation` without building the topology.
     fn topology_generation(&self) -> u64;
 
-    /// Who owns which slots.
+    /// Returns the members and the assignment of hash slots to them.
     fn topology(&self) -> Topology;
 
-    /// What `INFO` tells about the house.
+    /// Returns the node's status for `INFO`.
     fn status(&self) -> NodeStatus;
 }

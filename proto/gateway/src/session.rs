@@ -1,4 +1,4 @@
-//! What one connection remembers between its commands.
+//! Per-connection state that persists between commands.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -7,72 +7,74 @@ use evenkeel_node::api::{KEYSPACE_DEFAULT, Order, Watched};
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Protocol;
 
-/// Whether the client wants to be answered (`CLIENT REPLY`).
+/// Reply suppression, as set by `CLIENT REPLY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Mute {
-    /// Yes.
+    /// Replies are sent.
     #[default]
     Off,
-    /// Not until it says so.
+    /// Replies are suppressed until the client enables them again.
     On,
-    /// Not to the next command.
+    /// Only the reply to the next command is suppressed.
     Next,
 }
 
-/// See the module's text.
+/// The protocol state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// The keyspace that `SELECT` chose.
+    /// The keyspace selected with `SELECT`.
     pub(crate) keyspace: u8,
     pub(crate) protocol: Protocol,
     pub(crate) order: Order,
     pub(crate) mute: Mute,
-    /// Commands since `MULTI`.
+    /// The open transaction, between `MULTI` and `EXEC`.
     pub(crate) transaction: Option<Transaction>,
-    /// What `WATCH` saw; filled in as the answers come.
+    /// The watched keys. Their versions are filled in as the `WATCH` commands complete.
     pub(crate) watches: Watches,
-    /// A `FLUSHALL` is on its way: it empties one keyspace after the other.
-    pub(crate) flushes: bool,
-    /// The connection closes once everything before this moment is answered.
-    pub(crate) ended: bool,
+    /// A `FLUSHALL` is in flight. It empties the keyspaces one after another, so later commands
+    /// wait for it.
+    pub(crate) flushall_pending: bool,
+    /// The connection closes once all earlier commands have been answered.
+    pub(crate) closing: bool,
 }
 
-/// Keys being watched. Shared with the `WATCH` commands in flight: `UNWATCH` and `EXEC` take a new
-/// list, so that a late answer cannot slip into the next transaction.
+/// The watched keys of a connection, shared with the `WATCH` commands in flight. `UNWATCH` and
+/// `EXEC` replace the whole value, so that a late result cannot affect the next transaction.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Watches {
-    pub(crate) seen: Rc<RefCell<Vec<Watched>>>,
-    /// Keys asked about, answered or not.
+    pub(crate) versions: Rc<RefCell<Vec<Watched>>>,
+    /// Number of keys passed to `WATCH`, including those whose version is not known yet.
     pub(crate) count: usize,
-    /// Of their names, in bytes.
+    /// Total size of those keys, in bytes.
     pub(crate) size: usize,
-    /// Those of which nobody could tell: they are not watched, and nobody waits for them.
-    pub(crate) lost: Rc<Cell<usize>>,
+    /// Number of keys whose `WATCH` failed. They are not watched, and later commands do not wait
+    /// for them.
+    pub(crate) failed_count: Rc<Cell<usize>>,
 }
 
-/// Commands queued since `MULTI`.
+/// The commands queued since `MULTI`.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     pub(crate) commands: Vec<Queued>,
-    /// Their bytes.
+    /// Total size of the commands, in bytes.
     pub(crate) size: usize,
-    /// Those that their replies may have, as far as could be told when they were queued.
+    /// Total size of their replies in bytes, as estimated when they were queued.
     pub(crate) reply_size: usize,
-    /// A command was refused: `EXEC` will refuse them all.
-    pub(crate) refused: bool,
+    /// A command was rejected, so `EXEC` will abort.
+    pub(crate) aborted: bool,
 }
 
-/// One queued command.
+/// A queued command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Queued {
-    /// For the service, all of them at once.
+    /// A data command. `EXEC` passes all of them to the service together.
     Data(OwnedCommand),
-    /// For the door: answered when `EXEC` comes.
+    /// A command that the gateway handles itself at `EXEC`.
     Local(OwnedCommand),
 }
 
 impl Session {
-    /// As a connection starts; `RESET` returns here. Commands in flight keep their order.
+    /// Restores the initial state for `RESET`. Commands in flight keep their pipeline order.
     pub(crate) fn reset(&mut self) {
         self.keyspace = KEYSPACE_DEFAULT;
         self.protocol = Protocol::Resp2;
@@ -81,10 +83,10 @@ impl Session {
         self.watches = Watches::default();
     }
 
-    /// Notes that a command was refused; inside `MULTI`, that refuses the transaction.
-    pub(crate) fn note_refusal(&mut self) {
+    /// Records that a command was rejected. Inside `MULTI`, this makes `EXEC` abort.
+    pub(crate) fn record_rejection(&mut self) {
         if let Some(transaction) = &mut self.transaction {
-            transaction.refused = true;
+            transaction.aborted = true;
         }
     }
 }

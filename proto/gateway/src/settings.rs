@@ -1,7 +1,7 @@
-//! What `CONFIG GET` shows and `CONFIG SET` changes, under the names that Redis' clients ask for.
+//! The parameters of `CONFIG GET` and `CONFIG SET`, under their Redis names.
 //!
-//! One row a parameter. A row without a way to set it tells the truth about how this server works;
-//! a row with one changes a limit of this gateway until it restarts.
+//! `ROWS` has one entry per parameter. A read-only entry reports how this server behaves. A
+//! writable entry changes a limit of this gateway until the next restart.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,38 +11,39 @@ use evenkeel_wire::{glob, limits as wire_limits};
 
 use crate::limits::{Limits, OUTPUT_SIZE_MIN, SLOWLOG_COUNT_MAX};
 
-/// What can change while the gateway runs.
+/// The settings that can change at run time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) limits: Limits,
-    /// Commands slower than this, in microseconds, go to the slow log; `None` for none of them.
+    /// Commands that take at least this many microseconds go to the slow log. `None` disables the
+    /// slow log.
     pub(crate) slowlog_slower_than_us: Option<u64>,
     pub(crate) slowlog_count_max: usize,
 }
 
 impl Settings {
-    /// What a gateway with these limits starts with.
+    /// Returns the initial settings for a gateway with these limits.
     pub(crate) fn new(limits: Limits) -> Settings {
         Settings { limits, slowlog_slower_than_us: Some(10_000), slowlog_count_max: 128 }
     }
 }
 
-/// What the rows show that is not a setting.
+/// The values that read-only parameters report.
 #[derive(Debug, Clone)]
-pub(crate) struct Surroundings {
-    /// Where the gateway listens.
+pub(crate) struct Environment {
+    /// The address that the gateway listens on.
     pub(crate) listen: SocketAddr,
-    /// The memory budget of all keyspaces, in bytes.
+    /// The total memory budget of all keyspaces, in bytes.
     pub(crate) memory_max: u64,
-    /// Who has to go when that of `cache` is used up, by Redis' name.
+    /// The eviction policy of the `cache` keyspace, under its Redis name.
     pub(crate) policy_name: String,
     /// Whether clients are expected to follow `MOVED`.
     pub(crate) redirect: bool,
-    /// How many keyspaces `SELECT` knows.
+    /// Number of keyspaces that `SELECT` accepts.
     pub(crate) keyspace_count: usize,
 }
 
-/// The eviction policy of the keyspace `cache`, the only one that loses keys, as Redis would name it.
+/// Returns the Redis name of the eviction policy of `cache`, the only keyspace that evicts keys.
 pub(crate) fn policy_name(status: &NodeStatus) -> String {
     match status.keyspaces.get(usize::from(KEYSPACE_CACHE)).map(|keyspace| keyspace.eviction) {
         None | Some("none") => "noeviction".to_owned(),
@@ -50,7 +51,7 @@ pub(crate) fn policy_name(status: &NodeStatus) -> String {
     }
 }
 
-/// Why `CONFIG SET` refused; nothing was changed.
+/// The reason why `CONFIG SET` failed. No parameter was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SetError {
     #[error("Unknown option or number of arguments for CONFIG SET - '{0}'")]
@@ -64,19 +65,19 @@ pub(crate) enum SetError {
     Value { name: &'static str, reason: String },
 }
 
-type Show = fn(&Settings, &Surroundings) -> String;
-type Set = fn(&mut Settings, &str) -> Result<(), String>;
+type Getter = fn(&Settings, &Environment) -> String;
+type Setter = fn(&mut Settings, &str) -> Result<(), String>;
 
 struct Row {
     name: &'static str,
-    show: Show,
-    set: Option<Set>,
+    show: Getter,
+    set: Option<Setter>,
 }
 
-/// Shows every parameter whose name matches one of the patterns, each once, in the table's order.
+/// Returns every parameter whose name matches one of `patterns`, once each and in table order.
 pub(crate) fn get(
     settings: &Settings,
-    surroundings: &Surroundings,
+    environment: &Environment,
     patterns: &[&[u8]],
 ) -> Vec<(&'static str, String)> {
     let wanted = |row: &&Row| {
@@ -84,10 +85,10 @@ pub(crate) fn get(
             .iter()
             .any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), row.name.as_bytes()))
     };
-    ROWS.iter().filter(wanted).map(|row| (row.name, (row.show)(settings, surroundings))).collect()
+    ROWS.iter().filter(wanted).map(|row| (row.name, (row.show)(settings, environment))).collect()
 }
 
-/// Sets all of the parameters, or none of them.
+/// Sets the parameters atomically: on error, none is changed.
 pub(crate) fn set(settings: &mut Settings, pairs: &[(&[u8], &[u8])]) -> Result<(), SetError> {
     let mut changed = settings.clone();
     for (name, value) in pairs {
@@ -104,19 +105,19 @@ pub(crate) fn set(settings: &mut Settings, pairs: &[(&[u8], &[u8])]) -> Result<(
     Ok(())
 }
 
-const fn fixed(name: &'static str, show: Show) -> Row {
+const fn read_only(name: &'static str, show: Getter) -> Row {
     Row { name, show, set: None }
 }
 
-const fn live(name: &'static str, show: Show, set: Set) -> Row {
+const fn writable(name: &'static str, show: Getter, set: Setter) -> Row {
     Row { name, show, set: Some(set) }
 }
 
 static ROWS: &[Row] = &[
-    fixed("appendfsync", |_, _| "always".to_owned()),
-    fixed("appendonly", |_, _| "yes".to_owned()),
-    fixed("bind", |_, around| around.listen.ip().to_string()),
-    live(
+    read_only("appendfsync", |_, _| "always".to_owned()),
+    read_only("appendonly", |_, _| "yes".to_owned()),
+    read_only("bind", |_, env| env.listen.ip().to_string()),
+    writable(
         "client-output-buffer-limit",
         |settings, _| {
             let limits = &settings.limits;
@@ -126,7 +127,7 @@ static ROWS: &[Row] = &[
         },
         set_output_limit,
     ),
-    live(
+    writable(
         "client-query-buffer-limit",
         |settings, _| settings.limits.query_size_max.to_string(),
         |settings, value| {
@@ -135,12 +136,12 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    fixed("cluster-enabled", |_, around| yes_no(around.redirect)),
-    fixed("cluster-require-full-coverage", |_, _| "no".to_owned()),
-    fixed("databases", |_, around| around.keyspace_count.to_string()),
-    fixed("io-threads", |_, _| "1".to_owned()),
-    fixed("latency-monitor-threshold", |_, _| "0".to_owned()),
-    live(
+    read_only("cluster-enabled", |_, env| yes_no(env.redirect)),
+    read_only("cluster-require-full-coverage", |_, _| "no".to_owned()),
+    read_only("databases", |_, env| env.keyspace_count.to_string()),
+    read_only("io-threads", |_, _| "1".to_owned()),
+    read_only("latency-monitor-threshold", |_, _| "0".to_owned()),
+    writable(
         "maxclients",
         |settings, _| settings.limits.connection_count_max.to_string(),
         |settings, value| {
@@ -149,11 +150,11 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    fixed("maxmemory", |_, around| around.memory_max.to_string()),
-    fixed("maxmemory-policy", |_, around| around.policy_name.clone()),
-    fixed("notify-keyspace-events", |_, _| String::new()),
-    fixed("port", |_, around| around.listen.port().to_string()),
-    live(
+    read_only("maxmemory", |_, env| env.memory_max.to_string()),
+    read_only("maxmemory-policy", |_, env| env.policy_name.clone()),
+    read_only("notify-keyspace-events", |_, _| String::new()),
+    read_only("port", |_, env| env.listen.port().to_string()),
+    writable(
         "proto-max-bulk-len",
         |settings, _| settings.limits.bulk_size_max.to_string(),
         |settings, value| {
@@ -162,10 +163,10 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    fixed("replica-read-only", |_, _| "yes".to_owned()),
-    fixed("requirepass", |_, _| String::new()),
-    fixed("save", |_, _| String::new()),
-    live(
+    read_only("replica-read-only", |_, _| "yes".to_owned()),
+    read_only("requirepass", |_, _| String::new()),
+    read_only("save", |_, _| String::new()),
+    writable(
         "slowlog-log-slower-than",
         |settings, _| match settings.slowlog_slower_than_us {
             Some(slower_than_us) => slower_than_us.to_string(),
@@ -178,7 +179,7 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    live(
+    writable(
         "slowlog-max-len",
         |settings, _| settings.slowlog_count_max.to_string(),
         |settings, value| {
@@ -186,8 +187,8 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    fixed("tcp-keepalive", |_, _| evenkeel_runtime::KEEPALIVE.as_secs().to_string()),
-    live(
+    read_only("tcp-keepalive", |_, _| evenkeel_runtime::KEEPALIVE.as_secs().to_string()),
+    writable(
         "timeout",
         |settings, _| settings.limits.idle_max.map_or(0, |idle| idle.as_secs()).to_string(),
         |settings, value| {
@@ -206,7 +207,7 @@ fn number(value: &str) -> Result<usize, String> {
     value.parse().map_err(|_| "argument couldn't be parsed into an integer".to_owned())
 }
 
-/// A size in bytes with Redis' suffixes: `k` is a thousand, `kb` is 1,024.
+/// Parses a size in bytes with Redis's suffixes: `k` is 1,000 and `kb` is 1,024.
 fn size(value: &str) -> Result<usize, String> {
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit: usize = match value[digits.len()..].to_ascii_lowercase().as_str() {
@@ -231,7 +232,7 @@ fn bounded(value: usize, min: usize, max: usize) -> Result<usize, String> {
     }
 }
 
-/// `normal HARD SOFT SECONDS`; the other classes of Redis do not exist here.
+/// Parses `normal HARD SOFT SECONDS`. Redis's other client classes do not exist here.
 fn set_output_limit(settings: &mut Settings, value: &str) -> Result<(), String> {
     let words: Vec<&str> = value.split_ascii_whitespace().collect();
     let ["normal", hard, soft, seconds] = words.as_slice() else {

@@ -1,4 +1,4 @@
-//! The last commands that took too long, in a ring that cannot grow.
+//! The slow log: a bounded list of the most recent slow commands.
 
 use std::collections::VecDeque;
 
@@ -6,24 +6,24 @@ use bytes::Bytes;
 
 use crate::limits::{SLOWLOG_ARGUMENT_COUNT_MAX, SLOWLOG_ARGUMENT_SIZE_MAX, SLOWLOG_COUNT_MAX};
 
-/// One slow command.
+/// A slow log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SlowCommand {
-    /// Counts up for the life of the process, also across resets.
+    /// Increases for as long as the process runs, even across `SLOWLOG RESET`.
     pub(crate) id: u64,
-    /// When it ended, in Unix seconds.
+    /// Completion time, in Unix seconds.
     pub(crate) ended_at_s: u64,
-    /// How long it took, in microseconds.
+    /// Duration in microseconds.
     pub(crate) duration_us: u64,
-    /// Its words, cut short.
+    /// The arguments, truncated.
     pub(crate) arguments: Vec<Bytes>,
     /// The client's address.
     pub(crate) address: String,
-    /// The client's name, if it gave one.
+    /// The client's name, or empty if it has none.
     pub(crate) name: String,
 }
 
-/// The ring.
+/// The entries of the slow log, newest first.
 #[derive(Debug)]
 pub(crate) struct SlowLog {
     entries: VecDeque<SlowCommand>,
@@ -32,7 +32,7 @@ pub(crate) struct SlowLog {
 }
 
 impl SlowLog {
-    /// An empty ring for `count_max` commands.
+    /// Creates an empty slow log that keeps up to `count_max` entries.
     pub(crate) fn new(count_max: usize) -> SlowLog {
         SlowLog {
             entries: VecDeque::new(),
@@ -41,7 +41,7 @@ impl SlowLog {
         }
     }
 
-    /// Notes a command; the oldest makes room.
+    /// Assigns an id to the entry and adds it. Drops the oldest entry if the slow log is full.
     pub(crate) fn push(&mut self, mut entry: SlowCommand) {
         entry.id = self.id_next;
         self.id_next += 1;
@@ -49,46 +49,47 @@ impl SlowLog {
         self.entries.truncate(self.count_max);
     }
 
-    /// The newest `count` commands, newest first.
+    /// Returns up to `count` entries, newest first.
     pub(crate) fn newest(&self, count: usize) -> impl Iterator<Item = &SlowCommand> {
         self.entries.iter().take(count)
     }
 
-    /// How many commands the ring holds.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Forgets them.
+    /// Removes all entries.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// Keeps at most `count_max` from now on.
+    /// Changes the capacity and drops the entries that exceed it.
     pub(crate) fn set_count_max(&mut self, count_max: usize) {
         self.count_max = count_max.min(SLOWLOG_COUNT_MAX);
         self.entries.truncate(self.count_max);
     }
 }
 
-/// A command's words as the slow log keeps them: long ones and many of them are cut, and say so.
+/// Truncates a command's arguments in number and length for the slow log, and marks what was
+/// omitted.
 pub(crate) fn shorten<'a>(arguments: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<Bytes> {
     let count = arguments.len();
     let kept =
         if count <= SLOWLOG_ARGUMENT_COUNT_MAX { count } else { SLOWLOG_ARGUMENT_COUNT_MAX - 1 };
-    let mut words: Vec<Bytes> = arguments.take(kept).map(shorten_word).collect();
+    let mut shortened: Vec<Bytes> = arguments.take(kept).map(shorten_argument).collect();
     if kept < count {
-        words.push(Bytes::from(format!("... ({} more arguments)", count - kept)));
+        shortened.push(Bytes::from(format!("... ({} more arguments)", count - kept)));
     }
-    words
+    shortened
 }
 
-fn shorten_word(word: &[u8]) -> Bytes {
-    if word.len() <= SLOWLOG_ARGUMENT_SIZE_MAX {
-        return Bytes::copy_from_slice(word);
+fn shorten_argument(argument: &[u8]) -> Bytes {
+    if argument.len() <= SLOWLOG_ARGUMENT_SIZE_MAX {
+        return Bytes::copy_from_slice(argument);
     }
-    let mut short = word[..SLOWLOG_ARGUMENT_SIZE_MAX].to_vec();
-    let more = word.len() - SLOWLOG_ARGUMENT_SIZE_MAX;
+    let mut short = argument[..SLOWLOG_ARGUMENT_SIZE_MAX].to_vec();
+    let more = argument.len() - SLOWLOG_ARGUMENT_SIZE_MAX;
     short.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
     Bytes::from(short)
 }

@@ -1,14 +1,14 @@
-//! What commands cost, without asking the clock for each.
+//! Measures command durations without reading the clock for every command.
 //!
-//! Commands that are quick and all alike (`GET`, `SET`, …) are timed together: a batch's time is shared
-//! out evenly when it ends. A command that may take long is timed alone.
+//! Fast commands of similar cost, such as `GET` and `SET`, are timed as a batch, and the batch's
+//! duration is divided evenly among them. A command that can be slow is timed individually.
 
 use crate::metrics::Metrics;
 
-/// Different commands that one run of quick ones may hold.
+/// Maximum number of distinct commands in a batch.
 const KIND_COUNT_MAX: usize = 8;
 
-/// See the module's text.
+/// Times a batch of fast commands.
 #[derive(Debug, Default)]
 pub(crate) struct Stopwatch {
     since_us: u64,
@@ -18,19 +18,21 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// A run of quick commands begins.
+    /// Starts a new batch.
     pub(crate) fn start(&mut self, now_us: u64) {
         self.since_us = now_us;
         self.kind_count = 0;
         self.interrupted = false;
     }
 
-    /// When the run began, in microseconds: a good enough start for anything in it.
+    /// Returns the start time of the batch in microseconds. It approximates the start time of each
+    /// command in the batch.
     pub(crate) fn since_us(&self) -> u64 {
         self.since_us
     }
 
-    /// Counts a quick command. False if the run holds too many different ones: stop it first.
+    /// Adds a fast command to the batch. Returns false if the batch has too many distinct commands,
+    /// in which case the caller must call `stop` and try again.
     #[inline]
     pub(crate) fn tick(&mut self, command: usize) -> bool {
         for kind in &mut self.kinds[..self.kind_count] {
@@ -47,7 +49,7 @@ impl Stopwatch {
         true
     }
 
-    /// The run ends, or something slow comes: shares out the time.
+    /// Ends the batch and divides its duration among its commands.
     pub(crate) fn stop(&mut self, now_us: u64, metrics: &Metrics) {
         let kinds = &self.kinds[..self.kind_count];
         let total: u64 = kinds.iter().map(|kind| kind.1).sum();
@@ -60,12 +62,12 @@ impl Stopwatch {
         self.since_us = now_us;
     }
 
-    /// Notes that a command was timed alone since `start`.
+    /// Records that a command was timed individually since `start`.
     pub(crate) fn interrupt(&mut self) {
         self.interrupted = true;
     }
 
-    /// Whether one was, since this was last asked.
+    /// Returns and clears the flag set by `interrupt`.
     pub(crate) fn interrupted(&mut self) -> bool {
         std::mem::take(&mut self.interrupted)
     }
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_runs_time_is_shared_by_its_commands() {
+    fn batch_time_is_divided_among_its_commands() {
         let metrics = Metrics::new(2);
         let mut stopwatch = Stopwatch::default();
         stopwatch.start(1000);
@@ -89,11 +91,11 @@ mod tests {
         };
         assert_eq!((cost(0), cost(1)), ((3, 30), (1, 10)));
         stopwatch.stop(9999, &metrics);
-        assert_eq!(cost(0), (3, 30), "an empty run costs nothing");
+        assert_eq!(cost(0), (3, 30), "an empty batch adds no time");
     }
 
     #[test]
-    fn a_run_of_too_many_kinds_asks_to_be_stopped() {
+    fn tick_fails_when_batch_has_too_many_distinct_commands() {
         let metrics = Metrics::new(KIND_COUNT_MAX + 1);
         let mut stopwatch = Stopwatch::default();
         assert!((0..KIND_COUNT_MAX).all(|command| stopwatch.tick(command)));

@@ -1,12 +1,13 @@
-//! Gives every command a small number, to count by.
+//! Maps each command to a small number that indexes its metrics.
 
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::table::{COMMANDS, CommandInfo, lookup};
 
-/// What is counted under the number after the last command's.
+/// The name under which unknown commands are counted.
 const UNKNOWN: &str = "unknown";
 
-/// The names of all commands and subcommands, by their numbers; the last one is for what has none.
+/// Returns the names of all commands and subcommands, indexed by number. The last entry is
+/// `UNKNOWN`.
 pub(crate) fn names() -> Vec<&'static str> {
     let infos = || COMMANDS.iter().flat_map(|info| std::iter::once(info).chain(info.subcommands));
     let count = infos().map(|info| number_of(info) + 1).max().unwrap_or(0);
@@ -15,8 +16,8 @@ pub(crate) fn names() -> Vec<&'static str> {
     names
 }
 
-/// The number of the command that these words ask for, if not quite: an unknown subcommand is counted
-/// as its command. `None` if there is no such command.
+/// Returns the number of the command in `arguments`, or `None` if the command is unknown. An
+/// unknown subcommand gets the number of its parent.
 pub(crate) fn number(arguments: &Arguments<'_>) -> Option<usize> {
     let info = lookup(arguments.get(0)?)?;
     if info.subcommands.is_empty() {
@@ -26,7 +27,7 @@ pub(crate) fn number(arguments: &Arguments<'_>) -> Option<usize> {
     Some(number_of(subcommand.unwrap_or(info)))
 }
 
-/// The number of a command.
+/// Returns the number of a command.
 #[inline]
 pub(crate) fn number_of(info: &CommandInfo) -> usize {
     info.id as usize
@@ -37,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_has_a_number_of_its_own() {
+    fn every_command_has_a_unique_number() {
         let names = names();
         let named: Vec<&&str> = names.iter().filter(|name| **name != UNKNOWN).collect();
         let count: usize = COMMANDS.iter().map(|info| 1 + info.subcommands.len()).sum();
@@ -46,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subcommand_is_counted_by_itself_and_an_unknown_one_by_its_command() {
+    fn only_unknown_subcommands_count_under_their_parent() {
         let names = names();
         let name =
             |words: &[&[u8]]| number(&Arguments::from_slices(words)).map(|number| names[number]);

@@ -18,7 +18,7 @@ fn address(port: u16) -> SocketAddr {
 }
 
 #[test]
-fn ids_are_never_used_twice() {
+fn ids_are_never_reused() {
     let clients = Clients::default();
     let first = clients.insert(address(1), address(9), 0);
     clients.remove(first.id);
@@ -27,21 +27,21 @@ fn ids_are_never_used_twice() {
 }
 
 #[test]
-fn a_client_told_to_end_is_woken_and_stays_killed() {
+fn close_wakes_the_task_and_killed_is_final() {
     let clients = Clients::default();
     let client = clients.insert(address(1), address(9), 0);
     let wakes = Arc::new(CountWakes::default());
     let waker = Waker::from(Arc::clone(&wakes));
     client.register(&Context::from_waker(&waker));
 
-    client.end(Ending::Killed);
+    client.close(CloseReason::Killed);
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
-    client.end(Ending::Stopping);
-    assert_eq!(client.ending(), Some(Ending::Killed));
+    client.close(CloseReason::Stopping);
+    assert_eq!(client.close_reason(), Some(CloseReason::Killed));
 }
 
 #[test]
-fn the_line_says_what_clients_parse() {
+fn list_line_has_the_fields_that_clients_parse() {
     let client = Client::new(7, address(5000), address(7001), 1_000_000);
     client.name.replace("worker".to_owned());
     client.last_command.set("get");
@@ -62,8 +62,8 @@ fn the_line_says_what_clients_parse() {
 
 #[test]
 fn names_have_no_spaces_and_no_control_characters() {
-    assert!(is_name(b"ioredis-cluster(refresher)"));
-    assert!(is_name(b""));
-    assert!(!is_name(b"two words"));
-    assert!(!is_name(b"line\n"));
+    assert!(is_valid_name(b"ioredis-cluster(refresher)"));
+    assert!(is_valid_name(b""));
+    assert!(!is_valid_name(b"two words"));
+    assert!(!is_valid_name(b"line\n"));
 }

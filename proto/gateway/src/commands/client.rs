@@ -1,4 +1,4 @@
-//! `CLIENT …`: what a connection says about itself, and what it may know of and do to others.
+//! The `CLIENT` subcommands.
 
 use std::rc::Rc;
 
@@ -7,21 +7,24 @@ use evenkeel_wire::command::{ClientAttribute, ClientCommand, KillFilter, ReplyMo
 use evenkeel_wire::reply::Reply;
 
 use super::cluster::text;
-use super::{Outcome, Scene};
-use crate::clients::{Client, Ending, is_name};
+use super::{CommandContext, Outcome};
+use crate::clients::{Client, CloseReason, is_valid_name};
 use crate::limits::CLIENT_NAME_SIZE_MAX;
 use crate::service::Service;
 use crate::session::Mute;
 
-pub(super) fn answer<S: Service>(scene: &mut Scene<'_, S>, command: &ClientCommand<'_>) -> Outcome {
-    let client = scene.client;
+pub(super) fn execute<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    command: &ClientCommand<'_>,
+) -> Outcome {
+    let client = ctx.client;
     match command {
         ClientCommand::Id => Outcome::Reply(Reply::Integer(client.id as i64)),
         ClientCommand::Info => Outcome::Reply(text(client.line(clock::monotonic_us()) + "\n")),
         ClientCommand::List => {
             let now_us = clock::monotonic_us();
             let mut lines = String::new();
-            scene.door.clients.for_each(|client| {
+            ctx.shared.clients.for_each(|client| {
                 lines.push_str(&client.line(now_us));
                 lines.push('\n');
             });
@@ -31,9 +34,11 @@ pub(super) fn answer<S: Service>(scene: &mut Scene<'_, S>, command: &ClientComma
             "" => Reply::Null,
             name => Reply::bulk(name),
         }),
-        ClientCommand::SetName { name } => done(set_name(client, name)),
-        ClientCommand::SetInfo { attribute, value } => done(set_info(client, *attribute, value)),
-        ClientCommand::Kill { filter } => kill(scene, filter),
+        ClientCommand::SetName { name } => ok_or_error(set_name(client, name)),
+        ClientCommand::SetInfo { attribute, value } => {
+            ok_or_error(set_info(client, *attribute, value))
+        }
+        ClientCommand::Kill { filter } => kill(ctx, filter),
         ClientCommand::NoEvict { on } => {
             client.no_evict.set(*on);
             Outcome::Reply(Reply::OK)
@@ -43,11 +48,11 @@ pub(super) fn answer<S: Service>(scene: &mut Scene<'_, S>, command: &ClientComma
             Outcome::Reply(Reply::OK)
         }
         ClientCommand::Reply(mode) => {
-            scene.session.mute = match mode {
+            ctx.session.mute = match mode {
                 ReplyMode::On => Mute::Off,
                 ReplyMode::Off => Mute::On,
-                // Once silenced, always silenced: skipping one more changes nothing.
-                ReplyMode::Skip if scene.session.mute == Mute::On => Mute::On,
+                // `SKIP` has no effect while replies are off.
+                ReplyMode::Skip if ctx.session.mute == Mute::On => Mute::On,
                 ReplyMode::Skip => Mute::Next,
             };
             match mode {
@@ -58,14 +63,14 @@ pub(super) fn answer<S: Service>(scene: &mut Scene<'_, S>, command: &ClientComma
     }
 }
 
-fn done(result: Result<(), String>) -> Outcome {
+fn ok_or_error(result: Result<(), String>) -> Outcome {
     match result {
         Ok(()) => Outcome::Reply(Reply::OK),
         Err(text) => Outcome::error(text),
     }
 }
 
-/// Names the connection; an empty name unsets it.
+/// Sets the connection's name. An empty name clears it.
 pub(super) fn set_name(client: &Client, name: &[u8]) -> Result<(), String> {
     let name = checked_name(name, "Client names")?;
     client.name.replace(name);
@@ -73,46 +78,51 @@ pub(super) fn set_name(client: &Client, name: &[u8]) -> Result<(), String> {
 }
 
 fn set_info(client: &Client, attribute: ClientAttribute, value: &[u8]) -> Result<(), String> {
-    let (field, what) = match attribute {
+    let (field, label) = match attribute {
         ClientAttribute::LibraryName => (&client.library_name, "lib-name"),
         ClientAttribute::LibraryVersion => (&client.library_version, "lib-ver"),
     };
-    field.replace(checked_name(value, what)?);
+    field.replace(checked_name(value, label)?);
     Ok(())
 }
 
-fn checked_name(name: &[u8], what: &str) -> Result<String, String> {
+fn checked_name(name: &[u8], label: &str) -> Result<String, String> {
     if CLIENT_NAME_SIZE_MAX < name.len() {
         let size = name.len();
         return Err(format!(
-            "ERR {what} is {size} bytes, at most {CLIENT_NAME_SIZE_MAX} are allowed"
+            "ERR {label} is {size} bytes, at most {CLIENT_NAME_SIZE_MAX} are allowed"
         ));
     }
-    if !is_name(name) {
-        return Err(format!("ERR {what} cannot contain spaces, newlines or special characters."));
+    if !is_valid_name(name) {
+        return Err(format!("ERR {label} cannot contain spaces, newlines or special characters."));
     }
     Ok(String::from_utf8_lossy(name).into_owned())
 }
 
-fn kill<S: Service>(scene: &mut Scene<'_, S>, filter: &KillFilter<'_>) -> Outcome {
-    let me = scene.client.id;
-    let doomed: Vec<Rc<Client>> =
-        scene.door.clients.all().into_iter().filter(|client| matches(filter, client, me)).collect();
-    for client in &doomed {
-        if client.id == me {
-            scene.session.ended = true; // After the reply.
+fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) -> Outcome {
+    let own_id = ctx.client.id;
+    let targets: Vec<Rc<Client>> = ctx
+        .shared
+        .clients
+        .all()
+        .into_iter()
+        .filter(|client| matches(filter, client, own_id))
+        .collect();
+    for client in &targets {
+        if client.id == own_id {
+            ctx.session.closing = true; // Close after sending the reply.
         } else {
-            client.end(Ending::Killed);
+            client.close(CloseReason::Killed);
         }
     }
     match filter {
-        KillFilter::AddressOnly(_) if doomed.is_empty() => Outcome::error("ERR No such client"),
+        KillFilter::AddressOnly(_) if targets.is_empty() => Outcome::error("ERR No such client"),
         KillFilter::AddressOnly(_) => Outcome::Reply(Reply::OK),
-        KillFilter::All { .. } => Outcome::Reply(Reply::Integer(doomed.len() as i64)),
+        KillFilter::All { .. } => Outcome::Reply(Reply::Integer(targets.len() as i64)),
     }
 }
 
-fn matches(filter: &KillFilter<'_>, client: &Client, me: u64) -> bool {
+fn matches(filter: &KillFilter<'_>, client: &Client, own_id: u64) -> bool {
     let is =
         |address: std::net::SocketAddr, wanted: &[u8]| address.to_string().as_bytes() == wanted;
     match filter {
@@ -122,7 +132,7 @@ fn matches(filter: &KillFilter<'_>, client: &Client, me: u64) -> bool {
                 && address.is_none_or(|wanted| is(client.address, wanted))
                 && local_address.is_none_or(|wanted| is(client.local_address, wanted))
                 && user.is_none_or(|user| user == b"default")
-                && !(*skip_me && client.id == me)
+                && !(*skip_me && client.id == own_id)
         }
     }
 }

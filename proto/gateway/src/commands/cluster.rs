@@ -1,8 +1,10 @@
-//! `CLUSTER …`: the topology in the shapes that cluster clients parse.
+//! The `CLUSTER` subcommands, which report the topology in the formats that Redis Cluster clients
+//! parse.
 //!
-//! Every member leads some shards and follows in others, so every member is a primary here; the
-//! replicas of a slot range are the other voters of its shard; `CLUSTER SLOTS` leaves them out. While a
-//! shard has no leader, one of its voters stands in: whoever asks it is sent on, or answered.
+//! Every member leads some shards and follows in others, so every member is reported as a primary.
+//! The replicas of a slot range are the other voters of its shard; `CLUSTER SLOTS` omits them. For
+//! a shard without a leader, one of its voters is reported as the primary. That node serves or
+//! redirects the requests.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -13,21 +15,21 @@ use evenkeel_node::api::slots::SLOT_COUNT;
 use evenkeel_node::api::{Topology, TopologyMember, TopologyShard};
 use evenkeel_wire::reply::{Protocol, Reply};
 
-/// Neighbouring shards with the same members are one range to clients.
+/// A range of hash slots as clients see it. Adjacent shards with the same members form one range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Owned {
+struct SlotRange {
     slots: Range<u16>,
     primary: usize,
     replicas: Vec<usize>,
 }
 
-/// `CLUSTER SLOTS`, without replicas, since clients know one role for each member. One that finds a member
-/// among the replicas of one range takes it for no primary of another (redis-py), and leaves it out of what
-/// it asks of all primaries, such as `SCAN`; or for a primary everywhere (ioredis), and reads from it
-/// without `READONLY`.
+/// Builds the reply to `CLUSTER SLOTS`. It omits replicas because clients assume one role per node.
+/// If a node is listed as a replica of one range, redis-py does not treat it as the primary of
+/// another and skips it in commands for all primaries, such as `SCAN`. ioredis treats it as a
+/// primary everywhere and reads from it without `READONLY`.
 pub(crate) fn slots(topology: &Topology) -> Reply {
-    let address = |place: usize| {
-        let member = &topology.members[place];
+    let address = |index: usize| {
+        let member = &topology.members[index];
         Reply::Array(vec![
             Reply::bulk(member.client_address.ip().to_string()),
             Reply::Integer(i64::from(member.client_address.port())),
@@ -35,20 +37,20 @@ pub(crate) fn slots(topology: &Topology) -> Reply {
             Reply::Array(Vec::new()),
         ])
     };
-    let row = |range: Owned| {
+    let row = |range: SlotRange| {
         Reply::Array(vec![
             Reply::Integer(i64::from(range.slots.start)),
             Reply::Integer(i64::from(range.slots.end) - 1),
             address(range.primary),
         ])
     };
-    Reply::Array(owned(topology).into_iter().map(row).collect())
+    Reply::Array(slot_ranges(topology).into_iter().map(row).collect())
 }
 
-/// `CLUSTER SHARDS`: one shard a primary and its replicas, with all their ranges.
+/// Builds the reply to `CLUSTER SHARDS`. Ranges with the same primary and replicas form one entry.
 pub(crate) fn shards(topology: &Topology) -> Reply {
     let mut groups: Vec<(usize, Vec<usize>, Vec<Reply>)> = Vec::new();
-    for Owned { slots, primary, replicas } in owned(topology) {
+    for SlotRange { slots, primary, replicas } in slot_ranges(topology) {
         let bounds =
             [i64::from(slots.start), i64::from(slots.end) - 1].map(Reply::Integer).into_iter();
         match groups.iter_mut().find(|group| group.0 == primary && group.1 == replicas) {
@@ -59,7 +61,7 @@ pub(crate) fn shards(topology: &Topology) -> Reply {
     let shard = |(primary, replicas, slots): (usize, Vec<usize>, Vec<Reply>)| {
         let mut nodes = vec![shard_node(&topology.members[primary], "master")];
         nodes.extend(
-            replicas.into_iter().map(|place| shard_node(&topology.members[place], "replica")),
+            replicas.into_iter().map(|index| shard_node(&topology.members[index], "replica")),
         );
         Reply::Map(vec![
             (Reply::text("slots"), Reply::Array(slots)),
@@ -84,31 +86,31 @@ fn shard_node(member: &TopologyMember, role: &'static str) -> Reply {
     ])
 }
 
-/// `CLUSTER NODES`: one line a member.
+/// Builds the text of `CLUSTER NODES`, with one line per member.
 pub(crate) fn nodes(topology: &Topology) -> String {
-    let ranges = owned(topology);
+    let ranges = slot_ranges(topology);
     let mut text = String::new();
-    for place in 0..topology.members.len() {
-        text.push_str(&node_line(topology, &ranges, place));
+    for index in 0..topology.members.len() {
+        text.push_str(&node_line(topology, &ranges, index));
         text.push('\n');
     }
     text
 }
 
-fn node_line(topology: &Topology, ranges: &[Owned], place: usize) -> String {
-    let member = &topology.members[place];
+fn node_line(topology: &Topology, ranges: &[SlotRange], index: usize) -> String {
+    let member = &topology.members[index];
     let mut line = format!(
         "{} {}:{}@{} {}{} - 0 0 {} {}",
         member.id,
-        member.client_address.ip(), // As Redis has it: without brackets.
+        member.client_address.ip(), // IPv6 addresses have no brackets, as in Redis.
         member.client_address.port(),
         member.peer_address.port(),
-        if place == topology.me { "myself," } else { "" },
+        if index == topology.me { "myself," } else { "" },
         if member.connected { "master" } else { "master,fail?" },
         topology.epoch,
         if member.connected { "connected" } else { "disconnected" },
     );
-    for range in ranges.iter().filter(|range| range.primary == place) {
+    for range in ranges.iter().filter(|range| range.primary == index) {
         let (first, last) = (range.slots.start, range.slots.end - 1);
         let _infallible =
             if first == last { write!(line, " {first}") } else { write!(line, " {first}-{last}") };
@@ -116,13 +118,13 @@ fn node_line(topology: &Topology, ranges: &[Owned], place: usize) -> String {
     line
 }
 
-/// `CLUSTER REPLICAS`: the lines of the members that hold copies of what this one leads; `None` if the
-/// id is nobody's.
+/// Builds the reply to `CLUSTER REPLICAS`: the `CLUSTER NODES` lines of the members that replicate
+/// a shard led by node `id`. Returns `None` if the id is unknown.
 pub(crate) fn replicas(topology: &Topology, id: &[u8]) -> Option<Reply> {
-    let place = topology.members.iter().position(|member| member.id.as_bytes() == id)?;
-    let ranges = owned(topology);
+    let index = topology.members.iter().position(|member| member.id.as_bytes() == id)?;
+    let ranges = slot_ranges(topology);
     let follows = |other: &usize| {
-        ranges.iter().any(|range| range.primary == place && range.replicas.contains(other))
+        ranges.iter().any(|range| range.primary == index && range.replicas.contains(other))
     };
     let lines = (0..topology.members.len())
         .filter(follows)
@@ -131,7 +133,7 @@ pub(crate) fn replicas(topology: &Topology, id: &[u8]) -> Option<Reply> {
     Some(Reply::Array(lines))
 }
 
-/// `CLUSTER INFO`.
+/// Builds the text of `CLUSTER INFO`.
 pub(crate) fn info(topology: &Topology) -> String {
     let covered = |shard: &&TopologyShard| shard.leader.is_some();
     let slot_count = |shards: &mut dyn Iterator<Item = &TopologyShard>| -> u32 {
@@ -161,7 +163,7 @@ pub(crate) fn info(topology: &Topology) -> String {
     fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect()
 }
 
-/// `CLUSTER LINKS`: one in each direction to every member that is connected.
+/// Builds the reply to `CLUSTER LINKS`, with one link in each direction per connected member.
 pub(crate) fn links(topology: &Topology) -> Reply {
     let link = |direction: &'static str, member: &TopologyMember| {
         Reply::Map(vec![
@@ -177,17 +179,19 @@ pub(crate) fn links(topology: &Topology) -> Reply {
         .members
         .iter()
         .enumerate()
-        .filter(|(place, member)| *place != topology.me && member.connected);
+        .filter(|(index, member)| *index != topology.me && member.connected);
     Reply::Array(
         others.flat_map(|(_, member)| [link("to", member), link("from", member)]).collect(),
     )
 }
 
-/// The slot ranges as clients should see them, neighbours with the same members merged.
-fn owned(topology: &Topology) -> Vec<Owned> {
-    let mut ranges: Vec<Owned> = Vec::new();
+/// Returns the slot ranges reported to clients, merging adjacent shards with the same members.
+fn slot_ranges(topology: &Topology) -> Vec<SlotRange> {
+    let mut ranges: Vec<SlotRange> = Vec::new();
     for shard in topology.shards.iter().filter(|shard| !shard.slots.is_empty()) {
-        let Some(primary) = shard.leader.or_else(|| stand_in(topology, shard)) else { continue };
+        let Some(primary) = shard.leader.or_else(|| fallback_primary(topology, shard)) else {
+            continue;
+        };
         let replicas: Vec<usize> =
             shard.voters.iter().copied().filter(|&voter| voter != primary).collect();
         match ranges.last_mut() {
@@ -198,14 +202,15 @@ fn owned(topology: &Topology) -> Vec<Owned> {
             {
                 last.slots.end = shard.slots.end;
             }
-            _ => ranges.push(Owned { slots: shard.slots.clone(), primary, replicas }),
+            _ => ranges.push(SlotRange { slots: shard.slots.clone(), primary, replicas }),
         }
     }
     ranges
 }
 
-/// Whom to name for a shard without a leader: this node if it is a voter, else one it can reach.
-fn stand_in(topology: &Topology, shard: &TopologyShard) -> Option<usize> {
+/// Selects the primary to report for a shard without a leader: this node if it is a voter,
+/// otherwise a connected voter, otherwise the first voter.
+fn fallback_primary(topology: &Topology, shard: &TopologyShard) -> Option<usize> {
     let voters = &shard.voters;
     voters
         .iter()
@@ -215,20 +220,22 @@ fn stand_in(topology: &Topology, shard: &TopologyShard) -> Option<usize> {
         .copied()
 }
 
-/// So many replies are kept: this machine may be reached under any number of addresses.
+/// Maximum number of cached replies. The key includes the local address, and a machine can have any
+/// number of those.
 const CACHE_COUNT_MAX: usize = 64;
 
-/// Replies about the topology, encoded once a generation: clients storm them after a failover.
+/// Encoded topology replies for the current generation. Clients request them in bursts after a
+/// failover.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     generation: u64,
-    entries: Vec<(Question, Bytes)>,
+    entries: Vec<(CacheKey, Bytes)>,
 }
 
-/// What is asked, in which protocol, and under which address the client has reached this node.
-type Question = (View, Protocol, IpAddr);
+/// The subcommand, the protocol, and the local address to which the client connected.
+type CacheKey = (View, Protocol, IpAddr);
 
-/// What is worth keeping.
+/// The subcommands whose replies are cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum View {
     Slots,
@@ -238,10 +245,10 @@ pub(crate) enum View {
 }
 
 impl Cache {
-    /// The encoded reply; makes it if the topology has changed since, or nobody has asked yet.
+    /// Returns the encoded reply. Builds it if it is not cached for this generation.
     pub(crate) fn encoded(
         &mut self,
-        question: Question,
+        key: CacheKey,
         generation: u64,
         topology: impl FnOnce() -> Topology,
     ) -> Bytes {
@@ -249,12 +256,12 @@ impl Cache {
             self.entries.clear();
             self.generation = generation;
         }
-        if let Some((_, encoded)) = self.entries.iter().find(|(asked, _)| *asked == question) {
+        if let Some((_, encoded)) = self.entries.iter().find(|(cached, _)| *cached == key) {
             return encoded.clone();
         }
-        let (view, protocol, reached) = question;
+        let (view, protocol, local_ip) = key;
         let mut topology = topology();
-        make_dialable(&mut topology, reached);
+        make_dialable(&mut topology, local_ip);
         let reply = match view {
             View::Slots => slots(&topology),
             View::Shards => shards(&topology),
@@ -264,28 +271,30 @@ impl Cache {
         let mut encoded = BytesMut::new();
         reply.encode(protocol, &mut encoded);
         let encoded = encoded.freeze();
-        self.entries.push((question, encoded.clone()));
+        self.entries.push((key, encoded.clone()));
         encoded
     }
 }
 
-/// A node that is alone may listen on every address, and one with a host name may not have said yet where that is. This
-/// node is where the client has `reached` it, and stands in for the others: it asks them on the client's behalf.
-fn make_dialable(topology: &mut Topology, reached: IpAddr) {
+/// Ensures that clients are not sent to an unspecified address. A single node may listen on all
+/// interfaces, and a member configured by host name may not have advertised its address yet. For
+/// this node, `local_ip` is substituted. Shards of other such members are attributed to this node,
+/// which forwards the requests.
+fn make_dialable(topology: &mut Topology, local_ip: IpAddr) {
     let Topology { members, shards, me, .. } = topology;
     if let Some(own) = members.get_mut(*me).filter(|own| own.client_address.ip().is_unspecified()) {
-        own.client_address.set_ip(reached);
+        own.client_address.set_ip(local_ip);
     }
-    let is_vague = |place: &usize| members[*place].client_address.ip().is_unspecified();
+    let is_unspecified = |index: &usize| members[*index].client_address.ip().is_unspecified();
     for shard in shards {
-        shard.voters.retain(|place| !is_vague(place));
-        if shard.leader.map_or(shard.voters.is_empty(), |place| is_vague(&place)) {
+        shard.voters.retain(|index| !is_unspecified(index));
+        if shard.leader.map_or(shard.voters.is_empty(), |index| is_unspecified(&index)) {
             shard.leader = Some(*me);
         }
     }
 }
 
-/// Text for people and parsers: verbatim in RESP3, a bulk string in RESP2.
+/// Builds a text reply: a verbatim string in RESP3 and a bulk string in RESP2.
 pub(crate) fn text(text: String) -> Reply {
     Reply::Verbatim { format: *b"txt", text: Bytes::from(text) }
 }

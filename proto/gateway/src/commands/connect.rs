@@ -1,10 +1,10 @@
-//! Who a connection is and how it speaks: `HELLO`, `AUTH`, `SELECT`, `RESET`.
+//! Commands that set up a connection: `HELLO`, `AUTH`, `SELECT` and `RESET`.
 
 use evenkeel_node::api::KEYSPACE_NAMES;
 use evenkeel_wire::command::Hello;
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use super::{Outcome, Scene, client, info, keyspace_error};
+use super::{CommandContext, Outcome, client, info, keyspace_error};
 use crate::service::Service;
 use crate::session::Session;
 
@@ -12,36 +12,38 @@ const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user i
 const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password configured for the \
                                default user. Are you sure your configuration is correct?";
 
-/// All of it or nothing: a refused part changes neither protocol nor name.
-pub(super) fn hello<S: Service>(scene: &mut Scene<'_, S>, hello: &Hello<'_>) -> Outcome {
+/// Executes `HELLO` atomically: if an option is rejected, neither the protocol nor the name
+/// changes.
+pub(super) fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outcome {
     if let Some((user, _)) = hello.auth
         && let Err(text) = check_user(user)
     {
         return Outcome::error(text);
     }
     if let Some(name) = hello.name
-        && let Err(text) = client::set_name(scene.client, name)
+        && let Err(text) = client::set_name(ctx.client, name)
     {
         return Outcome::error(text);
     }
     if let Some(protocol) = hello.protocol {
-        scene.session.protocol = protocol;
-        scene.client.protocol_version.set(version(protocol));
+        ctx.session.protocol = protocol;
+        ctx.client.protocol_version.set(version(protocol));
     }
-    let redirect = scene.door.service.topology().redirect;
+    let redirect = ctx.shared.service.topology().redirect;
     Outcome::Reply(Reply::Map(vec![
         (Reply::text("server"), Reply::text("redis")),
         (Reply::text("version"), Reply::text(info::REDIS_VERSION)),
-        (Reply::text("proto"), Reply::Integer(i64::from(version(scene.session.protocol)))),
-        (Reply::text("id"), Reply::Integer(scene.client.id as i64)),
+        (Reply::text("proto"), Reply::Integer(i64::from(version(ctx.session.protocol)))),
+        (Reply::text("id"), Reply::Integer(ctx.client.id as i64)),
         (Reply::text("mode"), Reply::text(if redirect { "cluster" } else { "standalone" })),
         (Reply::text("role"), Reply::text("master")),
         (Reply::text("modules"), Reply::Array(Vec::new())),
     ]))
 }
 
-/// There is one user, `default`, and no password: any is accepted with the name, as in Redis, and a
-/// password alone is most likely a mistake.
+/// Executes `AUTH`. The only user is `default`, which has no password. As in Redis, any password is
+/// accepted with that user name, and a password without a user name is rejected as a likely
+/// misconfiguration.
 pub(super) fn auth(user: &[u8], password_only: bool) -> Outcome {
     if password_only {
         return Outcome::error(NO_PASSWORD_SET);
@@ -66,9 +68,9 @@ pub(super) fn select(session: &mut Session, index: i64) -> Outcome {
     }
 }
 
-pub(super) fn reset<S: Service>(scene: &mut Scene<'_, S>) -> Outcome {
-    scene.session.reset();
-    let client = scene.client;
+pub(super) fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    ctx.session.reset();
+    let client = ctx.client;
     client.name.borrow_mut().clear();
     client.protocol_version.set(version(Protocol::Resp2));
     client.no_evict.set(false);

@@ -1,30 +1,31 @@
-//! Subcommands that exist only so that clients and tools carry on, and a few that are refused with a
-//! text that says what to do instead. Found by their words, not by type.
+//! Subcommands outside the command table, matched on their raw arguments. Most are stubs that let
+//! existing clients and tools proceed. The others return an error that explains what is not
+//! supported.
 
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::Reply;
 
-use super::{Outcome, Scene};
+use super::{CommandContext, Outcome};
 use crate::service::Service;
 
-/// Bits of a password unless asked otherwise, and at most: Redis' numbers.
+/// Default number of bits for `ACL GENPASS`, as in Redis.
 const PASSWORD_BITS_DEFAULT: usize = 256;
-/// See `PASSWORD_BITS_DEFAULT`.
+/// Maximum number of bits for `ACL GENPASS`, as in Redis.
 const PASSWORD_BITS_MAX: usize = 4096;
 
-/// The answer, if the words mean something here.
-pub(super) fn answer<S: Service>(scene: &Scene<'_, S>) -> Option<Outcome> {
-    let word = |index: usize| -> String {
-        let bytes = scene.arguments.get(index).unwrap_or_default();
+/// Executes the command if this module implements it, and otherwise returns `None`.
+pub(super) fn execute<S: Service>(ctx: &CommandContext<'_, S>) -> Option<Outcome> {
+    let keyword = |index: usize| -> String {
+        let bytes = ctx.arguments.get(index).unwrap_or_default();
         String::from_utf8_lossy(&bytes[..bytes.len().min(32)]).to_ascii_uppercase()
     };
-    if (word(0), word(1)) == ("ACL".to_owned(), "GENPASS".to_owned()) {
-        return Some(Outcome::Reply(password(scene.arguments)));
+    if (keyword(0), keyword(1)) == ("ACL".to_owned(), "GENPASS".to_owned()) {
+        return Some(Outcome::Reply(password(ctx.arguments)));
     }
-    reply(&word(0), &word(1), &word(2), scene.arguments.count()).map(Outcome::Reply)
+    reply(&keyword(0), &keyword(1), &keyword(2), ctx.arguments.count()).map(Outcome::Reply)
 }
 
-/// `ACL GENPASS [bits]`: so many random bits, in hexadecimal digits of four each.
+/// `ACL GENPASS [bits]`: returns that many random bits in hexadecimal, rounded up to whole digits.
 fn password(arguments: &Arguments<'_>) -> Reply {
     let bits = match (arguments.count(), arguments.get(2)) {
         (2, _) => Some(PASSWORD_BITS_DEFAULT),
@@ -88,7 +89,8 @@ fn reply(command: &str, subcommand: &str, option: &str, count: usize) -> Option<
         ("ACL", "SETUSER" | "DELUSER" | "SAVE" | "LOAD", _) => Reply::error(
             "ERR there are no accounts: everybody is the user 'default', who may do everything",
         ),
-        // Test suites and tools clean up with these; there are no scripts, so nothing is left of them.
+        // Test suites and tools use these for cleanup. There are no scripts, so there is nothing to
+        // delete.
         ("FUNCTION" | "SCRIPT", "FLUSH", "" | "SYNC" | "ASYNC") => Reply::OK,
         _ => return None,
     })
@@ -99,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tracking_can_be_switched_off_and_says_why_not_on() {
+    fn tracking_off_succeeds_and_on_is_unsupported() {
         assert_eq!(reply("CLIENT", "TRACKING", "OFF", 3), Some(Reply::OK));
         let Some(Reply::Error(text)) = reply("CLIENT", "TRACKING", "ON", 3) else {
             panic!("an error")
@@ -108,31 +110,31 @@ mod tests {
     }
 
     #[test]
-    fn a_password_has_as_many_digits_as_its_bits_need() {
-        let of = |words: &[&[u8]]| password(&Arguments::from_slices(words));
+    fn password_length_matches_the_requested_bits() {
+        let generate = |words: &[&[u8]]| password(&Arguments::from_slices(words));
         for (bits, digits) in [("1", 1), ("4", 1), ("5", 2), ("256", 64), ("4096", 1024)] {
-            let Reply::Bulk(password) = of(&[b"ACL", b"GENPASS", bits.as_bytes()]) else {
+            let Reply::Bulk(password) = generate(&[b"ACL", b"GENPASS", bits.as_bytes()]) else {
                 panic!("a password of {bits} bits")
             };
             assert_eq!(password.len(), digits);
             assert!(password.iter().all(u8::is_ascii_hexdigit));
         }
-        assert_ne!(of(&[b"ACL", b"GENPASS"]), of(&[b"ACL", b"GENPASS"]));
+        assert_ne!(generate(&[b"ACL", b"GENPASS"]), generate(&[b"ACL", b"GENPASS"]));
         for bits in ["0", "4097", "-1", "x", ""] {
-            assert!(of(&[b"ACL", b"GENPASS", bits.as_bytes()]).is_error(), "{bits}");
+            assert!(generate(&[b"ACL", b"GENPASS", bits.as_bytes()]).is_error(), "{bits}");
         }
-        assert!(of(&[b"ACL", b"GENPASS", b"1", b"2"]).is_error());
+        assert!(generate(&[b"ACL", b"GENPASS", b"1", b"2"]).is_error());
     }
 
     #[test]
-    fn there_are_no_scripts_to_forget() {
+    fn script_and_function_flush_succeed() {
         assert_eq!(reply("FUNCTION", "FLUSH", "", 2), Some(Reply::OK));
         assert_eq!(reply("SCRIPT", "FLUSH", "SYNC", 3), Some(Reply::OK));
         assert_eq!(reply("FUNCTION", "LOAD", "X", 3), None);
     }
 
     #[test]
-    fn unknown_words_are_left_to_the_parser() {
+    fn other_commands_are_not_handled() {
         assert_eq!(reply("CLIENT", "MAINT_NOTIFICATIONS", "ON", 3), None);
         assert_eq!(reply("GET", "", "", 1), None);
     }

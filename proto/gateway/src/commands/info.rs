@@ -1,13 +1,14 @@
-//! `INFO`: text in sections, with the names that Redis' clients and exporters read.
+//! Formats the reply to `INFO`, with the section and field names that Redis clients and exporters
+//! expect.
 //!
-//! Pure: everything it tells is in `Facts`.
+//! The output is a pure function of `InfoData`.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
 
 use evenkeel_node::api::{KeyspaceStatus, NodeStatus, Topology};
 
-use crate::commands::operate;
+use crate::commands::admin;
 use crate::metrics::Metrics;
 use crate::process::Usage;
 use crate::settings;
@@ -17,26 +18,28 @@ pub(crate) const REDIS_VERSION: &str = "7.2.4";
 /// This server's own version.
 pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What INFO is made of.
-pub(crate) struct Facts<'a> {
+/// The inputs of `INFO`.
+pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
     pub(crate) topology: &'a Topology,
     pub(crate) metrics: &'a Metrics,
-    /// The name of each command in `metrics.commands`.
+    /// The name of each entry in `metrics.commands`.
     pub(crate) command_names: &'a [&'static str],
     pub(crate) usage: Usage,
     pub(crate) listen: SocketAddr,
     pub(crate) connection_count_max: usize,
     pub(crate) wall_ms: u64,
     pub(crate) uptime_us: u64,
-    /// The longest unread output and unparsed input of any client, in bytes.
+    /// The largest output buffer of any client, in bytes.
     pub(crate) client_output_max: usize,
+    /// The largest query buffer of any client, in bytes.
     pub(crate) client_query_max: usize,
 }
 
-type Section = fn(&mut Text, &Facts<'_>);
+type Section = fn(&mut Text, &InfoData<'_>);
 
-/// Every section, in Redis' order; the flag says whether a bare `INFO` shows it.
+/// All sections, in the same order as in Redis. The flag marks the sections that `INFO` shows by
+/// default.
 static SECTIONS: &[(&str, bool, Section)] = &[
     ("Server", true, server),
     ("Clients", true, clients),
@@ -53,28 +56,29 @@ static SECTIONS: &[(&str, bool, Section)] = &[
     ("Evenkeel", true, evenkeel),
 ];
 
-/// The text for these sections: the usual ones if none is named; names in any case.
+/// Returns the text of the requested sections, or of the default sections if none is requested.
+/// Names are case-insensitive.
 pub(crate) fn info<'a>(
-    facts: &Facts<'_>,
+    data: &InfoData<'_>,
     wanted: impl Iterator<Item = &'a [u8]> + Clone,
 ) -> String {
-    let usual = wanted.clone().next().is_none()
+    let use_defaults = wanted.clone().next().is_none()
         || wanted.clone().any(|name| name.eq_ignore_ascii_case(b"default"));
     let all = wanted
         .clone()
         .any(|name| name.eq_ignore_ascii_case(b"all") || name.eq_ignore_ascii_case(b"everything"));
     let mut text = Text(String::with_capacity(4096));
-    for (name, in_usual, section) in SECTIONS {
+    for (name, is_default, section) in SECTIONS {
         let named = wanted.clone().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-        if all || named || (usual && *in_usual) {
+        if all || named || (use_defaults && *is_default) {
             text.heading(name);
-            section(&mut text, facts);
+            section(&mut text, data);
         }
     }
     text.0
 }
 
-/// Lines of `name:value`.
+/// Builds lines of the form `name:value`.
 struct Text(String);
 
 impl Text {
@@ -90,18 +94,18 @@ impl Text {
     }
 }
 
-fn server(text: &mut Text, facts: &Facts<'_>) {
-    let uptime_s = facts.uptime_us / 1_000_000;
+fn server(text: &mut Text, data: &InfoData<'_>) {
+    let uptime_s = data.uptime_us / 1_000_000;
     text.line("redis_version", REDIS_VERSION);
     text.line("evenkeel_version", EVENKEEL_VERSION);
     text.line("server_name", "evenkeel");
-    text.line("redis_mode", if facts.topology.redirect { "cluster" } else { "standalone" });
+    text.line("redis_mode", if data.topology.redirect { "cluster" } else { "standalone" });
     text.line("os", std::env::consts::OS);
     text.line("arch_bits", usize::BITS);
-    text.line("process_id", facts.usage.process_id);
-    text.line("run_id", &facts.status.id);
-    text.line("tcp_port", facts.listen.port());
-    text.line("server_time_usec", facts.wall_ms * 1000);
+    text.line("process_id", data.usage.process_id);
+    text.line("run_id", &data.status.id);
+    text.line("tcp_port", data.listen.port());
+    text.line("server_time_usec", data.wall_ms * 1000);
     text.line("uptime_in_seconds", uptime_s);
     text.line("uptime_in_days", uptime_s / 86_400);
     text.line("hz", 10);
@@ -109,24 +113,24 @@ fn server(text: &mut Text, facts: &Facts<'_>) {
     text.line("config_file", "");
 }
 
-fn clients(text: &mut Text, facts: &Facts<'_>) {
-    text.line("connected_clients", facts.metrics.connections_open.get());
-    text.line("cluster_connections", facts.topology.members.len().saturating_sub(1));
-    text.line("maxclients", facts.connection_count_max);
-    text.line("client_recent_max_input_buffer", facts.client_query_max);
-    text.line("client_recent_max_output_buffer", facts.client_output_max);
+fn clients(text: &mut Text, data: &InfoData<'_>) {
+    text.line("connected_clients", data.metrics.connections_open.get());
+    text.line("cluster_connections", data.topology.members.len().saturating_sub(1));
+    text.line("maxclients", data.connection_count_max);
+    text.line("client_recent_max_input_buffer", data.client_query_max);
+    text.line("client_recent_max_output_buffer", data.client_output_max);
     text.line("blocked_clients", 0);
     text.line("tracking_clients", 0);
-    text.line("pending_commands", facts.metrics.commands_pending.get());
+    text.line("pending_commands", data.metrics.commands_pending.get());
 }
 
-fn memory(text: &mut Text, facts: &Facts<'_>) {
-    let sum = |field: fn(&KeyspaceStatus) -> u64| facts.status.keyspaces.iter().map(field).sum();
+fn memory(text: &mut Text, data: &InfoData<'_>) {
+    let sum = |field: fn(&KeyspaceStatus) -> u64| data.status.keyspaces.iter().map(field).sum();
     let data_bytes: u64 = sum(|keyspace| keyspace.bytes_used);
     let data_bytes_max: u64 = sum(|keyspace| keyspace.bytes_max);
-    let buffers = facts.metrics.query_bytes.get() + facts.metrics.output_bytes.get();
+    let buffers = data.metrics.query_bytes.get() + data.metrics.output_bytes.get();
     let used = data_bytes + buffers;
-    let resident = facts.usage.resident_bytes;
+    let resident = data.usage.resident_bytes;
     text.line("used_memory", used);
     text.line("used_memory_human", human(used));
     text.line("used_memory_rss", resident);
@@ -138,7 +142,7 @@ fn memory(text: &mut Text, facts: &Facts<'_>) {
     text.line("used_memory_scripts", 0);
     text.line("maxmemory", data_bytes_max);
     text.line("maxmemory_human", human(data_bytes_max));
-    text.line("maxmemory_policy", settings::policy_name(facts.status));
+    text.line("maxmemory_policy", settings::policy_name(data.status));
     let ratio = if used == 0 { 0.0 } else { resident as f64 / used as f64 };
     text.line("mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     text.line("mem_clients_normal", buffers);
@@ -146,13 +150,14 @@ fn memory(text: &mut Text, facts: &Facts<'_>) {
     text.line("lazyfree_pending_objects", 0);
 }
 
-fn persistence(text: &mut Text, facts: &Facts<'_>) {
+fn persistence(text: &mut Text, data: &InfoData<'_>) {
     text.line("loading", 0);
-    // Not `loading`: clients would wait for the end of that, and any key can be had before.
-    text.line("async_loading", u8::from(0 < facts.status.shards_loading));
+    // Report this as `async_loading`. Clients wait while `loading` is set, but every key is already
+    // available.
+    text.line("async_loading", u8::from(0 < data.status.shards_loading));
     text.line("rdb_changes_since_last_save", 0);
     text.line("rdb_bgsave_in_progress", 0);
-    text.line("rdb_last_save_time", started_s(facts));
+    text.line("rdb_last_save_time", started_s(data));
     text.line("rdb_last_bgsave_status", "ok");
     text.line("rdb_last_bgsave_time_sec", -1);
     text.line("rdb_current_bgsave_time_sec", -1);
@@ -163,13 +168,13 @@ fn persistence(text: &mut Text, facts: &Facts<'_>) {
     text.line("aof_current_rewrite_time_sec", -1);
     text.line("aof_last_bgrewrite_status", "ok");
     text.line("aof_last_write_status", "ok");
-    text.line("aof_current_size", facts.status.log_bytes);
+    text.line("aof_current_size", data.status.log_bytes);
 }
 
-fn stats(text: &mut Text, facts: &Facts<'_>) {
-    let metrics = facts.metrics;
+fn stats(text: &mut Text, data: &InfoData<'_>) {
+    let metrics = data.metrics;
     let sum = |field: fn(&KeyspaceStatus) -> u64| -> u64 {
-        facts.status.keyspaces.iter().map(field).sum()
+        data.status.keyspaces.iter().map(field).sum()
     };
     let (in_bytes_per_s, out_bytes_per_s) = metrics.bytes_per_s();
     let kib = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
@@ -191,29 +196,29 @@ fn stats(text: &mut Text, facts: &Facts<'_>) {
     text.line("total_error_replies", metrics.error_replies.get());
     text.line("total_protocol_errors", metrics.protocol_errors.get());
     text.line("idle_connections_closed", metrics.connections_idle_closed.get());
-    text.line("client_output_buffer_limit_disconnections", metrics.connections_cut_off.get());
+    text.line("client_output_buffer_limit_disconnections", metrics.connections_output_closed.get());
 }
 
-fn replication(text: &mut Text, facts: &Facts<'_>) {
+fn replication(text: &mut Text, data: &InfoData<'_>) {
     text.line("role", "master");
     text.line("connected_slaves", 0);
     text.line("master_failover_state", "no-failover");
-    text.line("master_replid", &facts.status.id);
-    text.line("master_repl_offset", facts.status.proposals);
+    text.line("master_replid", &data.status.id);
+    text.line("master_repl_offset", data.status.proposals);
     text.line("second_repl_offset", -1);
     text.line("repl_backlog_active", 0);
 }
 
-fn cpu(text: &mut Text, facts: &Facts<'_>) {
+fn cpu(text: &mut Text, data: &InfoData<'_>) {
     let seconds = |us: u64| format!("{}.{:06}", us / 1_000_000, us % 1_000_000);
-    text.line("used_cpu_sys", seconds(facts.usage.cpu_system_us));
-    text.line("used_cpu_user", seconds(facts.usage.cpu_user_us));
+    text.line("used_cpu_sys", seconds(data.usage.cpu_system_us));
+    text.line("used_cpu_user", seconds(data.usage.cpu_user_us));
     text.line("used_cpu_sys_children", seconds(0));
     text.line("used_cpu_user_children", seconds(0));
 }
 
-fn command_stats(text: &mut Text, facts: &Facts<'_>) {
-    for (name, counters) in facts.command_names.iter().zip(&facts.metrics.commands) {
+fn command_stats(text: &mut Text, data: &InfoData<'_>) {
+    for (name, counters) in data.command_names.iter().zip(&data.metrics.commands) {
         let (calls, rejected) = (counters.calls.get(), counters.rejected.get());
         if calls == 0 && rejected == 0 {
             continue;
@@ -231,18 +236,18 @@ fn command_stats(text: &mut Text, facts: &Facts<'_>) {
     }
 }
 
-fn error_stats(text: &mut Text, facts: &Facts<'_>) {
-    for (kind, count) in facts.metrics.errors() {
+fn error_stats(text: &mut Text, data: &InfoData<'_>) {
+    for (kind, count) in data.metrics.errors() {
         text.line(&format!("errorstat_{kind}"), format_args!("count={count}"));
     }
 }
 
-fn cluster(text: &mut Text, facts: &Facts<'_>) {
-    text.line("cluster_enabled", u8::from(facts.topology.redirect));
+fn cluster(text: &mut Text, data: &InfoData<'_>) {
+    text.line("cluster_enabled", u8::from(data.topology.redirect));
 }
 
-fn keyspace(text: &mut Text, facts: &Facts<'_>) {
-    for (number, keyspace) in facts.status.keyspaces.iter().enumerate() {
+fn keyspace(text: &mut Text, data: &InfoData<'_>) {
+    for (number, keyspace) in data.status.keyspaces.iter().enumerate() {
         if keyspace.keys > 0 {
             text.line(
                 &format!("db{number}"),
@@ -252,14 +257,14 @@ fn keyspace(text: &mut Text, facts: &Facts<'_>) {
     }
 }
 
-fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
-    let status = facts.status;
+fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
+    let status = data.status;
     text.line("node_name", &status.name);
     text.line("node_id", &status.id);
-    text.line("cluster_mode", if facts.topology.redirect { "redirect" } else { "proxy" });
-    text.line("map_epoch", facts.topology.epoch);
-    text.line("members", facts.topology.members.len());
-    let connected = facts.topology.members.iter().filter(|member| member.connected).count();
+    text.line("cluster_mode", if data.topology.redirect { "redirect" } else { "proxy" });
+    text.line("map_epoch", data.topology.epoch);
+    text.line("members", data.topology.members.len());
+    let connected = data.topology.members.iter().filter(|member| member.connected).count();
     text.line("members_connected", connected);
     text.line("shards", status.shard_count);
     text.line("shards_led", status.shards_led);
@@ -283,7 +288,7 @@ fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
     text.line("snapshots_arrived_bytes", status.snapshots_arrived_bytes);
     log(text, status);
     text.line("damaged_reads", status.damaged_reads);
-    for (name, value) in operate::scrub_fields(&status.scrub) {
+    for (name, value) in admin::scrub_fields(&status.scrub) {
         text.line(name, value);
     }
     for (name, value) in status.cache_disk.iter().flat_map(|disk| disk.fields()) {
@@ -312,7 +317,7 @@ fn evenkeel(text: &mut Text, facts: &Facts<'_>) {
     }
 }
 
-/// What the node has on its disk, and what became of it.
+/// Appends the fields about the on-disk log and storage.
 fn log(text: &mut Text, status: &NodeStatus) {
     text.line("log_bytes", status.log_bytes);
     text.line("log_segments", status.log_segments);
@@ -327,19 +332,20 @@ fn log(text: &mut Text, status: &NodeStatus) {
     text.line("full_refusals", status.full_refusals);
     text.line("room_waits", status.room_waits);
     text.line("memory_refusals", status.memory_refusals);
-    text.line("index_bytes", status.shelving.index_bytes);
-    text.line("shelved_keys", status.shelving.keys);
-    text.line("shelves_left", status.shelving.shelves_left);
-    text.line("shelved_record_reads", status.shelving.record_reads);
-    text.line("shelved_strangers", status.shelving.strangers);
-    text.line("shelved_bucket_reads", status.shelving.bucket_reads);
-    text.line("shelved_stalls", status.shelving.stalls);
+    let spill = &status.shelving;
+    text.line("index_bytes", spill.index_bytes);
+    text.line("shelved_keys", spill.keys);
+    text.line("shelves_left", spill.shelves_left);
+    text.line("shelved_record_reads", spill.record_reads);
+    text.line("shelved_strangers", spill.strangers);
+    text.line("shelved_bucket_reads", spill.bucket_reads);
+    text.line("shelved_stalls", spill.stalls);
     text.line("flushes", status.flushes);
     text.line("device_reads", status.device_reads);
-    for (what, [p50, p99, max]) in
+    for (name, [p50, p99, max]) in
         [("commit_us", status.commit_us), ("device_read_us", status.device_read_us)]
     {
-        text.line(what, format!("p50={p50},p99={p99},max={max}"));
+        text.line(name, format!("p50={p50},p99={p99},max={max}"));
     }
     text.line("log_payload_bytes", status.log_payload_bytes);
     text.line("log_stored_bytes", status.log_stored_bytes);
@@ -352,11 +358,11 @@ fn log(text: &mut Text, status: &NodeStatus) {
     text.line("disk_backend", &status.disk_backend);
 }
 
-fn started_s(facts: &Facts<'_>) -> u64 {
-    (facts.wall_ms / 1000).saturating_sub(facts.uptime_us / 1_000_000)
+fn started_s(data: &InfoData<'_>) -> u64 {
+    (data.wall_ms / 1000).saturating_sub(data.uptime_us / 1_000_000)
 }
 
-/// As Redis writes sizes for people: `1.50M`.
+/// Formats a size as in Redis's `_human` fields, for example `1.50M`.
 fn human(bytes: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
     match UNITS.iter().find(|(unit, _)| *unit <= bytes) {

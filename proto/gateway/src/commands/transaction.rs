@@ -1,14 +1,15 @@
-//! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
+//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
 //!
 //! ```text
-//!            MULTI                    EXEC / DISCARD
-//!   plain ──────────► queueing ───────────────────────► plain
-//!                     │      ▲
-//!                     └──────┘ a command: QUEUED, or refused, and then EXEC aborts
+//!             MULTI                    EXEC / DISCARD
+//!   normal ──────────► queueing ───────────────────────► normal
+//!                      │      ▲
+//!                      └──────┘ a command is queued, or rejected so that EXEC aborts
 //! ```
 //!
-//! Data commands of one transaction go to the service together. What the door answers itself (`PING`,
-//! `TIME`, `CLIENT ID`, …) is answered when `EXEC` comes and put in its place among the replies.
+//! The data commands of a transaction go to the service together. Commands that the gateway handles
+//! itself, such as `PING`, `TIME` and `CLIENT ID`, run at `EXEC`, and their replies are merged in
+//! at their positions.
 
 use std::rc::Rc;
 
@@ -19,12 +20,12 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use super::{Outcome, Scene};
-use crate::limits::{BUFFER_SIZE_KEPT, Limits};
+use super::{CommandContext, Outcome};
+use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
 use crate::service::Service;
 use crate::session::{Queued, Session, Transaction, Watches};
 
-const NOT_INSIDE: &str = "ERR Command not allowed inside a transaction";
+const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
 
 pub(super) fn multi(session: &mut Session) -> Outcome {
     if session.transaction.is_some() {
@@ -47,13 +48,13 @@ pub(super) fn unwatch(session: &mut Session) -> Outcome {
     Outcome::Reply(Reply::OK)
 }
 
-/// Looks at the keys; the reply comes once all have been seen.
-pub(super) fn watch<S: Service>(scene: &mut Scene<'_, S>, keys: Vec<Bytes>) -> Outcome {
-    let session = &mut *scene.session;
+/// Starts reading the versions of `keys`. The reply is sent once all versions are known.
+pub(super) fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outcome {
+    let session = &mut *ctx.session;
     if session.transaction.is_some() {
         return Outcome::error("ERR WATCH inside MULTI is not allowed");
     }
-    let limits = scene.door.limits();
+    let limits = ctx.shared.limits();
     let count_max = limits.transaction_count_max;
     if count_max < session.watches.count + keys.len() {
         return Outcome::error(format!(
@@ -61,30 +62,31 @@ pub(super) fn watch<S: Service>(scene: &mut Scene<'_, S>, keys: Vec<Bytes>) -> O
         ));
     }
     let (count, size) = (keys.len(), keys.iter().map(Bytes::len).sum::<usize>());
-    let total = scene.door.metrics.query_bytes.get() as usize;
+    let total = ctx.shared.metrics.query_bytes.get() as usize;
     let own = session.watches.size;
     if let Err(text) = check_total(own + size, own.max(total) + size, &limits) {
         return Outcome::error(text);
     }
     session.watches.count += count;
     session.watches.size += size;
-    let (seen, lost) = (Rc::clone(&session.watches.seen), Rc::clone(&session.watches.lost));
-    let looking = scene.door.service.watch(session.keyspace, keys, &session.order);
-    Outcome::later(async move {
-        match looking.await {
+    let (versions, failed_count) =
+        (Rc::clone(&session.watches.versions), Rc::clone(&session.watches.failed_count));
+    let lookup = ctx.shared.service.watch(session.keyspace, keys, &session.order);
+    Outcome::pending(async move {
+        match lookup.await {
             Ok(watched) => {
-                seen.borrow_mut().extend(watched);
+                versions.borrow_mut().extend(watched);
                 Reply::OK
             }
             Err(reply) => {
-                lost.set(lost.get() + count);
+                failed_count.set(failed_count.get() + count);
                 reply
             }
         }
     })
 }
 
-/// Whether this command must go on the queue instead of being carried out.
+/// Returns true if the command must be queued instead of executed.
 #[inline]
 pub(crate) fn is_queueing(session: &Session, command: &Command<'_>) -> bool {
     session.transaction.is_some()
@@ -99,17 +101,18 @@ pub(crate) fn is_queueing(session: &Session, command: &Command<'_>) -> bool {
         )
 }
 
-/// Whether the next command has to wait for those in flight: a `WATCH` among them has not seen its
-/// keys yet, and must see them as they were before whatever comes next.
+/// Returns true if the next command must wait for a `WATCH` in flight. The `WATCH` has to read the
+/// versions from before any later command.
 #[inline]
 pub(crate) fn must_wait(session: &Session) -> bool {
-    let Watches { count, seen, lost, .. } = &session.watches;
-    *count != 0 && seen.borrow().len() + lost.get() < *count
+    let Watches { count, versions, failed_count, .. } = &session.watches;
+    *count != 0 && versions.borrow().len() + failed_count.get() < *count
 }
 
-/// Puts a command on the queue; `None` stands for one that only the door knows, by its words. `size` is what it
-/// took on the wire, and `reply_size` what its reply may have, in bytes. The total is what all clients have in
-/// large buffers and queues, in bytes.
+/// Queues a command in the open transaction. `command` is `None` for a subcommand from `extras`,
+/// which has no parsed form. `size` is the size of the request, `reply_size` the estimated size of
+/// the reply, and `total` the size of all clients' large query buffers and transactions, all in
+/// bytes.
 pub(crate) fn queue(
     session: &mut Session,
     command: Option<&Command<'_>>,
@@ -117,28 +120,28 @@ pub(crate) fn queue(
     (size, reply_size): (usize, usize),
     (limits, total): (&Limits, u64),
 ) -> Outcome {
-    let transaction = session.transaction.as_mut().expect("asked `is_queueing`");
+    let transaction = session.transaction.as_mut().expect("the caller checked `is_queueing`");
     let all = transaction.size.max(total as usize) + size;
     let check = command.map_or(Ok(()), check_allowed);
-    let check = check.and_then(|()| check_room(transaction, size, all, limits));
+    let check = check.and_then(|()| check_limits(transaction, size, all, limits));
     if let Err(text) = check {
-        transaction.refused = true;
+        transaction.aborted = true;
         return Outcome::error(text);
     }
-    if !transaction.refused {
-        let kept = OwnedCommand::new(arguments);
+    if !transaction.aborted {
+        let owned = OwnedCommand::new(arguments);
         transaction.size += size;
         transaction.reply_size += reply_size;
         transaction.commands.push(if command.is_some_and(super::is_data) {
-            Queued::Data(kept)
+            Queued::Data(owned)
         } else {
-            Queued::Local(kept)
+            Queued::Local(owned)
         });
     }
     Outcome::Reply(Reply::QUEUED)
 }
 
-fn check_room(
+fn check_limits(
     transaction: &Transaction,
     size: usize,
     all_size: usize,
@@ -155,9 +158,9 @@ fn check_room(
     }
 }
 
-/// Whether a client may hold so many bytes while all do.
+/// Checks that a client may hold `size` bytes when all clients together hold `all_size` bytes.
 fn check_total(size: usize, all_size: usize, limits: &Limits) -> Result<(), String> {
-    if BUFFER_SIZE_KEPT < size && limits.query_size_total_max < all_size {
+    if RETAINED_BUFFER_SIZE < size && limits.query_size_total_max < all_size {
         let max = limits.query_size_total_max;
         Err(format!(
             "OOM all clients' transactions and unfinished commands together exceed {max} bytes \
@@ -177,102 +180,104 @@ fn check_allowed(command: &Command<'_>) -> Result<(), String> {
         | Command::DbSize
         | Command::FlushDb
         | Command::FlushAll => Err(format!(
-            "{NOT_INSIDE}: it reaches every shard, and a transaction stays within one hash slot"
+            "{NOT_ALLOWED_IN_MULTI}: it reaches every shard, and a transaction stays within one hash slot"
         )),
         Command::Hello(_)
         | Command::Auth { .. }
         | Command::Select { .. }
         | Command::Client(ClientCommand::Reply(_))
         | Command::Evenkeel(_)
-        | Command::DebugSleep { .. } => Err(NOT_INSIDE.to_owned()),
+        | Command::DebugSleep { .. } => Err(NOT_ALLOWED_IN_MULTI.to_owned()),
         _ => Ok(()),
     }
 }
 
-pub(super) fn exec<S: Service>(scene: &mut Scene<'_, S>) -> Outcome {
-    let Some(transaction) = scene.session.transaction.take() else {
+pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    let Some(transaction) = ctx.session.transaction.take() else {
         return Outcome::error("ERR EXEC without MULTI");
     };
-    let watches = std::mem::take(&mut scene.session.watches);
-    if transaction.refused {
+    let watches = std::mem::take(&mut ctx.session.watches);
+    if transaction.aborted {
         return Outcome::error("EXECABORT Transaction discarded because of previous errors.");
     }
     let (mut data, mut local) = (Vec::new(), Vec::new());
     let reply_size = transaction.reply_size;
     let (mut local_size, size_max) = (0, REPLY_SIZE_MAX);
-    for (place, queued) in transaction.commands.into_iter().enumerate() {
+    for (position, queued) in transaction.commands.into_iter().enumerate() {
         match queued {
             Queued::Data(command) => data.push(command),
             Queued::Local(command) => {
-                let reply = answer_local(scene, &command);
-                local_size += size_of(&reply);
+                let reply = execute_local(ctx, &command);
+                local_size += encoded_size(&reply);
                 if size_max < local_size {
                     return Outcome::error(format!(
                         "ERR the reply would be more than {size_max} bytes (`reply_size_max`): nothing was done"
                     ));
                 }
-                local.push((place, reply));
+                local.push((position, reply));
             }
         }
     }
-    let watched = watches.seen.take();
+    let watched = watches.versions.take();
     if data.is_empty() && watched.is_empty() {
         return Outcome::Reply(merge(Reply::Array(Vec::new()), local));
     }
-    let session = &mut *scene.session;
+    let session = &mut *ctx.session;
     let execution =
-        scene.door.service.transaction(session.keyspace, data, &watched, &session.order);
+        ctx.shared.service.transaction(session.keyspace, data, &watched, &session.order);
     match execution {
         Execution::Done(reply) => Outcome::Reply(merge(reply, local)),
-        Execution::Pending(reply) if local.is_empty() => Outcome::Later { reply, reply_size },
+        Execution::Pending(reply) if local.is_empty() => Outcome::Pending { reply, reply_size },
         Execution::Pending(pending) => {
             let reply = Box::pin(async move { merge(pending.await, local) });
-            Outcome::Later { reply, reply_size }
+            Outcome::Pending { reply, reply_size }
         }
     }
 }
 
-/// Bytes of a reply on the wire.
-fn size_of(reply: &Reply) -> usize {
+/// Returns the encoded size of a reply, in bytes.
+fn encoded_size(reply: &Reply) -> usize {
     let mut bytes = Vec::new();
     reply.encode(Protocol::Resp3, &mut bytes);
     bytes.len()
 }
 
-fn answer_local<S: Service>(scene: &mut Scene<'_, S>, kept: &OwnedCommand) -> Reply {
-    let arguments = kept.arguments();
-    let mut scene = Scene {
-        door: scene.door,
-        client: scene.client,
-        session: &mut *scene.session,
+fn execute_local<S: Service>(ctx: &mut CommandContext<'_, S>, owned: &OwnedCommand) -> Reply {
+    let arguments = owned.arguments();
+    let mut ctx = CommandContext {
+        shared: ctx.shared,
+        client: ctx.client,
+        session: &mut *ctx.session,
         arguments: &arguments,
     };
     let outcome = match command::parse(&arguments) {
-        Ok(command) => super::answer(&mut scene, &command),
-        Err(error) => super::answer_unparsed(&mut scene, error.to_string()),
+        Ok(command) => super::execute(&mut ctx, &command),
+        Err(error) => super::execute_unparsed(&mut ctx, error.to_string()),
     };
     match outcome {
         Outcome::Reply(reply) => reply,
         Outcome::Encoded(encoded) => decoded(&encoded),
-        // Such are refused when they are queued. If one is not, that must not be the node's end.
-        Outcome::Later { .. } | Outcome::Nothing => Reply::error(NOT_INSIDE),
+        // Such commands are rejected when they are queued. If one gets through, return an error
+        // instead of crashing the node.
+        Outcome::Pending { .. } | Outcome::Nothing => Reply::error(NOT_ALLOWED_IN_MULTI),
     }
 }
 
-/// A cached reply as a value again: rare enough that one more pass over it does not matter.
+/// Decodes a cached reply. This is rare, so the extra pass does not matter.
 fn decoded(encoded: &[u8]) -> Reply {
     let limits = evenkeel_wire::reply::Limits::default();
     match evenkeel_wire::reply::decode(encoded, &limits) {
         Ok(Some((reply, _))) => reply,
-        Ok(None) | Err(_) => Reply::error(NOT_INSIDE),
+        Ok(None) | Err(_) => Reply::error(NOT_ALLOWED_IN_MULTI),
     }
 }
 
-/// Puts the door's replies in their places. A transaction that did not happen stays as it is.
+/// Inserts the gateway's replies at their positions among the service's replies. The reply of an
+/// aborted or failed transaction is returned unchanged.
 fn merge(reply: Reply, local: Vec<(usize, Reply)>) -> Reply {
     let Reply::Array(mut replies) = reply else { return reply };
-    for (place, reply) in local {
-        replies.insert(place.min(replies.len()), reply);
+    for (position, reply) in local {
+        replies.insert(position.min(replies.len()), reply);
     }
     Reply::Array(replies)
 }
@@ -282,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_doors_replies_stand_where_their_commands_stood() {
+    fn local_replies_are_merged_at_their_positions() {
         let data = Reply::Array(vec![Reply::Integer(1), Reply::Integer(3)]);
         let local = vec![(0, Reply::Integer(0)), (2, Reply::Integer(2))];
         let expected = Reply::Array((0..4).map(Reply::Integer).collect());

@@ -1,4 +1,5 @@
-//! How one command starts: parsed, queued by `MULTI`, handed to the service, or answered by the door.
+//! Dispatches one command: parses it, then queues it in a transaction, passes it to the service or
+//! handles it in the gateway.
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{Execution, PendingReply};
@@ -8,29 +9,30 @@ use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMo
 use evenkeel_wire::reply::{Reply, write_error};
 
 use super::Connection;
-use crate::commands::{self, Outcome, Scene, transaction};
+use crate::commands::{self, CommandContext, Outcome, transaction};
 use crate::limits::{Limits, SLOWLOG_ARGUMENT_SIZE_MAX};
-use crate::replies::{Receipt, encode};
+use crate::replies::{CommandRecord, encode};
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Session};
 use crate::stopwatch::Stopwatch;
 use crate::{slowlog, table};
 
-/// One command on its way: what it takes to answer and to count it.
+/// The data needed to reply to a command and to record its statistics.
 #[derive(Clone, Copy)]
-struct Start<'a> {
-    /// Its place in the table.
+struct Request<'a> {
+    /// The command's number; see `table`.
     number: usize,
     arguments: &'a Arguments<'a>,
-    /// Bytes it took on the wire.
+    /// Size of the encoded request, in bytes.
     size: usize,
     started_us: u64,
-    /// The client asked not to be answered.
-    silent: bool,
+    /// The client has disabled the reply with `CLIENT REPLY`.
+    suppressed: bool,
 }
 
 impl<S: Service> Connection<S> {
-    /// Starts a command. False if it has to wait until all earlier ones have ended: nothing was done.
+    /// Starts a command. Returns false and does nothing if the command must wait until all earlier
+    /// commands have completed.
     #[inline]
     pub(super) fn start(
         &self,
@@ -40,247 +42,269 @@ impl<S: Service> Connection<S> {
         size: usize,
         limits: &Limits,
     ) -> bool {
-        if transaction::must_wait(session) || session.flushes {
+        if transaction::must_wait(session) || session.flushall_pending {
             if self.replies.borrow().pending_count() > 0 {
                 return false;
             }
-            session.flushes = false;
+            session.flushall_pending = false;
         }
-        let names = &self.door.command_names;
+        let names = &self.shared.command_names;
         let info = command::recognise(arguments);
         let number = match info {
             Ok(info) => table::number_of(info),
             Err(_) => table::number(arguments).unwrap_or(names.len() - 1),
         };
-        self.door.metrics.commands_processed.add(1);
+        self.shared.metrics.commands_processed.add(1);
         self.client.command_count.set(self.client.command_count.get() + 1);
         self.client.last_command.set(names[number]);
-        let silent = session.mute != Mute::Off;
+        let suppressed = session.mute != Mute::Off;
         if session.mute == Mute::Next {
             session.mute = Mute::Off;
         }
-        let start = Start { number, arguments, size, started_us: stopwatch.since_us(), silent };
+        let request =
+            Request { number, arguments, size, started_us: stopwatch.since_us(), suppressed };
         match info.and_then(|info| command::parse_as(info, arguments)) {
             Ok(Command::Copy { keyspace: Some(other), .. })
                 if other != i64::from(session.keyspace) =>
             {
-                let refusal = CommandError::Other("ERR COPY to another database is not supported");
-                self.alone(stopwatch, start, |start| {
-                    self.local(session, Err(refusal), start, limits)
+                let error = CommandError::Other("ERR COPY to another database is not supported");
+                self.run_timed(stopwatch, request, |request| {
+                    self.execute_local(session, Err(error), request, limits)
                 });
             }
             Ok(command) if commands::is_data(&command) && session.transaction.is_none() => {
-                session.flushes = matches!(command, Command::FlushAll);
-                // Whoever wants to see all commands wants to see these, too.
-                if !is_quick(&command) || self.door.is_slow(0) {
-                    self.alone(stopwatch, start, |start| self.execute(session, &command, start));
-                } else if self.execute(session, &command, &start) && !stopwatch.tick(number) {
-                    stopwatch.stop(clock::monotonic_us(), &self.door.metrics);
+                session.flushall_pending = matches!(command, Command::FlushAll);
+                // With a slow log threshold of 0, fast commands must be timed individually too.
+                if !is_fast(&command) || self.shared.is_slow(0) {
+                    self.run_timed(stopwatch, request, |request| {
+                        self.execute(session, &command, request)
+                    });
+                } else if self.execute(session, &command, &request) && !stopwatch.tick(number) {
+                    stopwatch.stop(clock::monotonic_us(), &self.shared.metrics);
                     stopwatch.tick(number);
                 }
             }
-            parsed => {
-                self.alone(stopwatch, start, |start| self.local(session, parsed, start, limits))
-            }
+            parsed => self.run_timed(stopwatch, request, |request| {
+                self.execute_local(session, parsed, request, limits)
+            }),
         }
         true
     }
 
-    /// Carries out what may take long, and times it alone. `carry_out` says whether it has its reply.
-    fn alone(
+    /// Runs a potentially slow command and times it individually. `run` returns true if the command
+    /// has completed.
+    fn run_timed(
         &self,
         stopwatch: &mut Stopwatch,
-        mut start: Start<'_>,
-        carry_out: impl FnOnce(&Start<'_>) -> bool,
+        mut request: Request<'_>,
+        run: impl FnOnce(&Request<'_>) -> bool,
     ) {
         let begin_us = clock::monotonic_us();
-        stopwatch.stop(begin_us, &self.door.metrics);
-        start.started_us = begin_us;
-        let answered = carry_out(&start);
+        stopwatch.stop(begin_us, &self.shared.metrics);
+        request.started_us = begin_us;
+        let completed = run(&request);
         let end_us = clock::monotonic_us();
-        if answered {
+        if completed {
             let duration_us = end_us.saturating_sub(begin_us);
-            let counters = &self.door.metrics.commands[start.number];
+            let counters = &self.shared.metrics.commands[request.number];
             counters.calls.add(1);
             counters.duration_us.add(duration_us);
-            if self.door.is_slow(duration_us) {
-                let words = slowlog::shorten(start.arguments.iter());
-                self.door.note_slow(duration_us, words, &self.client);
+            if self.shared.is_slow(duration_us) {
+                let arguments = slowlog::shorten(request.arguments.iter());
+                self.shared.record_slow(duration_us, arguments, &self.client);
             }
         }
         stopwatch.start(end_us);
         stopwatch.interrupt();
     }
 
-    /// Hands a data command to the service: the hot path. Whether it has its reply already.
+    /// Passes a data command to the service. This is the hot path. Returns true if the command
+    /// completed immediately.
     #[inline]
-    fn execute(&self, session: &Session, command: &Command<'_>, start: &Start<'_>) -> bool {
-        let (service, keyspace) = (&self.door.service, session.keyspace);
+    fn execute(&self, session: &Session, command: &Command<'_>, request: &Request<'_>) -> bool {
+        let (service, keyspace) = (&self.shared.service, session.keyspace);
         let (protocol, order) = (session.protocol, &session.order);
-        let size_max = self.door.reply_size_max();
+        let size_max = self.shared.reply_size_max();
         let mut replies = self.replies.borrow_mut();
         let pending = replies.write(|output| {
             let size_before = output.len();
             let writer = ReplyWriter { output, protocol };
-            if !service.execute_into(keyspace, start.arguments, command, order, writer) {
-                match service.execute(keyspace, start.arguments, command, order) {
+            if !service.execute_into(keyspace, request.arguments, command, order, writer) {
+                match service.execute(keyspace, request.arguments, command, order) {
                     Execution::Done(reply) => encode(&reply, protocol, size_max, output),
                     Execution::Pending(pending) => return Some(pending),
                 }
             }
-            self.written(start, size_before, output);
+            self.finish_reply(request, size_before, output);
             None
         });
         drop(replies);
         match pending {
             None => true,
             Some(pending) => {
-                self.wait(session, pending, service.reply_size(keyspace, command), start)
+                self.defer_reply(session, pending, service.reply_size(keyspace, command), request)
             }
         }
     }
 
-    /// A reply has been written: counts it, and takes it back if nobody wants it.
+    /// Counts the reply just written if it is an error, and removes it if replies are suppressed.
     #[inline]
-    fn written(&self, start: &Start<'_>, size_before: usize, output: &mut BytesMut) {
-        self.door.count_if_error(start.number, &output[size_before..]);
-        if start.silent {
+    fn finish_reply(&self, request: &Request<'_>, size_before: usize, output: &mut BytesMut) {
+        self.shared.count_if_error(request.number, &output[size_before..]);
+        if request.suppressed {
             output.truncate(size_before);
         }
     }
 
-    /// Keeps a place for a reply that comes later and may have so many bytes: false, as there is none yet.
-    fn wait(
+    /// Queues a pending reply with the estimated size `reply_size`. Always returns false, because
+    /// the command has not completed.
+    fn defer_reply(
         &self,
         session: &Session,
         pending: PendingReply,
         reply_size: usize,
-        start: &Start<'_>,
+        request: &Request<'_>,
     ) -> bool {
-        let argument = start.arguments.get(1).unwrap_or_default();
-        let size = start.size + reply_size;
-        let receipt = Receipt {
-            command: start.number,
-            started_us: start.started_us,
+        let argument = request.arguments.get(1).unwrap_or_default();
+        let size = request.size + reply_size;
+        let record = CommandRecord {
+            command: request.number,
+            started_us: request.started_us,
             size,
-            argument_count: start.arguments.count(),
+            argument_count: request.arguments.count(),
             argument: Bytes::copy_from_slice(
                 &argument[..argument.len().min(SLOWLOG_ARGUMENT_SIZE_MAX)],
             ),
         };
         let mut replies = self.replies.borrow_mut();
-        replies.wait(pending, session.protocol, start.silent, receipt);
+        replies.push_pending(pending, session.protocol, request.suppressed, record);
         self.client.pending_count.set(replies.pending_count());
-        self.door.metrics.commands_pending.add(1);
-        self.door.metrics.pending_bytes.add(size as u64);
+        self.shared.metrics.commands_pending.add(1);
+        self.shared.metrics.pending_bytes.add(size as u64);
         false
     }
 
-    /// Everything that is not simply a data command. Whether it was carried out and has its reply already.
-    fn local(
+    /// Handles non-data commands, commands inside `MULTI` and parse errors. Returns true if the
+    /// command was executed and has completed.
+    fn execute_local(
         &self,
         session: &mut Session,
         parsed: Result<Command<'_>, CommandError>,
-        start: &Start<'_>,
+        request: &Request<'_>,
         limits: &Limits,
     ) -> bool {
-        let mut is_refused = false;
+        let mut is_rejected = false;
         let outcome = match &parsed {
             Ok(command) if transaction::is_queueing(session, command) => {
-                self.queue(session, Some(command), start, limits)
+                self.queue(session, Some(command), request, limits)
             }
-            Ok(command) => commands::answer(&mut self.scene(session, start), command),
+            Ok(command) => commands::execute(&mut self.command_context(session, request), command),
             Err(error) => {
                 let text = error.to_string();
-                let outcome = commands::answer_unparsed(&mut self.scene(session, start), text);
+                let outcome =
+                    commands::execute_unparsed(&mut self.command_context(session, request), text);
                 if matches!(outcome, Outcome::Reply(Reply::Error(_))) {
-                    session.note_refusal();
-                    is_refused = true;
-                    self.door.metrics.commands[start.number].rejected.add(1);
+                    session.record_rejection();
+                    is_rejected = true;
+                    self.shared.metrics.commands[request.number].rejected.add(1);
                     outcome
                 } else if session.transaction.is_some() {
-                    self.queue(session, None, start, limits) // Answered again when `EXEC` comes.
+                    self.queue(session, None, request, limits) // `EXEC` evaluates it again.
                 } else {
                     outcome
                 }
             }
         };
         self.publish(session);
-        // Who asks for replies again is answered at once.
-        let asks = matches!(
+        // A command that re-enables replies gets a reply itself.
+        let enables_replies = matches!(
             parsed,
             Ok(Command::Client(ClientCommand::Reply(ReplyMode::On)) | Command::Reset)
         );
-        let start = &Start { silent: start.silent && !asks, ..*start };
-        // `HELLO` answers in the protocol it chose: the session has changed by now.
+        let request = &Request { suppressed: request.suppressed && !enables_replies, ..*request };
+        // Read the protocol after execution, so that `HELLO` replies in the new protocol.
         let protocol = session.protocol;
         match outcome {
             Outcome::Reply(reply) => self.replies.borrow_mut().write(|output| {
                 let size_before = output.len();
-                encode(&reply, protocol, self.door.reply_size_max(), output);
+                encode(&reply, protocol, self.shared.reply_size_max(), output);
                 match &reply {
-                    Reply::Error(text) if is_refused => {
-                        self.door.metrics.count_error(text); // It was not carried out, and so has not failed.
-                        output.truncate(if start.silent { size_before } else { output.len() });
+                    Reply::Error(text) if is_rejected => {
+                        // A rejected command does not count as a failed call.
+                        self.shared.metrics.count_error(text);
+                        output.truncate(if request.suppressed {
+                            size_before
+                        } else {
+                            output.len()
+                        });
                     }
-                    _ => self.written(start, size_before, output),
+                    _ => self.finish_reply(request, size_before, output),
                 }
             }),
-            Outcome::Encoded(encoded) if !start.silent => {
+            Outcome::Encoded(encoded) if !request.suppressed => {
                 self.replies.borrow_mut().write(|output| output.extend_from_slice(&encoded));
             }
-            Outcome::Later { reply, reply_size } => {
-                return self.wait(session, reply, reply_size, start);
+            Outcome::Pending { reply, reply_size } => {
+                return self.defer_reply(session, reply, reply_size, request);
             }
             Outcome::Encoded(_) | Outcome::Nothing => (),
         }
-        !is_refused
+        !is_rejected
     }
 
-    /// Keeps a command for `EXEC`; see `transaction::queue`.
+    /// Queues a command for `EXEC`; see `transaction::queue`.
     fn queue(
         &self,
         session: &mut Session,
         command: Option<&Command<'_>>,
-        start: &Start<'_>,
+        request: &Request<'_>,
         limits: &Limits,
     ) -> Outcome {
-        let service = &self.door.service;
+        let service = &self.shared.service;
         let reply_size = command.map_or(0, |command| service.reply_size(session.keyspace, command));
-        let total = self.door.metrics.query_bytes.get();
-        let sizes = (start.size, reply_size);
-        transaction::queue(session, command, start.arguments, sizes, (limits, total))
+        let total = self.shared.metrics.query_bytes.get();
+        let sizes = (request.size, reply_size);
+        transaction::queue(session, command, request.arguments, sizes, (limits, total))
     }
 
-    fn scene<'a>(&'a self, session: &'a mut Session, start: &Start<'a>) -> Scene<'a, S> {
-        Scene { door: &self.door, client: &self.client, session, arguments: start.arguments }
+    fn command_context<'a>(
+        &'a self,
+        session: &'a mut Session,
+        request: &Request<'a>,
+    ) -> CommandContext<'a, S> {
+        CommandContext {
+            shared: &self.shared,
+            client: &self.client,
+            session,
+            arguments: request.arguments,
+        }
     }
 
-    /// Lets `CLIENT LIST`, the totals and the service see what the session has become.
+    /// Publishes the session's state to `CLIENT LIST`, the buffer totals and the service.
     fn publish(&self, session: &Session) {
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
         self.counted_queued
-            .count(queued_size + session.watches.size, &self.door.metrics.query_bytes);
+            .update(queued_size + session.watches.size, &self.shared.metrics.query_bytes);
         self.client.keyspace.set(session.keyspace);
         self.client.watched_count.set(session.watches.count);
         let queued = session.transaction.as_ref().map(|transaction| transaction.commands.len());
         self.client.queued_count.set(queued);
-        // Who watches keys wants to know what is so now.
+        // Disable replica reads while keys are watched, because those reads must be current.
         let watches = session.watches.count != 0;
         session.order.set_reads_replicas(self.client.read_only.get() && !watches);
     }
 
-    /// Says why the connection is about to close.
-    pub(super) fn refuse(&self, text: &str) {
-        self.door.metrics.count_error(text);
-        self.refused.set(true);
+    /// Queues the error reply with which the connection closes.
+    pub(super) fn close_with_error(&self, text: &str) {
+        self.shared.metrics.count_error(text);
+        self.has_fatal_error.set(true);
         self.replies.borrow_mut().write(|output| write_error(text, output));
     }
 }
 
-/// Whether a command looks at one key and never takes long: such are timed together.
+/// Returns true for single-key commands that are always fast. They are timed in batches.
 #[inline]
-fn is_quick(command: &Command<'_>) -> bool {
+fn is_fast(command: &Command<'_>) -> bool {
     matches!(
         command,
         Command::Get { .. }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn errors_are_counted_by_their_first_word_and_cannot_grow_without_end() {
+fn errors_are_counted_by_code_in_a_bounded_map() {
     let metrics = Metrics::new(0);
     metrics.count_error("ERR syntax error");
     metrics.count_error("ERR no such key");
@@ -15,20 +15,20 @@ fn errors_are_counted_by_their_first_word_and_cannot_grow_without_end() {
 }
 
 #[test]
-fn rates_are_of_the_time_since_the_last_sample() {
+fn rates_cover_the_time_since_the_last_sample() {
     let metrics = Metrics::new(0);
     metrics.sample(5_000_000);
     metrics.commands_processed.add(300);
     metrics.network_in_bytes.add(1000);
     metrics.sample(5_500_000);
-    assert_eq!(metrics.commands_per_s(), 0, "half a second is too short to tell");
+    assert_eq!(metrics.commands_per_s(), 0, "no sample is taken after half a second");
     metrics.sample(7_000_000);
     assert_eq!(metrics.commands_per_s(), 150);
     assert_eq!(metrics.bytes_per_s(), (500, 0));
 }
 
 #[test]
-fn a_reset_forgets_the_past_and_keeps_the_present() {
+fn reset_clears_counters_and_keeps_gauges() {
     let metrics = Metrics::new(1);
     metrics.connections_open.add(3);
     metrics.connections_accepted.add(5);

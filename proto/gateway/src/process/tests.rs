@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_name_with_spaces_and_brackets_does_not_shift_the_fields() {
+fn program_name_with_spaces_and_parentheses_does_not_shift_fields() {
     let stat = "42 (a) b (c) S 1 42 42 0 -1 4194304 100 0 0 0 250 75 0 0 20 0 1";
     assert_eq!(cpu_us(stat), (2_500_000, 750_000));
     assert_eq!(cpu_us(""), (0, 0));

@@ -5,13 +5,18 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-/// A place in line whose reply the test sends when it likes.
-fn wait(replies: &mut Replies, silent: bool) -> oneshot::Sender<Reply> {
+/// Queues a pending reply and returns the sender that completes it.
+fn push_pending(replies: &mut Replies, suppressed: bool) -> oneshot::Sender<Reply> {
     let (sender, receiver) = oneshot::channel();
     let future = Box::pin(async move { receiver.await.expect("the test sends a reply") });
-    let receipt =
-        Receipt { command: 0, started_us: 0, size: 10, argument_count: 1, argument: Bytes::new() };
-    replies.wait(future, Protocol::Resp2, silent, receipt);
+    let record = CommandRecord {
+        command: 0,
+        started_us: 0,
+        size: 10,
+        argument_count: 1,
+        argument: Bytes::new(),
+    };
+    replies.push_pending(future, Protocol::Resp2, suppressed, record);
     sender
 }
 
@@ -20,11 +25,11 @@ fn write(replies: &mut Replies, text: &'static str) {
 }
 
 fn poll(replies: &mut Replies) -> Vec<String> {
-    let mut settled = Vec::new();
+    let mut completed = Vec::new();
     replies.poll(&mut Context::from_waker(Waker::noop()), usize::MAX, |_, encoded| {
-        settled.push(String::from_utf8_lossy(encoded).into_owned());
+        completed.push(String::from_utf8_lossy(encoded).into_owned());
     });
-    settled
+    completed
 }
 
 fn sent(replies: &mut Replies) -> String {
@@ -33,42 +38,41 @@ fn sent(replies: &mut Replies) -> String {
     String::from_utf8_lossy(&output).into_owned()
 }
 
-/// Goal: whatever ends first, bytes leave in the order of the commands. Method: six commands, the
-/// pending ones settled back to front.
+/// Queues six replies and completes the pending ones in reverse order.
 #[test]
-fn replies_leave_in_the_order_of_their_commands() {
+fn replies_are_sent_in_pipeline_order() {
     let mut replies = Replies::default();
     write(&mut replies, "a");
-    let b = wait(&mut replies, false);
+    let b = push_pending(&mut replies, false);
     write(&mut replies, "c");
     write(&mut replies, "d");
-    let e = wait(&mut replies, false);
+    let e = push_pending(&mut replies, false);
     write(&mut replies, "f");
     assert_eq!(sent(&mut replies), "+a\r\n");
     assert_eq!((replies.pending_count(), replies.pending_size(), replies.size()), (2, 20, 12));
 
-    e.send(Reply::simple("e")).expect("still waited for");
+    e.send(Reply::simple("e")).expect("the receiver is alive");
     assert_eq!(poll(&mut replies), ["+e\r\n"]);
-    assert!(!replies.has_output(), "b is still in front");
+    assert!(!replies.has_output(), "b is still pending");
 
-    b.send(Reply::simple("b")).expect("still waited for");
+    b.send(Reply::simple("b")).expect("the receiver is alive");
     assert_eq!(poll(&mut replies), ["+b\r\n"]);
     assert_eq!(sent(&mut replies), "+b\r\n+c\r\n+d\r\n+e\r\n+f\r\n");
     assert_eq!((replies.pending_count(), replies.pending_size(), replies.size()), (0, 0, 0));
 }
 
 #[test]
-fn a_silent_reply_is_counted_and_not_sent() {
+fn suppressed_reply_is_counted_but_not_sent() {
     let mut replies = Replies::default();
-    let quiet = wait(&mut replies, true);
+    let suppressed = push_pending(&mut replies, true);
     write(&mut replies, "next");
-    quiet.send(Reply::error("ERR nobody hears this")).expect("still waited for");
-    assert_eq!(poll(&mut replies), ["-ERR nobody hears this\r\n"]);
+    suppressed.send(Reply::error("ERR suppressed")).expect("the receiver is alive");
+    assert_eq!(poll(&mut replies), ["-ERR suppressed\r\n"]);
     assert_eq!(sent(&mut replies), "+next\r\n");
 }
 
 #[test]
-fn nothing_pending_costs_no_poll() {
+fn poll_does_nothing_without_pending_replies() {
     let mut replies = Replies::default();
     write(&mut replies, "a");
     let mut context = Context::from_waker(Waker::noop());

@@ -1,7 +1,7 @@
 use super::*;
 
-fn around() -> Surroundings {
-    Surroundings {
+fn test_environment() -> Environment {
+    Environment {
         listen: "127.0.0.1:7001".parse().expect("a literal address"),
         memory_max: 1 << 30,
         policy_name: "allkeys-s3-fifo".to_owned(),
@@ -11,11 +11,11 @@ fn around() -> Surroundings {
 }
 
 fn show(settings: &Settings, pattern: &str) -> Vec<(&'static str, String)> {
-    get(settings, &around(), &[pattern.as_bytes()])
+    get(settings, &test_environment(), &[pattern.as_bytes()])
 }
 
 #[test]
-fn what_benchmarks_and_exporters_ask_is_there() {
+fn parameters_used_by_benchmarks_and_exporters_exist() {
     let settings = Settings::new(Limits::default());
     assert_eq!(show(&settings, "save"), [("save", String::new())]);
     assert_eq!(show(&settings, "APPENDONLY"), [("appendonly", "yes".to_owned())]);
@@ -28,16 +28,16 @@ fn what_benchmarks_and_exporters_ask_is_there() {
 }
 
 #[test]
-fn rows_are_in_order_and_named_once() {
+fn rows_are_sorted_and_unique() {
     assert!(ROWS.windows(2).all(|pair| pair[0].name < pair[1].name));
 }
 
 #[test]
-fn every_row_that_can_be_set_takes_back_what_it_shows() {
+fn writable_parameters_accept_their_own_value() {
     let settings = Settings::new(Limits::default());
     for row in ROWS.iter().filter(|row| row.set.is_some()) {
         let mut changed = settings.clone();
-        let shown = (row.show)(&settings, &around());
+        let shown = (row.show)(&settings, &test_environment());
         let shown = shown.split(" slave").next().unwrap_or_default();
         set(&mut changed, &[(row.name.as_bytes(), shown.as_bytes())]).expect(row.name);
         assert_eq!(changed, settings, "{}", row.name);
@@ -45,11 +45,11 @@ fn every_row_that_can_be_set_takes_back_what_it_shows() {
 }
 
 #[test]
-fn set_changes_all_or_nothing() {
+fn set_is_atomic() {
     let mut settings = Settings::new(Limits::default());
     let before = settings.clone();
-    let refused = set(&mut settings, &[(b"maxclients", b"7"), (b"timeout", b"soon")]);
-    assert!(matches!(refused, Err(SetError::Value { name: "timeout", .. })));
+    let result = set(&mut settings, &[(b"maxclients", b"7"), (b"timeout", b"soon")]);
+    assert!(matches!(result, Err(SetError::Value { name: "timeout", .. })));
     assert_eq!(settings, before);
 
     set(&mut settings, &[(b"maxclients", b"7"), (b"proto-max-bulk-len", b"1mb")]).expect("valid");
@@ -58,16 +58,16 @@ fn set_changes_all_or_nothing() {
 }
 
 #[test]
-fn refusals_name_the_parameter_and_the_way_out() {
+fn errors_state_the_cause_and_the_remedy() {
     let mut settings = Settings::new(Limits::default());
-    let refusal = |settings: &mut Settings, name: &str, value: &str| {
+    let error_text = |settings: &mut Settings, name: &str, value: &str| {
         set(settings, &[(name.as_bytes(), value.as_bytes())]).expect_err("refused").to_string()
     };
-    assert!(refusal(&mut settings, "appendonly", "no").contains("restart"));
-    assert!(refusal(&mut settings, "nope", "1").starts_with("Unknown option"));
-    assert!(refusal(&mut settings, "maxclients", "0").contains("between 1 and"));
-    assert!(refusal(&mut settings, "proto-max-bulk-len", "1xb").contains("memory value"));
+    assert!(error_text(&mut settings, "appendonly", "no").contains("restart"));
+    assert!(error_text(&mut settings, "nope", "1").starts_with("Unknown option"));
+    assert!(error_text(&mut settings, "maxclients", "0").contains("between 1 and"));
+    assert!(error_text(&mut settings, "proto-max-bulk-len", "1xb").contains("memory value"));
     assert!(
-        refusal(&mut settings, "client-output-buffer-limit", "pubsub 1 1 1").contains("normal")
+        error_text(&mut settings, "client-output-buffer-limit", "pubsub 1 1 1").contains("normal")
     );
 }

@@ -12,7 +12,7 @@ fn slow(duration_us: u64) -> SlowCommand {
 }
 
 #[test]
-fn the_ring_keeps_the_newest_and_numbers_go_on_after_a_reset() {
+fn keeps_newest_entries_and_ids_continue_after_reset() {
     let mut log = SlowLog::new(2);
     (1..=3).for_each(|duration| log.push(slow(duration)));
     let kept: Vec<(u64, u64)> = log.newest(10).map(|entry| (entry.id, entry.duration_us)).collect();
@@ -25,7 +25,7 @@ fn the_ring_keeps_the_newest_and_numbers_go_on_after_a_reset() {
 }
 
 #[test]
-fn the_ring_is_bounded_whatever_the_operator_asks_for() {
+fn capacity_is_capped() {
     let mut log = SlowLog::new(1);
     log.set_count_max(usize::MAX);
     (0..SLOWLOG_COUNT_MAX as u64 + 5).for_each(|duration| log.push(slow(duration)));
@@ -35,7 +35,7 @@ fn the_ring_is_bounded_whatever_the_operator_asks_for() {
 }
 
 #[test]
-fn long_commands_are_cut_and_say_so() {
+fn long_commands_are_truncated_with_a_marker() {
     let long = [b'x'; 200];
     let words = shorten([b"SET".as_slice(), &long].into_iter());
     assert_eq!(words[0], "SET");

@@ -1,14 +1,14 @@
-//! What clients, benchmarks and operators ask besides keys.
+//! Tests of the connection, server and admin commands.
 
 use evenkeel_gateway::limits::Limits;
 
-use crate::talk::in_house;
+use crate::harness::with_gateway;
 
 #[test]
-fn small_questions_have_the_answers_of_redis() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        for (question, answer) in [
+fn simple_commands_reply_like_redis() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        for (command, reply) in [
             ("PING", "+PONG|"),
             ("PING hello", "$5|hello|"),
             ("ECHO hello", "$5|hello|"),
@@ -48,73 +48,73 @@ fn small_questions_have_the_answers_of_redis() {
             ("LPUSH a b", "-ERR unknown command 'LPUSH', with args beginning with: 'a' 'b' |"),
             ("CLIENT NONSENSE", "-ERR unknown subcommand 'NONSENSE'. Try CLIENT HELP.|"),
         ] {
-            talk.ask(question, answer).await;
+            client.check(command, reply).await;
         }
     });
 }
 
 #[test]
-fn keyspaces_are_apart() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.ask("SET a 1", "+OK|").await;
-        talk.ask("SELECT 1", "+OK|").await;
-        talk.ask("GET a", "$-1|").await;
-        talk.ask("SET a 2", "+OK|").await;
-        talk.ask("GET a", "$1|2|").await;
-        talk.ask("SELECT 0", "+OK|").await;
-        talk.ask("GET a", "$1|1|").await;
+fn keyspaces_are_isolated() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.check("SET a 1", "+OK|").await;
+        client.check("SELECT 1", "+OK|").await;
+        client.check("GET a", "$-1|").await;
+        client.check("SET a 2", "+OK|").await;
+        client.check("GET a", "$1|2|").await;
+        client.check("SELECT 0", "+OK|").await;
+        client.check("GET a", "$1|1|").await;
     });
 }
 
 #[test]
-fn the_topology_is_made_once_however_often_it_is_asked_for() {
-    in_house(Limits::default(), async |house| {
+fn topology_reply_is_cached() {
+    with_gateway(Limits::default(), async |server| {
         let node =
             |number: u16| format!("*4|$9|127.0.0.1|:{}|$40|{number:040x}|*0|", 7000 + number);
         let slots = format!("*1|*3|:0|:16383|{}", node(1));
-        let mut talk = house.visit().await;
+        let mut client = server.connect().await;
         for _ in 0..5 {
-            talk.ask("CLUSTER SLOTS", &slots).await;
+            client.check("CLUSTER SLOTS", &slots).await;
         }
-        assert_eq!(house.fake.topology_count.get(), 1);
-        talk.ask("CLUSTER MYID", &format!("$40|{:040x}|", 1)).await;
-        let nodes = talk.ask_bulk("CLUSTER NODES").await;
+        assert_eq!(server.fake.topology_count.get(), 1);
+        client.check("CLUSTER MYID", &format!("$40|{:040x}|", 1)).await;
+        let nodes = client.request_bulk("CLUSTER NODES").await;
         assert!(nodes.contains("127.0.0.1:7001@8001 myself,master - 0 0 1 connected 0-16383"));
-        assert!(talk.ask_bulk("CLUSTER INFO").await.contains("cluster_state:ok\r\n"));
+        assert!(client.request_bulk("CLUSTER INFO").await.contains("cluster_state:ok\r\n"));
     });
 }
 
 #[test]
-fn what_an_operator_asks_for_is_answered_when_it_is_known() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        let decided = |epoch: u64, moved: u64, shards: &str, stuck: &str| {
+fn admin_commands_reply_with_their_result() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        let change_reply = |epoch: u64, moved: u64, shards: &str, stuck: &str| {
             format!(
                 "*10|$5|epoch|:{epoch}|$11|votes_moved|:{moved}|$11|lower_bound|:{moved}|\
                  $6|shards|{shards}$5|stuck|{stuck}"
             )
         };
-        talk.ask("EVENKEEL TRANSFER 0", "+OK|").await;
-        talk.ask("EVENKEEL TRANSFER 9 b", "-ERR there is no shard 9|").await;
+        client.check("EVENKEEL TRANSFER 0", "+OK|").await;
+        client.check("EVENKEEL TRANSFER 9 b", "-ERR there is no shard 9|").await;
         let shard = "*1|*4|$5|shard|:2|$6|voters|*3|$1|a|$1|b|$1|c|";
-        talk.ask("evenkeel move 2 a b c", &decided(7, 1, shard, "*0|")).await;
-        talk.ask("EVENKEEL DRAIN abc", &decided(3, 0, "*0|", "*1|:3|")).await;
-        talk.ask("EVENKEEL BALANCE", &decided(0, 0, "*0|", "*0|")).await;
-        talk.ask("EVENKEEL BALANCE WITHOUT a b", &decided(2, 0, "*0|", "*0|")).await;
-        talk.ask("EVENKEEL JOIN abc", ":3|").await;
-        talk.ask("EVENKEEL REMOVE b", "-ERR `b` votes|").await;
+        client.check("evenkeel move 2 a b c", &change_reply(7, 1, shard, "*0|")).await;
+        client.check("EVENKEEL DRAIN abc", &change_reply(3, 0, "*0|", "*1|:3|")).await;
+        client.check("EVENKEEL BALANCE", &change_reply(0, 0, "*0|", "*0|")).await;
+        client.check("EVENKEEL BALANCE WITHOUT a b", &change_reply(2, 0, "*0|", "*0|")).await;
+        client.check("EVENKEEL JOIN abc", ":3|").await;
+        client.check("EVENKEEL REMOVE b", "-ERR `b` is a voter|").await;
         let node = |name: char, id: &str, peer: &str, client: &str, connected: u8, votes: u8| {
             format!(
                 "*12|$4|name|$1|{name}|$2|id|{id}$4|peer|{peer}$6|client|{client}\
                  $9|connected|:{connected}|$5|votes|:{votes}|"
             )
         };
-        let there =
+        let joined =
             node('a', "$16|000000000000000a|", "$11|127.0.0.1:9|", "$11|127.0.0.1:8|", 1, 2);
         let expected = node('b', "$-1|", "$-1|", "$-1|", 0, 0);
-        talk.ask("EVENKEEL NODES", &format!("*2|{there}{expected}")).await;
-        let begun = "*14|$5|token|$5|9.a.b|$5|shard|:9|$8|position|:8|$8|taken_ms|:7|\
+        client.check("EVENKEEL NODES", &format!("*2|{joined}{expected}")).await;
+        let begin_reply = "*14|$5|token|$5|9.a.b|$5|shard|:9|$8|position|:8|$8|taken_ms|:7|\
                      $7|cluster|$16|0000000000000006|$5|epoch|:5|$6|shards|:4|";
         let fields = [
             ("running", 0),
@@ -133,47 +133,47 @@ fn what_an_operator_asks_for_is_answered_when_it_is_known() {
             let name = format!("scrub_{name}");
             format!("${}|{name}|:{value}|", name.len())
         });
-        talk.ask("EVENKEEL SCRUB", &format!("*22|{}", fields.concat())).await;
-        talk.ask("EVENKEEL SNAPSHOT BEGIN 9", begun).await;
-        talk.ask("EVENKEEL SNAPSHOT NEXT 9.a.b 1", "$7|9.a.b/1|").await;
-        talk.ask("EVENKEEL SNAPSHOT NEXT 9.a.b 2", "$-1|").await;
-        talk.ask("EVENKEEL SNAPSHOT END 9.a.b", "-NOSNAPSHOT it is gone|").await;
+        client.check("EVENKEEL SCRUB", &format!("*22|{}", fields.concat())).await;
+        client.check("EVENKEEL SNAPSHOT BEGIN 9", begin_reply).await;
+        client.check("EVENKEEL SNAPSHOT NEXT 9.a.b 1", "$7|9.a.b/1|").await;
+        client.check("EVENKEEL SNAPSHOT NEXT 9.a.b 2", "$-1|").await;
+        client.check("EVENKEEL SNAPSHOT END 9.a.b", "-NOSNAPSHOT the snapshot was released|").await;
         let syntax = "-ERR syntax error|";
-        talk.ask("EVENKEEL BALANCE a", syntax).await;
-        talk.ask("EVENKEEL BALANCE WITHOUT", syntax).await;
+        client.check("EVENKEEL BALANCE a", syntax).await;
+        client.check("EVENKEEL BALANCE WITHOUT", syntax).await;
         let number = "-ERR a shard is a number: see EVENKEEL SHARDS|";
-        talk.ask("EVENKEEL MOVE -1 a", number).await;
-        talk.ask("EVENKEEL TRANSFER 65536", number).await;
+        client.check("EVENKEEL MOVE -1 a", number).await;
+        client.check("EVENKEEL TRANSFER 65536", number).await;
     });
 }
 
 #[test]
-fn clients_can_be_silenced() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.say("CLIENT REPLY SKIP").await;
-        talk.say("SET slow:a 1").await;
-        talk.ask("GET slow:a", "$1|1|").await;
-        talk.say("CLIENT REPLY OFF").await;
-        talk.say("PING").await;
-        talk.say("CLUSTER SLOTS").await;
-        talk.say("GET slow:a").await;
-        talk.say("NONSENSE").await;
-        talk.ask("CLIENT REPLY ON", "+OK|").await;
-        talk.ask("PING", "+PONG|").await;
-        talk.say("CLIENT REPLY OFF").await;
-        talk.ask("RESET", "+RESET|").await; // It ends the silence, too.
-        talk.ask("PING", "+PONG|").await;
+fn client_reply_suppresses_replies() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.send_command("CLIENT REPLY SKIP").await;
+        client.send_command("SET slow:a 1").await;
+        client.check("GET slow:a", "$1|1|").await;
+        client.send_command("CLIENT REPLY OFF").await;
+        client.send_command("PING").await;
+        client.send_command("CLUSTER SLOTS").await;
+        client.send_command("GET slow:a").await;
+        client.send_command("NONSENSE").await;
+        client.check("CLIENT REPLY ON", "+OK|").await;
+        client.check("PING", "+PONG|").await;
+        client.send_command("CLIENT REPLY OFF").await;
+        client.check("RESET", "+RESET|").await; // `RESET` also re-enables replies.
+        client.check("PING", "+PONG|").await;
     });
 }
 
 #[test]
 fn clients_are_listed_and_killed() {
-    in_house(Limits::default(), async |house| {
-        let (mut first, mut second) = (house.visit().await, house.visit().await);
-        first.ask("CLIENT SETNAME first", "+OK|").await;
-        second.ask("CLIENT SETNAME second", "+OK|").await;
-        let list = first.ask_bulk("CLIENT LIST").await;
+    with_gateway(Limits::default(), async |server| {
+        let (mut first, mut second) = (server.connect().await, server.connect().await);
+        first.check("CLIENT SETNAME first", "+OK|").await;
+        second.check("CLIENT SETNAME second", "+OK|").await;
+        let list = first.request_bulk("CLIENT LIST").await;
         let names: Vec<&str> = list
             .lines()
             .filter_map(|line| line.split(' ').find(|field| field.starts_with("name=")))
@@ -184,51 +184,52 @@ fn clients_are_listed_and_killed() {
             "{list}"
         );
 
-        first.ask("CLIENT KILL ID 2", ":1|").await;
-        second.hear_end().await;
-        first.ask("CLIENT KILL ID 2", ":0|").await;
-        first.ask("CLIENT KILL 127.0.0.1:1", "-ERR No such client|").await;
-        first.ask("CLIENT KILL ID 1 SKIPME no", ":1|").await;
-        first.hear_end().await;
+        first.check("CLIENT KILL ID 2", ":1|").await;
+        second.expect_closed().await;
+        first.check("CLIENT KILL ID 2", ":0|").await;
+        first.check("CLIENT KILL 127.0.0.1:1", "-ERR No such client|").await;
+        first.check("CLIENT KILL ID 1 SKIPME no", ":1|").await;
+        first.expect_closed().await;
     });
 }
 
 #[test]
 fn settings_change_while_clients_are_connected() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.ask("CONFIG SET maxclients 1", "+OK|").await;
-        house.visit().await.hear("-ERR max number of clients reached|").await;
-        talk.ask("CONFIG SET slowlog-log-slower-than 1000", "+OK|").await;
-        talk.ask("SET slow:a 1", "+OK|").await;
-        talk.ask("SLOWLOG LEN", ":1|").await;
-        // Also what is answered at once.
-        talk.ask("CONFIG SET slowlog-log-slower-than 0", "+OK|").await;
-        talk.ask("SET a 1", "+OK|").await;
-        talk.ask("GET a", "$1|1|").await;
-        talk.ask("SLOWLOG LEN", ":4|").await;
-        talk.ask("CONFIG SET slowlog-max-len 0", "+OK|").await;
-        talk.ask("SLOWLOG LEN", ":0|").await;
-        talk.ask(
-            "CONFIG SET maxmemory 1",
-            "-ERR CONFIG SET failed (possibly related to argument 'maxmemory') - it cannot be \
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.check("CONFIG SET maxclients 1", "+OK|").await;
+        server.connect().await.expect_reply("-ERR max number of clients reached|").await;
+        client.check("CONFIG SET slowlog-log-slower-than 1000", "+OK|").await;
+        client.check("SET slow:a 1", "+OK|").await;
+        client.check("SLOWLOG LEN", ":1|").await;
+        // Commands that complete immediately are logged too.
+        client.check("CONFIG SET slowlog-log-slower-than 0", "+OK|").await;
+        client.check("SET a 1", "+OK|").await;
+        client.check("GET a", "$1|1|").await;
+        client.check("SLOWLOG LEN", ":4|").await;
+        client.check("CONFIG SET slowlog-max-len 0", "+OK|").await;
+        client.check("SLOWLOG LEN", ":0|").await;
+        client
+            .check(
+                "CONFIG SET maxmemory 1",
+                "-ERR CONFIG SET failed (possibly related to argument 'maxmemory') - it cannot be \
              changed while the node runs: change the node's configuration and restart it|",
-        )
-        .await;
+            )
+            .await;
     });
 }
 
 #[test]
-fn what_happens_is_counted() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.ask("SET a x", "+OK|").await;
-        talk.ask("GET a", "$1|x|").await;
-        talk.ask("GET slow:b", "$-1|").await;
-        talk.ask("INCR a", "-ERR value is not an integer or out of range|").await;
-        talk.say("NONSENSE").await;
-        talk.skip("beginning with: |").await;
-        let info = talk.ask_bulk("INFO all").await;
+fn info_counts_commands_and_errors() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.check("SET a x", "+OK|").await;
+        client.check("GET a", "$1|x|").await;
+        client.check("GET slow:b", "$-1|").await;
+        client.check("INCR a", "-ERR value is not an integer or out of range|").await;
+        client.send_command("NONSENSE").await;
+        client.skip_past("beginning with: |").await;
+        let info = client.request_bulk("INFO all").await;
         for line in [
             "total_commands_processed:6\r\n",
             "total_connections_received:1\r\n",
@@ -245,17 +246,17 @@ fn what_happens_is_counted() {
         }
         let incr = info.lines().find(|line| line.starts_with("cmdstat_incr:")).expect("counted");
         assert!(incr.ends_with("rejected_calls=0,failed_calls=1"), "{incr}");
-        talk.ask("CONFIG RESETSTAT", "+OK|").await;
-        assert!(!talk.ask_bulk("INFO commandstats").await.contains("cmdstat_get:"));
+        client.check("CONFIG RESETSTAT", "+OK|").await;
+        assert!(!client.request_bulk("INFO commandstats").await.contains("cmdstat_get:"));
     });
 }
 
 #[test]
-fn the_command_table_is_told() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.ask("COMMAND GETKEYS SET a b", "*1|$1|a|").await;
-        talk.say("COMMAND INFO get").await;
-        talk.hear("*1|*10|$3|get|:2|").await;
+fn command_reports_the_command_table() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.check("COMMAND GETKEYS SET a b", "*1|$1|a|").await;
+        client.send_command("COMMAND INFO get").await;
+        client.expect_reply("*1|*10|$3|get|:2|").await;
     });
 }

@@ -1,236 +1,241 @@
-//! How bytes become replies: pipelines, pieces, protocols, endings.
+//! Tests of pipelining, fragmented input, protocol versions and connection shutdown.
 
 use evenkeel_gateway::limits::Limits;
 use evenkeel_runtime::spawn;
 
-use crate::talk::{encode, in_house};
+use crate::harness::{encode, with_gateway};
 
 #[test]
-fn replies_come_in_the_order_of_the_commands_though_the_first_is_slow() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
+fn replies_keep_pipeline_order_when_the_first_command_is_slow() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
         let commands = ["SET slow:a 1", "SET b 2", "GET slow:a", "GET b", "PING", "INCR b"];
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
-        talk.send(&bytes).await;
-        talk.hear("+OK|+OK|$1|1|$1|2|+PONG|:3|").await;
-        assert_eq!(house.fake.running_max.get(), 2, "slow commands run side by side");
+        client.send(&bytes).await;
+        client.expect_reply("+OK|+OK|$1|1|$1|2|+PONG|:3|").await;
+        assert_eq!(server.fake.running_max.get(), 2, "slow commands run concurrently");
     });
 }
 
-/// Goal: where the network cuts a pipeline makes no difference. Method: cut it everywhere.
+/// Splits a pipeline into two writes at every possible offset.
 #[test]
-fn commands_may_arrive_in_any_pieces() {
-    in_house(Limits::default(), async |house| {
+fn pipeline_can_be_split_at_any_offset() {
+    with_gateway(Limits::default(), async |server| {
         let bytes: Vec<u8> =
             ["SET key value", "GET key", "SELECT 1", "GET key", "SET key x", "GET key", "SELECT 0"]
                 .iter()
                 .flat_map(|command| encode(command))
                 .collect();
-        let mut talk = house.visit().await;
-        for cut in 1..bytes.len() {
-            talk.send(&bytes[..cut]).await;
+        let mut client = server.connect().await;
+        for split in 1..bytes.len() {
+            client.send(&bytes[..split]).await;
             evenkeel_runtime::yield_now().await;
-            talk.send(&bytes[cut..]).await;
-            talk.hear("+OK|$5|value|+OK|").await;
-            talk.hear(if cut == 1 { "$-1|" } else { "$1|x|" }).await;
-            talk.hear("+OK|$1|x|+OK|").await;
+            client.send(&bytes[split..]).await;
+            client.expect_reply("+OK|$5|value|+OK|").await;
+            client.expect_reply(if split == 1 { "$-1|" } else { "$1|x|" }).await;
+            client.expect_reply("+OK|$1|x|+OK|").await;
         }
     });
 }
 
-/// Goal: whoever is readable at the same time has its keys fetched in one go. Method: three clients speak
-/// before the gateway has its turn; what the house is asked to fetch is counted.
+/// Three clients send before the gateway runs. The fake records the size of each prefetch batch.
 #[test]
-fn connections_that_are_ready_together_have_their_keys_fetched_together() {
-    in_house(Limits::default(), async |house| {
-        let mut talks = [house.visit().await, house.visit().await, house.visit().await];
-        for talk in &mut talks {
-            talk.ask("GET elsewhere", "$-1|").await; // Greeted, and nothing to fetch.
+fn ready_connections_share_a_prefetch_batch() {
+    with_gateway(Limits::default(), async |server| {
+        let mut clients = [server.connect().await, server.connect().await, server.connect().await];
+        for client in &mut clients {
+            // Ensures that the connection is accepted. This key has no hint.
+            client.check("GET elsewhere", "$-1|").await;
         }
-        assert_eq!(house.fake.warmed.take(), [0; 0]);
-        for (talk, command) in talks.iter_mut().zip(["GET a", "SET b 1", "GET elsewhere"]) {
-            talk.say(command).await;
+        assert_eq!(server.fake.prefetched.take(), [0; 0]);
+        for (client, command) in clients.iter_mut().zip(["GET a", "SET b 1", "GET elsewhere"]) {
+            client.send_command(command).await;
         }
-        for (talk, reply) in talks.iter_mut().zip(["$-1|", "+OK|", "$-1|"]) {
-            talk.hear(reply).await;
+        for (client, reply) in clients.iter_mut().zip(["$-1|", "+OK|", "$-1|"]) {
+            client.expect_reply(reply).await;
         }
-        assert_eq!(house.fake.warmed.take(), [2]);
-        talks[0].ask("GET a", "$-1|").await;
-        assert_eq!(house.fake.warmed.take(), [1]);
+        assert_eq!(server.fake.prefetched.take(), [2]);
+        clients[0].check("GET a", "$-1|").await;
+        assert_eq!(server.fake.prefetched.take(), [1]);
     });
 }
 
 #[test]
-fn a_long_pipeline_has_its_keys_fetched_a_stretch_at_a_time() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
+fn long_pipeline_is_prefetched_in_batches() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
         let commands: Vec<u8> = (0..40).flat_map(|_| encode("GET a")).collect();
-        // On a busy machine its turn may end between them, and then a stretch begins anew.
+        // On a busy machine the time slice can expire within the pipeline, which starts a new
+        // batch. Retry in that case.
         for _ in 0..10 {
-            talk.send(&commands).await;
-            talk.hear(&"$-1|".repeat(40)).await;
-            if house.fake.warmed.take() == [32, 8] {
+            client.send(&commands).await;
+            client.expect_reply(&"$-1|".repeat(40)).await;
+            if server.fake.prefetched.take() == [32, 8] {
                 return;
             }
         }
-        panic!("they are never fetched so");
+        panic!("the pipeline was never prefetched in batches of 32 and 8");
     });
 }
 
 #[test]
-fn people_may_type_commands() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.send(b"ping\r\n").await;
-        talk.hear("+PONG|").await;
-        talk.send(b"\r\nset key \"a b\"\nget key\r\n").await;
-        talk.hear("+OK|$3|a b|").await;
+fn inline_commands_are_accepted() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.send(b"ping\r\n").await;
+        client.expect_reply("+PONG|").await;
+        client.send(b"\r\nset key \"a b\"\nget key\r\n").await;
+        client.expect_reply("+OK|$3|a b|").await;
     });
 }
 
 #[test]
-fn hello_chooses_the_protocol_of_its_own_reply_and_of_those_after_it() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        let map = |mark: &str, count: u8, proto: u8| {
+fn hello_sets_the_protocol_of_its_own_and_later_replies() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        let map = |marker: &str, count: u8, proto: u8| {
             format!(
-                "{mark}{count}|$6|server|$5|redis|$7|version|$5|7.2.4|$5|proto|:{proto}|$2|id|:1|\
+                "{marker}{count}|$6|server|$5|redis|$7|version|$5|7.2.4|$5|proto|:{proto}|$2|id|:1|\
                  $4|mode|$10|standalone|$4|role|$6|master|$7|modules|*0|"
             )
         };
-        talk.ask("GET nothing", "$-1|").await;
-        talk.ask("HELLO 3 SETNAME me", &map("%", 7, 3)).await;
-        talk.ask("GET nothing", "_|").await;
-        talk.ask("CLIENT GETNAME", "$2|me|").await;
-        talk.ask("HELLO 9", "-NOPROTO unsupported protocol version|").await;
-        talk.ask("HELLO", &map("%", 7, 3)).await;
-        talk.ask("HELLO 2 AUTH default any", &map("*", 14, 2)).await;
-        talk.ask(
-            "HELLO 3 AUTH somebody x",
-            "-WRONGPASS invalid username-password pair or user is disabled.|",
-        )
-        .await;
-        talk.ask("GET nothing", "$-1|").await;
+        client.check("GET nothing", "$-1|").await;
+        client.check("HELLO 3 SETNAME me", &map("%", 7, 3)).await;
+        client.check("GET nothing", "_|").await;
+        client.check("CLIENT GETNAME", "$2|me|").await;
+        client.check("HELLO 9", "-NOPROTO unsupported protocol version|").await;
+        client.check("HELLO", &map("%", 7, 3)).await;
+        client.check("HELLO 2 AUTH default any", &map("*", 14, 2)).await;
+        client
+            .check(
+                "HELLO 3 AUTH somebody x",
+                "-WRONGPASS invalid username-password pair or user is disabled.|",
+            )
+            .await;
+        client.check("GET nothing", "$-1|").await;
     });
 }
 
 #[test]
-fn a_reply_that_comes_late_is_in_the_protocol_of_its_command() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
+fn pending_reply_keeps_the_protocol_of_its_command() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
         let bytes = [encode("GET slow:nothing"), encode("HELLO 3"), encode("GET nothing")].concat();
-        talk.send(&bytes).await;
-        talk.hear("$-1|%7|").await;
+        client.send(&bytes).await;
+        client.expect_reply("$-1|%7|").await;
     });
 }
 
 #[test]
-fn reset_makes_a_connection_as_new() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.ask("SELECT 1", "+OK|").await;
-        talk.ask("CLIENT SETNAME me", "+OK|").await;
-        talk.ask("MULTI", "+OK|").await;
-        talk.ask("RESET", "+RESET|").await;
-        talk.ask("CLIENT GETNAME", "$-1|").await;
-        talk.ask("EXEC", "-ERR EXEC without MULTI|").await;
-        let line = talk.ask_bulk("CLIENT INFO").await;
+fn reset_restores_the_initial_state() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.check("SELECT 1", "+OK|").await;
+        client.check("CLIENT SETNAME me", "+OK|").await;
+        client.check("MULTI", "+OK|").await;
+        client.check("RESET", "+RESET|").await;
+        client.check("CLIENT GETNAME", "$-1|").await;
+        client.check("EXEC", "-ERR EXEC without MULTI|").await;
+        let line = client.request_bulk("CLIENT INFO").await;
         assert!(line.contains(" db=0 ") && line.contains(" resp=2 "), "{line}");
     });
 }
 
 #[test]
-fn bytes_that_are_no_command_are_answered_and_end_the_connection() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.send(b"*1\r\n$4\r\nPING\r\n*1\r\n+PING\r\n").await;
-        talk.hear("+PONG|-ERR Protocol error: expected '$', got '+'|").await;
-        talk.hear_end().await;
-        house
-            .until("the connection is forgotten", |house| house.gateway.connection_count() == 0)
+fn protocol_error_is_reported_and_closes_the_connection() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.send(b"*1\r\n$4\r\nPING\r\n*1\r\n+PING\r\n").await;
+        client.expect_reply("+PONG|-ERR Protocol error: expected '$', got '+'|").await;
+        client.expect_closed().await;
+        server
+            .wait_until("the connection is removed", |server| {
+                server.gateway.connection_count() == 0
+            })
             .await;
     });
 }
 
 #[test]
-fn quit_answers_everything_before_it_and_nothing_after() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
+fn quit_answers_earlier_commands_and_ignores_later_ones() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
         let bytes = [encode("SET slow:a 1"), encode("QUIT"), encode("PING")].concat();
-        talk.send(&bytes).await;
-        talk.hear("+OK|+OK|").await;
-        talk.hear_end().await;
+        client.send(&bytes).await;
+        client.expect_reply("+OK|+OK|").await;
+        client.expect_closed().await;
     });
 }
 
 #[test]
-fn who_has_stopped_talking_still_gets_answers() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.send(&[encode("SET slow:a 1"), encode("GET slow:a")].concat()).await;
-        talk.fall_silent();
-        talk.hear("+OK|$1|1|").await;
-        talk.hear_end().await;
+fn half_closed_connection_still_gets_replies() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.send(&[encode("SET slow:a 1"), encode("GET slow:a")].concat()).await;
+        client.close_write();
+        client.expect_reply("+OK|$1|1|").await;
+        client.expect_closed().await;
     });
 }
 
 #[test]
-fn a_stop_finishes_what_is_in_flight_and_accepts_nobody() {
-    in_house(Limits::default(), async |house| {
-        let mut busy = house.visit().await;
-        let mut idle = house.visit().await;
-        idle.ask("PING", "+PONG|").await;
-        busy.say("SET slow:gate 1").await;
-        house.until("the command runs", |house| house.fake.running.get() == 1).await;
-        let gateway = std::rc::Rc::clone(&house.gateway);
+fn stop_completes_commands_in_flight_and_refuses_connections() {
+    with_gateway(Limits::default(), async |server| {
+        let mut busy = server.connect().await;
+        let mut idle = server.connect().await;
+        idle.check("PING", "+PONG|").await;
+        busy.send_command("SET slow:gate 1").await;
+        server.wait_until("the command runs", |server| server.fake.running.get() == 1).await;
+        let gateway = std::rc::Rc::clone(&server.gateway);
         let stopping = spawn(async move { gateway.stop().await });
-        idle.hear_end().await;
-        let refused = evenkeel_runtime::net::TcpStream::connect(house.gateway.local_addr()).await;
-        assert!(refused.is_err(), "the listener is gone");
-        house.fake.gate_open.set(true);
-        busy.hear("+OK|").await;
-        busy.hear_end().await;
+        idle.expect_closed().await;
+        let refused = evenkeel_runtime::net::TcpStream::connect(server.gateway.local_addr()).await;
+        assert!(refused.is_err(), "the listener is closed");
+        server.fake.gate_open.set(true);
+        busy.expect_reply("+OK|").await;
+        busy.expect_closed().await;
         assert_eq!(stopping.await, Some(()));
-        assert_eq!(house.gateway.connection_count(), 0);
+        assert_eq!(server.gateway.connection_count(), 0);
     });
 }
 
 #[test]
-fn a_stop_does_not_wait_for_ever() {
+fn stop_times_out() {
     let limits =
         Limits { stop_wait_max: std::time::Duration::from_millis(30), ..Limits::default() };
-    in_house(limits, async |house| {
-        let mut busy = house.visit().await;
-        busy.say("SET slow:gate 1").await;
-        house.until("the command runs", |house| house.fake.running.get() == 1).await;
-        house.gateway.stop().await;
-        busy.hear_end().await;
+    with_gateway(limits, async |server| {
+        let mut busy = server.connect().await;
+        busy.send_command("SET slow:gate 1").await;
+        server.wait_until("the command runs", |server| server.fake.running.get() == 1).await;
+        server.gateway.stop().await;
+        busy.expect_closed().await;
     });
 }
 
-/// Goal: no page in a browser can give commands. Method: what a browser sends for a form, and for an address.
+/// A web page must not be able to run commands. Sends the requests that a browser makes for a form
+/// submission and for a URL.
 #[test]
-fn who_speaks_http_is_not_obeyed() {
-    in_house(Limits::default(), async |house| {
+fn http_requests_cannot_run_commands() {
+    with_gateway(Limits::default(), async |server| {
         for request in [
             "POST / HTTP/1.1\r\nHost: 127.0.0.1:7001\r\n\r\nSET page 1\r\n",
             "GET / HTTP/1.1\r\nHost: 127.0.0.1:7001\r\nSET page 1\r\n\r\n",
         ] {
-            let mut browser = house.visit().await;
+            let mut browser = server.connect().await;
             browser.send(request.as_bytes()).await;
-            browser.skip("-ERR Protocol error: this is no web server").await;
-            browser.rest().await;
-            house.visit().await.ask("GET page", "$-1|").await;
+            browser.skip_past("-ERR Protocol error: this is no web server").await;
+            browser.read_to_end().await;
+            server.connect().await.check("GET page", "$-1|").await;
         }
     });
 }
 
 #[test]
-fn a_copy_may_name_the_keyspace_that_it_is_in() {
-    in_house(Limits::default(), async |house| {
-        let mut talk = house.visit().await;
-        talk.ask("COPY a b DB 1", "-ERR COPY to another database is not supported|").await;
-        talk.ask("SELECT 1", "+OK|").await;
-        talk.ask("COPY a b DB 1", "-ERR the fake does not know this command|").await;
+fn copy_accepts_only_the_current_keyspace() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.check("COPY a b DB 1", "-ERR COPY to another database is not supported|").await;
+        client.check("SELECT 1", "+OK|").await;
+        client.check("COPY a b DB 1", "-ERR unsupported by the fake|").await;
     });
 }

@@ -1,8 +1,9 @@
-//! A service in memory that answers when it is told to.
+//! An in-memory `Service` with controllable reply timing.
 //!
-//! Keyspace 1 answers at once. Keyspace 0 answers at once too, except for keys that begin with `slow`:
-//! their effect is immediate, their reply comes after `SLOW`, or, if the key is `slow:gate`, when the
-//! test opens the gate. The key `who-answers` holds who may.
+//! Commands complete immediately, except in keyspace 0 for keys that start with `slow`. Those take
+//! effect immediately but reply after `SLOW`, or, for the key `slow:gate`, when the test opens the
+//! gate. Reading the key `served-by` returns whether a replica or only the leader may serve the
+//! read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,12 +29,12 @@ pub(crate) struct Fake {
     data: RefCell<[BTreeMap<Bytes, (Bytes, u64)>; 2]>,
     version: Cell<u64>,
     pub(crate) gate_open: Rc<Cell<bool>>,
-    /// Slow commands under way, and the most there were at a time.
+    /// Number of slow commands in flight. `running_max` is its peak.
     pub(crate) running: Rc<Cell<usize>>,
     pub(crate) running_max: Cell<usize>,
     pub(crate) topology_count: Cell<usize>,
-    /// How many keys were fetched ahead of their commands, each time.
-    pub(crate) warmed: RefCell<Vec<usize>>,
+    /// Number of keys in each prefetch batch.
+    pub(crate) prefetched: RefCell<Vec<usize>>,
 }
 
 impl Fake {
@@ -69,11 +70,11 @@ impl Fake {
                 Reply::Integer(removed as i64)
             }
             Command::DbSize => Reply::Integer(data.len() as i64),
-            _ => Reply::error("ERR the fake does not know this command"),
+            _ => Reply::error("ERR unsupported by the fake"),
         }
     }
 
-    fn later(&self, key: &[u8], reply: Reply) -> Execution {
+    fn reply_later(&self, key: &[u8], reply: Reply) -> Execution {
         let gate = (key == b"slow:gate").then(|| Rc::clone(&self.gate_open));
         let running = Rc::clone(&self.running);
         running.set(running.get() + 1);
@@ -108,12 +109,12 @@ impl Service for Fake {
     ) -> Execution {
         let reply = self.evaluate(keyspace, command);
         let key = arguments.get(1).unwrap_or_default();
-        if key == b"who-answers" {
-            let who = if order.reads_replicas() { "a replica" } else { "the leader" };
-            return Execution::Done(Reply::bulk(who));
+        if key == b"served-by" {
+            let served_by = if order.reads_replicas() { "a replica" } else { "the leader" };
+            return Execution::Done(Reply::bulk(served_by));
         }
         if keyspace == 0 && key.starts_with(b"slow") {
-            self.later(key, reply)
+            self.reply_later(key, reply)
         } else {
             Execution::Done(reply)
         }
@@ -149,7 +150,7 @@ impl Service for Fake {
     }
 
     fn warm(&self, hints: &[Hint]) {
-        self.warmed.borrow_mut().push(hints.len());
+        self.prefetched.borrow_mut().push(hints.len());
     }
 
     fn transaction(
@@ -159,15 +160,18 @@ impl Service for Fake {
         watches: &[Watched],
         _order: &Order,
     ) -> Execution {
-        if watches.iter().any(|seen| self.version_of(seen.keyspace, &seen.key) != seen.version) {
+        if watches
+            .iter()
+            .any(|watched| self.version_of(watched.keyspace, &watched.key) != watched.version)
+        {
             return Execution::Done(Reply::NullArray);
         }
-        let replies = commands.iter().map(|kept| {
-            let arguments = kept.arguments();
+        let replies = commands.iter().map(|owned| {
+            let arguments = owned.arguments();
             let command = command::parse(&arguments).expect("parsed when it was queued");
             self.evaluate(keyspace, &command)
         });
-        self.later(b"slow", Reply::Array(replies.collect()))
+        self.reply_later(b"slow", Reply::Array(replies.collect()))
     }
 
     fn watch(self: &Rc<Self>, keyspace: u8, keys: Vec<Bytes>, _order: &Order) -> PendingWatch {
@@ -175,13 +179,13 @@ impl Service for Fake {
         Box::pin(async move {
             sleep(SLOW).await;
             if keys.iter().any(|key| key.starts_with(b"lost:")) {
-                return Err(Reply::error("UNAVAILABLE nobody leads its shard"));
+                return Err(Reply::error("UNAVAILABLE the shard has no leader"));
             }
-            let look = |key: Bytes| {
+            let read_version = |key: Bytes| {
                 let version = fake.version_of(keyspace, &key);
                 Watched { keyspace, key, version }
             };
-            Ok(keys.into_iter().map(look).collect())
+            Ok(keys.into_iter().map(read_version).collect())
         })
     }
 
@@ -207,7 +211,7 @@ impl Service for Fake {
                     ..Decided::default()
                 })),
                 Operation::Join { node } => Ok(Operated::Epoch(node.len() as u64)),
-                Operation::Remove { node } => Err(format!("ERR `{node}` votes")),
+                Operation::Remove { node } => Err(format!("ERR `{node}` is a voter")),
                 Operation::Nodes => Ok(Operated::Nodes(vec![
                     NodeState {
                         name: "a".to_string(),
@@ -239,7 +243,9 @@ impl Service for Fake {
                 Operation::SnapshotNext { token, index } => {
                     Ok(Operated::Part(Some(Bytes::from(format!("{token}/{index}")))))
                 }
-                Operation::SnapshotEnd { .. } => Err("NOSNAPSHOT it is gone".to_string()),
+                Operation::SnapshotEnd { .. } => {
+                    Err("NOSNAPSHOT the snapshot was released".to_string())
+                }
                 Operation::Shards => Ok(Operated::Shards(vec![ShardState {
                     shard: 1,
                     leader: Some("a".to_string()),
@@ -254,7 +260,7 @@ impl Service for Fake {
 
     fn keys_in_slot(self: &Rc<Self>, keyspace: u8, slot: u16, count_max: usize) -> Execution {
         let data = &self.data.borrow()[usize::from(keyspace)];
-        // Who asks for a slot gets the keys of that length.
+        // The fake uses a key's length as its hash slot.
         let keys = data.keys().filter(|key| key.len() == usize::from(slot)).take(count_max);
         Execution::Done(Reply::Array(keys.cloned().map(Reply::Bulk).collect()))
     }

@@ -1,8 +1,8 @@
-//! The door from outside, over real sockets, with a house of paper behind it.
+//! Integration tests of the gateway over real sockets, with a fake service in place of the node.
 
 mod admin;
 mod connections;
 mod fake;
+mod harness;
 mod limits;
-mod talk;
 mod transactions;

@@ -14,7 +14,7 @@ fn every_given_filter_must_match() {
     assert!(matches(&KillFilter::AddressOnly(b"127.0.0.1:5000"), &client, 1));
     assert!(!matches(&KillFilter::AddressOnly(b"127.0.0.1:5001"), &client, 1));
     assert!(matches(&all(), &client, 1));
-    assert!(!matches(&all(), &client, 7), "skip me");
+    assert!(!matches(&all(), &client, 7), "SKIPME excludes the caller");
     let with = |id, address: Option<&'static [u8]>, user: Option<&'static [u8]>| KillFilter::All {
         id,
         address,
@@ -29,7 +29,7 @@ fn every_given_filter_must_match() {
 }
 
 #[test]
-fn names_are_checked_before_they_are_taken() {
+fn invalid_names_are_rejected() {
     let client = client(1, 1);
     set_name(&client, b"worker-1").expect("a name");
     assert!(set_name(&client, b"two words").is_err());

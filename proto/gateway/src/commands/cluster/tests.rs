@@ -10,7 +10,7 @@ fn member(number: u8, connected: bool) -> TopologyMember {
     }
 }
 
-/// Four shards: the first two led by member 0, then one by member 1, the last without a leader.
+/// Returns four shards: two led by member 0, one led by member 1, and one without a leader.
 fn topology() -> Topology {
     let shard = |slots: Range<u16>, leader| TopologyShard { slots, leader, voters: vec![0, 1, 2] };
     Topology {
@@ -29,7 +29,7 @@ fn topology() -> Topology {
 }
 
 #[test]
-fn slots_merge_neighbours_and_name_the_primary_only() {
+fn slots_merge_adjacent_shards_and_list_only_the_primary() {
     let mut encoded = BytesMut::new();
     slots(&topology()).encode(Protocol::Resp2, &mut encoded);
     let text = String::from_utf8_lossy(&encoded).replace("\r\n", " ");
@@ -40,16 +40,19 @@ fn slots_merge_neighbours_and_name_the_primary_only() {
     assert_eq!(text, expected);
 }
 
-/// Goal: no client is sent to an address that nobody has said.
+/// Clients must never be sent to an unspecified address.
 #[test]
-fn a_node_stands_in_for_who_has_no_address_yet() {
+fn shards_of_a_member_without_an_address_map_to_this_node() {
     let mut topology = topology();
     for member in &mut topology.members[..2] {
         member.client_address.set_ip([0, 0, 0, 0].into());
     }
     make_dialable(&mut topology, [10, 0, 0, 2].into());
     assert_eq!(topology.members[1].client_address.to_string(), "10.0.0.2:7002");
-    assert_eq!(owned(&topology), [Owned { slots: 0..16384, primary: 1, replicas: vec![2] }]);
+    assert_eq!(
+        slot_ranges(&topology),
+        [SlotRange { slots: 0..16384, primary: 1, replicas: vec![2] }]
+    );
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn shards_have_the_fields_that_clients_read() {
 }
 
 #[test]
-fn node_lines_are_as_redis_writes_them() {
+fn node_lines_have_the_redis_format() {
     let text = nodes(&topology());
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3);
@@ -78,7 +81,7 @@ fn node_lines_are_as_redis_writes_them() {
     assert!(lines[2].ends_with("master,fail? - 0 0 5 disconnected"));
 }
 
-/// Redis' clients take what is behind the last colon for the port, and the rest as it is.
+/// Redis clients split at the last colon and use the first part as the host without changes.
 #[test]
 fn ipv6_addresses_have_no_brackets() {
     let mut topology = topology();
@@ -87,7 +90,7 @@ fn ipv6_addresses_have_no_brackets() {
 }
 
 #[test]
-fn info_says_fail_until_every_slot_has_a_leader() {
+fn cluster_state_is_fail_until_every_slot_has_a_leader() {
     let mut topology = topology();
     let text = info(&topology);
     assert!(text.contains("cluster_state:fail\r\n") && text.contains("cluster_slots_ok:12288\r\n"));
@@ -97,7 +100,7 @@ fn info_says_fail_until_every_slot_has_a_leader() {
 }
 
 #[test]
-fn replicas_are_those_who_follow_and_strangers_are_unknown() {
+fn replicas_lists_followers_and_rejects_unknown_ids() {
     let topology = topology();
     let id = topology.members[0].id.clone();
     let Some(Reply::Array(lines)) = replicas(&topology, id.as_bytes()) else { panic!("known") };
@@ -106,44 +109,44 @@ fn replicas_are_those_who_follow_and_strangers_are_unknown() {
 }
 
 #[test]
-fn links_are_to_connected_others_only() {
+fn links_lists_only_connected_peers() {
     let Reply::Array(links) = links(&topology()) else { panic!("an array") };
-    assert_eq!(links.len(), 2, "to and from member 0; member 2 is away");
+    assert_eq!(links.len(), 2, "to and from member 0; member 2 is disconnected");
 }
 
 #[test]
-fn a_topology_is_asked_for_once_a_generation_and_protocol() {
+fn reply_is_built_once_per_generation_view_and_protocol() {
     let mut cache = Cache::default();
-    let mut asked = 0;
-    let reached = "127.0.0.1".parse().expect("an address");
-    let mut ask = |view, protocol, generation| {
-        cache.encoded((view, protocol, reached), generation, || {
-            asked += 1;
+    let mut build_count = 0;
+    let local_ip = "127.0.0.1".parse().expect("an address");
+    let mut request = |view, protocol, generation| {
+        cache.encoded((view, protocol, local_ip), generation, || {
+            build_count += 1;
             topology()
         })
     };
-    let first = ask(View::Slots, Protocol::Resp2, 1);
-    assert_eq!(ask(View::Slots, Protocol::Resp2, 1), first);
-    ask(View::Slots, Protocol::Resp3, 1);
-    ask(View::Nodes, Protocol::Resp2, 1);
-    ask(View::Slots, Protocol::Resp2, 2);
-    assert_eq!(asked, 4);
+    let first = request(View::Slots, Protocol::Resp2, 1);
+    assert_eq!(request(View::Slots, Protocol::Resp2, 1), first);
+    request(View::Slots, Protocol::Resp3, 1);
+    request(View::Nodes, Protocol::Resp2, 1);
+    request(View::Slots, Protocol::Resp2, 2);
+    assert_eq!(build_count, 4);
 }
 
 #[test]
-fn a_node_that_listens_everywhere_is_where_its_client_has_found_it() {
+fn wildcard_listener_reports_the_address_the_client_used() {
     let mut cache = Cache::default();
-    for reached in ["10.0.0.1", "2001:db8::1"] {
+    for local_ip in ["10.0.0.1", "2001:db8::1"] {
         let topology = || {
             let mut topology = topology();
             topology.me = 0;
             topology.members[0].client_address = "0.0.0.0:7001".parse().expect("an address");
             topology
         };
-        let question = (View::Slots, Protocol::Resp2, reached.parse().expect("an address"));
-        let slots = cache.encoded(question, 1, topology);
+        let key = (View::Slots, Protocol::Resp2, local_ip.parse().expect("an address"));
+        let slots = cache.encoded(key, 1, topology);
         let slots = String::from_utf8_lossy(&slots);
-        assert!(slots.contains(&format!("\r\n{reached}\r\n:7001\r\n")), "{slots}");
+        assert!(slots.contains(&format!("\r\n{local_ip}\r\n:7001\r\n")), "{slots}");
         assert!(slots.contains("\r\n127.0.0.1\r\n:7002\r\n"), "{slots}");
     }
 }

@@ -30,7 +30,7 @@ fn show(sections: &[&str]) -> String {
     metrics.commands[1].calls.add(4);
     metrics.commands[1].duration_us.add(10);
     metrics.count_error("WRONGTYPE text");
-    let facts = Facts {
+    let data = InfoData {
         status: &status,
         topology: &topology,
         metrics: &metrics,
@@ -43,7 +43,7 @@ fn show(sections: &[&str]) -> String {
         client_output_max: 0,
         client_query_max: 0,
     };
-    info(&facts, sections.iter().map(|section| section.as_bytes()))
+    info(&data, sections.iter().map(|section| section.as_bytes()))
 }
 
 fn fields(text: &str) -> BTreeMap<&str, &str> {
@@ -51,7 +51,7 @@ fn fields(text: &str) -> BTreeMap<&str, &str> {
 }
 
 #[test]
-fn what_clients_and_exporters_need_is_there() {
+fn fields_used_by_clients_and_exporters_exist() {
     let text = show(&[]);
     let fields = fields(&text);
     for (name, value) in [
@@ -74,12 +74,12 @@ fn what_clients_and_exporters_need_is_there() {
     for name in ["connected_clients", "master_repl_offset", "evicted_keys", "expired_keys"] {
         assert!(fields.contains_key(name), "{name}");
     }
-    assert!(!fields.contains_key("db1"), "an empty keyspace is left out, as in Redis");
-    assert!(!text.contains("cmdstat_"), "command statistics are asked for by name");
+    assert!(!fields.contains_key("db1"), "an empty keyspace is omitted, as in Redis");
+    assert!(!text.contains("cmdstat_"), "commandstats is not a default section");
 }
 
 #[test]
-fn sections_are_chosen_by_name_in_any_case() {
+fn section_names_are_case_insensitive() {
     let text = show(&["SERVER", "cpu"]);
     let headings: Vec<&str> = text.lines().filter(|line| line.starts_with('#')).collect();
     assert_eq!(headings, ["# Server", "# CPU"]);
@@ -98,7 +98,7 @@ fn all_shows_every_section_and_only_commands_that_were_called() {
 }
 
 #[test]
-fn sizes_for_people_are_as_in_redis() {
+fn human_sizes_match_redis() {
     assert_eq!(human(512), "512B");
     assert_eq!(human(1536), "1.50K");
     assert_eq!(human(3 << 30), "3.00G");

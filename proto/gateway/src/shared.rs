@@ -1,4 +1,4 @@
-//! What all connections of one gateway share.
+//! State shared by all connections of a gateway.
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
@@ -9,25 +9,25 @@ use evenkeel_node::api::{KEYSPACE_NAMES, Topology};
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
 
-use crate::clients::{Clients, Ending};
+use crate::clients::{Clients, CloseReason};
 use crate::commands::cluster::{Cache, View};
-use crate::commands::info::{self, Facts};
+use crate::commands::info::{self, InfoData};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
+use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
-use crate::replies::Receipt;
+use crate::replies::CommandRecord;
 use crate::service::Service;
-use crate::settings::{self, Settings, Surroundings};
+use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::table;
-use crate::wave::Wave;
 
-/// See the module's text.
-pub(crate) struct Door<S> {
+/// The service, settings, metrics and client registry of a gateway.
+pub(crate) struct Shared<S> {
     pub(crate) service: Rc<S>,
     pub(crate) settings: RefCell<Settings>,
     pub(crate) metrics: Metrics,
-    /// The name of each command in `metrics.commands`; the last is for what is no command.
+    /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
     pub(crate) clients: Clients,
     pub(crate) slowlog: RefCell<SlowLog>,
@@ -35,16 +35,16 @@ pub(crate) struct Door<S> {
     pub(crate) started_us: u64,
     pub(crate) started_ms: u64,
     pub(crate) usage: Cell<fn() -> Usage>,
-    pub(crate) wave: Wave,
+    pub(crate) prefetch_batch: PrefetchBatch,
     topology: RefCell<Cache>,
 }
 
-impl<S: Service> Door<S> {
-    pub(crate) fn new(service: Rc<S>, listen: SocketAddr, limits: Limits) -> Door<S> {
+impl<S: Service> Shared<S> {
+    pub(crate) fn new(service: Rc<S>, listen: SocketAddr, limits: Limits) -> Shared<S> {
         let settings = Settings::new(limits);
         let slowlog = SlowLog::new(settings.slowlog_count_max);
         let command_names = table::names();
-        Door {
+        Shared {
             service,
             settings: RefCell::new(settings),
             metrics: Metrics::new(command_names.len()),
@@ -55,20 +55,20 @@ impl<S: Service> Door<S> {
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),
             usage: Cell::new(Usage::default),
-            wave: Wave::default(),
+            prefetch_batch: PrefetchBatch::default(),
             topology: RefCell::default(),
         }
     }
 
-    /// The limits in force. `CONFIG SET` may change them from one command to the next.
+    /// Returns the current limits. `CONFIG SET` can change them between any two commands.
     pub(crate) fn limits(&self) -> Limits {
         self.settings.borrow().limits
     }
 
-    /// What `CONFIG GET` shows beside the settings.
-    pub(crate) fn surroundings(&self) -> Surroundings {
+    /// Collects the read-only values that `CONFIG GET` reports.
+    pub(crate) fn environment(&self) -> Environment {
         let status = self.service.status();
-        Surroundings {
+        Environment {
             listen: self.listen,
             memory_max: status.keyspaces.iter().map(|keyspace| keyspace.bytes_max).sum(),
             policy_name: settings::policy_name(&status),
@@ -82,15 +82,15 @@ impl<S: Service> Door<S> {
         self.settings.borrow().limits.reply_size_max()
     }
 
-    /// A reply about the topology, for a client that has reached this node under an address; from the cache unless
-    /// the topology has changed.
-    pub(crate) fn topology_reply(&self, view: View, protocol: Protocol, reached: IpAddr) -> Bytes {
+    /// Returns an encoded topology reply for a client that connected to `local_ip`. The reply is
+    /// cached until the topology changes.
+    pub(crate) fn topology_reply(&self, view: View, protocol: Protocol, local_ip: IpAddr) -> Bytes {
         let generation = self.service.topology_generation();
         let topology = || -> Topology { self.service.topology() };
-        self.topology.borrow_mut().encoded((view, protocol, reached), generation, topology)
+        self.topology.borrow_mut().encoded((view, protocol, local_ip), generation, topology)
     }
 
-    /// The text of `INFO`.
+    /// Returns the text of `INFO`.
     pub(crate) fn info<'a>(&self, sections: impl Iterator<Item = &'a [u8]> + Clone) -> String {
         let now_us = clock::monotonic_us();
         let (mut client_output_max, mut client_query_max) = (0, 0);
@@ -98,7 +98,7 @@ impl<S: Service> Door<S> {
             client_output_max = client_output_max.max(client.output_bytes.get());
             client_query_max = client_query_max.max(client.query_bytes.get());
         });
-        let facts = Facts {
+        let data = InfoData {
             status: &self.service.status(),
             topology: &self.service.topology(),
             metrics: &self.metrics,
@@ -111,18 +111,18 @@ impl<S: Service> Door<S> {
             client_output_max,
             client_query_max,
         };
-        info::info(&facts, sections)
+        info::info(&data, sections)
     }
 
-    /// Counts a command that has its reply.
-    pub(crate) fn count(&self, command: usize, duration_us: u64, encoded: &[u8]) {
+    /// Records the statistics of a completed command.
+    pub(crate) fn record_command(&self, command: usize, duration_us: u64, encoded: &[u8]) {
         let counters = &self.metrics.commands[command];
         counters.calls.add(1);
         counters.duration_us.add(duration_us);
         self.count_if_error(command, encoded);
     }
 
-    /// Counts the reply if it is an error.
+    /// Updates the error counters if the encoded reply is an error.
     #[inline]
     pub(crate) fn count_if_error(&self, command: usize, encoded: &[u8]) {
         if encoded.first() == Some(&b'-') {
@@ -131,7 +131,7 @@ impl<S: Service> Door<S> {
         }
     }
 
-    /// Whether a command that took so long belongs in the slow log.
+    /// Returns true if a command of this duration belongs in the slow log.
     pub(crate) fn is_slow(&self, duration_us: u64) -> bool {
         self.settings
             .borrow()
@@ -139,15 +139,15 @@ impl<S: Service> Door<S> {
             .is_some_and(|slower_than_us| slower_than_us <= duration_us)
     }
 
-    /// Notes a slow command.
-    pub(crate) fn note_slow(
+    /// Adds a command to the slow log.
+    pub(crate) fn record_slow(
         &self,
         duration_us: u64,
         arguments: Vec<Bytes>,
         client: &crate::clients::Client,
     ) {
         self.slowlog.borrow_mut().push(SlowCommand {
-            id: 0, // The log numbers them.
+            id: 0, // Assigned by `SlowLog::push`.
             ended_at_s: clock::wall_ms() / 1000,
             duration_us,
             arguments,
@@ -156,33 +156,33 @@ impl<S: Service> Door<S> {
         });
     }
 
-    /// Counts a command whose reply came later.
-    pub(crate) fn settle(
+    /// Updates the metrics and the slow log when a pending command completes.
+    pub(crate) fn record_completion(
         &self,
-        receipt: &Receipt,
+        record: &CommandRecord,
         encoded: &[u8],
         now_us: u64,
         client: &crate::clients::Client,
     ) {
-        let duration_us = now_us.saturating_sub(receipt.started_us);
-        self.count(receipt.command, duration_us, encoded);
+        let duration_us = now_us.saturating_sub(record.started_us);
+        self.record_command(record.command, duration_us, encoded);
         self.metrics.commands_pending.subtract(1);
-        self.metrics.pending_bytes.subtract(receipt.size as u64);
+        self.metrics.pending_bytes.subtract(record.size as u64);
         if self.is_slow(duration_us) {
-            let mut words = vec![Bytes::from(self.command_names[receipt.command])];
-            if receipt.argument_count > 1 {
-                words.push(receipt.argument.clone());
+            let mut arguments = vec![Bytes::from(self.command_names[record.command])];
+            if record.argument_count > 1 {
+                arguments.push(record.argument.clone());
             }
-            if receipt.argument_count > 2 {
-                let more = receipt.argument_count - 2;
-                words.push(Bytes::from(format!("... ({more} more arguments)")));
+            if record.argument_count > 2 {
+                let more = record.argument_count - 2;
+                arguments.push(Bytes::from(format!("... ({more} more arguments)")));
             }
-            self.note_slow(duration_us, words, client);
+            self.record_slow(duration_us, arguments, client);
         }
     }
 
-    /// Ends clients that are idle for too long or do not read; takes the rates.
-    pub(crate) fn keep_house(&self) {
+    /// Samples the rates and disconnects clients that have been idle or stalled for too long.
+    pub(crate) fn check_clients(&self) {
         let now_us = clock::monotonic_us();
         self.metrics.sample(now_us);
         let limits = self.limits();
@@ -196,17 +196,17 @@ impl<S: Service> Door<S> {
                     id = client.id, address = %client.address, unread_bytes,
                     "a client that does not read its replies was cut off"
                 );
-                self.metrics.connections_cut_off.add(1);
-                client.stalled_us.set(0); // Counted once.
-                client.end(Ending::Killed);
+                self.metrics.connections_output_closed.add(1);
+                client.stalled_us.set(0); // Count the disconnection only once.
+                client.close(CloseReason::Killed);
             }
-            let silent_us = now_us.saturating_sub(client.active_us.get());
-            if idle_us.is_some_and(|idle_us| idle_us < silent_us)
+            let inactive_us = now_us.saturating_sub(client.active_us.get());
+            if idle_us.is_some_and(|idle_us| idle_us < inactive_us)
                 && client.pending_count.get() == 0
-                && client.ending().is_none()
+                && client.close_reason().is_none()
             {
                 self.metrics.connections_idle_closed.add(1);
-                client.end(Ending::Killed);
+                client.close(CloseReason::Killed);
             }
         });
     }

@@ -1,4 +1,4 @@
-//! `EVENKEEL …`: what an operator asks of the cluster, over any connection to any node.
+//! The `EVENKEEL` admin commands. Any node accepts them on any connection.
 
 use evenkeel_node::api::{
     Decided, NodePlace, NodeState, Operated, Operation, ScrubStatus, ShardState, SnapshotBegun,
@@ -9,10 +9,13 @@ use evenkeel_wire::backup::BODY_SIZE_MAX;
 use evenkeel_wire::command::{EvenkeelCommand, SnapshotCommand};
 use evenkeel_wire::reply::Reply;
 
-use crate::commands::{Outcome, Scene};
+use crate::commands::{CommandContext, Outcome};
 use crate::service::Service;
 
-pub(crate) fn answer<S: Service>(scene: &Scene<'_, S>, command: &EvenkeelCommand<'_>) -> Outcome {
+pub(crate) fn execute<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    command: &EvenkeelCommand<'_>,
+) -> Outcome {
     let operation = match command {
         EvenkeelCommand::Shards => Operation::Shards,
         EvenkeelCommand::Transfer { shard, node } => {
@@ -30,11 +33,11 @@ pub(crate) fn answer<S: Service>(scene: &Scene<'_, S>, command: &EvenkeelCommand
         EvenkeelCommand::Snapshot(command) => snapshot(command),
     };
     let reply_size = if let Operation::SnapshotNext { .. } = operation { BODY_SIZE_MAX } else { 0 };
-    let operated = scene.door.service.operate(operation);
+    let pending = ctx.shared.service.operate(operation);
     let reply = Box::pin(async move {
-        match operated.await {
+        match pending.await {
             Ok(Operated::Done) => Reply::OK,
-            Ok(Operated::Decided(decided)) => decided_reply(&decided),
+            Ok(Operated::Decided(change)) => placement_change_reply(&change),
             Ok(Operated::Shards(states)) => {
                 let count = states.len();
                 Reply::Array(states.iter().map(|state| shard_reply(state, count)).collect())
@@ -42,12 +45,12 @@ pub(crate) fn answer<S: Service>(scene: &Scene<'_, S>, command: &EvenkeelCommand
             Ok(Operated::Epoch(epoch)) => Reply::Integer(epoch as i64),
             Ok(Operated::Nodes(states)) => Reply::Array(states.iter().map(node_reply).collect()),
             Ok(Operated::Scrub(status)) => scrub_reply(&status),
-            Ok(Operated::Begun(begun)) => begun_reply(&begun),
+            Ok(Operated::Begun(snapshot)) => snapshot_begin_reply(&snapshot),
             Ok(Operated::Part(part)) => part.map_or(Reply::Null, Reply::Bulk),
-            Err(refusal) => Reply::error(refusal),
+            Err(error) => Reply::error(error),
         }
     });
-    Outcome::Later { reply, reply_size }
+    Outcome::Pending { reply, reply_size }
 }
 
 fn snapshot(command: &SnapshotCommand<'_>) -> Operation {
@@ -66,7 +69,7 @@ fn scrub_reply(status: &ScrubStatus) -> Reply {
     Reply::Map(fields.map(field).to_vec())
 }
 
-/// What there is to tell of scrubbing, by the names that `INFO` has them under, too.
+/// Returns the scrub status fields, which `EVENKEEL SCRUB` and `INFO` report under the same names.
 pub(crate) fn scrub_fields(status: &ScrubStatus) -> [(&'static str, u64); 11] {
     [
         ("scrub_running", u64::from(status.is_running)),
@@ -83,78 +86,78 @@ pub(crate) fn scrub_fields(status: &ScrubStatus) -> [(&'static str, u64); 11] {
     ]
 }
 
-fn begun_reply(begun: &SnapshotBegun) -> Reply {
+fn snapshot_begin_reply(snapshot: &SnapshotBegun) -> Reply {
     let number = |number: u64| Reply::Integer(number as i64);
     Reply::Map(vec![
-        (Reply::text("token"), Reply::bulk(&begun.token)),
-        (Reply::text("shard"), number(u64::from(begun.shard))),
-        (Reply::text("position"), number(begun.position)),
-        (Reply::text("taken_ms"), number(begun.taken_ms)),
-        (Reply::text("cluster"), Reply::bulk(format!("{:016x}", begun.cluster))),
-        (Reply::text("epoch"), number(begun.epoch)),
-        (Reply::text("shards"), number(u64::from(begun.shard_count))),
+        (Reply::text("token"), Reply::bulk(&snapshot.token)),
+        (Reply::text("shard"), number(u64::from(snapshot.shard))),
+        (Reply::text("position"), number(snapshot.position)),
+        (Reply::text("taken_ms"), number(snapshot.taken_ms)),
+        (Reply::text("cluster"), Reply::bulk(format!("{:016x}", snapshot.cluster))),
+        (Reply::text("epoch"), number(snapshot.epoch)),
+        (Reply::text("shards"), number(u64::from(snapshot.shard_count))),
     ])
 }
 
-fn decided_reply(decided: &Decided) -> Reply {
+fn placement_change_reply(change: &Decided) -> Reply {
     let number = |number: usize| Reply::Integer(number as i64);
-    let shards = decided.shards.iter().map(|(shard, voters)| {
+    let shards = change.shards.iter().map(|(shard, voters)| {
         Reply::Map(vec![
             (Reply::text("shard"), number(usize::from(*shard))),
-            (Reply::text("voters"), texts(voters)),
+            (Reply::text("voters"), bulk_array(voters)),
         ])
     });
-    let stuck = decided.stuck.iter().map(|shard| number(usize::from(*shard)));
+    let stuck = change.stuck.iter().map(|shard| number(usize::from(*shard)));
     Reply::Map(vec![
-        (Reply::text("epoch"), Reply::Integer(decided.epoch as i64)),
-        (Reply::text("votes_moved"), number(decided.votes_moved)),
-        (Reply::text("lower_bound"), number(decided.lower_bound)),
+        (Reply::text("epoch"), Reply::Integer(change.epoch as i64)),
+        (Reply::text("votes_moved"), number(change.votes_moved)),
+        (Reply::text("lower_bound"), number(change.lower_bound)),
         (Reply::text("shards"), Reply::Array(shards.collect())),
         (Reply::text("stuck"), Reply::Array(stuck.collect())),
     ])
 }
 
-/// Who is expected has neither identity nor addresses.
+/// A pending member, which has not joined yet, has null for its id and addresses.
 fn node_reply(state: &NodeState) -> Reply {
-    let of_place = |show: fn(&NodePlace) -> String| {
+    let member_field = |show: fn(&NodePlace) -> String| {
         state.place.as_ref().map_or(Reply::Null, |place| Reply::bulk(show(place)))
     };
     Reply::Map(vec![
         (Reply::text("name"), Reply::bulk(&state.name)),
-        (Reply::text("id"), of_place(|place| format!("{:016x}", place.replica))),
-        (Reply::text("peer"), of_place(|place| place.peer_address.to_string())),
-        (Reply::text("client"), of_place(|place| place.client_address.to_string())),
+        (Reply::text("id"), member_field(|place| format!("{:016x}", place.replica))),
+        (Reply::text("peer"), member_field(|place| place.peer_address.to_string())),
+        (Reply::text("client"), member_field(|place| place.client_address.to_string())),
         (Reply::text("connected"), Reply::Integer(i64::from(state.is_connected))),
         (Reply::text("votes"), Reply::Integer(state.votes as i64)),
     ])
 }
 
-/// `count` shards share the hash slots.
+/// `count` is the number of shards among which the hash slots are divided.
 fn shard_reply(state: &ShardState, count: usize) -> Reply {
     let first = |shard: usize| (shard * usize::from(slots::SLOT_COUNT)).div_ceil(count) as i64;
     let shard = usize::from(state.shard);
-    let word = |word: &Option<String>| word.as_ref().map_or(Reply::Null, Reply::bulk);
+    let optional = |name: &Option<String>| name.as_ref().map_or(Reply::Null, Reply::bulk);
     Reply::Map(vec![
         (Reply::text("shard"), Reply::Integer(i64::from(state.shard))),
         (Reply::text("slot_first"), Reply::Integer(first(shard))),
         (Reply::text("slot_last"), Reply::Integer(first(shard + 1) - 1)),
-        (Reply::text("leader"), word(&state.leader)),
-        (Reply::text("voters_wanted"), texts(&state.voters_wanted)),
-        (Reply::text("voters"), texts(&state.voters)),
-        (Reply::text("learner"), word(&state.learner)),
+        (Reply::text("leader"), optional(&state.leader)),
+        (Reply::text("voters_wanted"), bulk_array(&state.voters_wanted)),
+        (Reply::text("voters"), bulk_array(&state.voters)),
+        (Reply::text("learner"), optional(&state.learner)),
         (Reply::text("lag_max"), Reply::Integer(state.lag_max as i64)),
         (Reply::text("settled"), Reply::Integer(i64::from(state.is_settled()))),
     ])
 }
 
-fn texts(names: &[String]) -> Reply {
+fn bulk_array(names: &[String]) -> Reply {
     Reply::Array(names.iter().map(Reply::bulk).collect())
 }
 
-fn names(words: &List<'_>) -> Vec<String> {
-    words.iter().map(name).collect()
+fn names(arguments: &List<'_>) -> Vec<String> {
+    arguments.iter().map(name).collect()
 }
 
-fn name(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).into_owned()
+fn name(argument: &[u8]) -> String {
+    String::from_utf8_lossy(argument).into_owned()
 }
