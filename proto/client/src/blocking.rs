@@ -1,5 +1,5 @@
-//! The same client over the machine's own sockets, for programs without a runtime. Not for the
-//! simulator: it would wait for real.
+//! A blocking client for programs without a runtime. It uses real sockets and real time, so the
+//! simulator cannot use it.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,26 +8,26 @@ use std::time::Duration;
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use crate::client::{Options, given_up};
-use crate::conversation::Conversation;
+use crate::client::{Options, broken_connection_error};
+use crate::codec::Codec;
 use crate::error::ClientError;
 
-/// Bytes taken from the socket at once.
+/// Maximum number of bytes per socket read.
 const READ_SIZE: usize = 16 * 1024;
 
-/// A connection to a node, on the thread that calls it.
+/// A blocking connection to one node.
 #[derive(Debug)]
 pub struct BlockingClient {
     address: SocketAddr,
     options: Options,
     stream: TcpStream,
-    conversation: Conversation,
-    /// As in `Client`.
+    codec: Codec,
+    /// Set after an I/O or protocol error. The connection cannot be used again.
     broken: bool,
 }
 
 impl BlockingClient {
-    /// Connects, with `Options::default()`.
+    /// Connects with the default options.
     ///
     /// # Errors
     ///
@@ -36,7 +36,7 @@ impl BlockingClient {
         BlockingClient::connect_with(address, Options::default())
     }
 
-    /// Connects, and says `HELLO 3` if the options want RESP3. No timeout may be zero.
+    /// Connects and, if the options select RESP3, sends `HELLO 3`. The timeouts must not be zero.
     ///
     /// # Errors
     ///
@@ -50,15 +50,15 @@ impl BlockingClient {
         let stream = stream.map_err(refused)?;
         stream.set_nodelay(true).map_err(refused)?;
         stream.set_write_timeout(Some(options.reply_timeout)).map_err(refused)?;
-        let conversation = Conversation::default();
-        let mut client = BlockingClient { address, options, stream, conversation, broken: false };
+        let codec = Codec::default();
+        let mut client = BlockingClient { address, options, stream, codec, broken: false };
         if options.protocol == Protocol::Resp3 {
             client.ask(&[b"HELLO", b"3"])?;
         }
         Ok(client)
     }
 
-    /// The node's address, as given.
+    /// Returns the address passed to `connect`.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -73,7 +73,7 @@ impl BlockingClient {
         Ok(replies.into_iter().next().expect("one command has one reply"))
     }
 
-    /// As `command`, and an error reply is an error.
+    /// Like `command`, but returns an error reply as `ClientError::Server`.
     ///
     /// # Errors
     ///
@@ -85,26 +85,26 @@ impl BlockingClient {
         }
     }
 
-    /// Sends all commands at once and waits for as many replies, in the same order.
+    /// Sends all commands in one batch and returns their replies in the same order.
     ///
     /// # Errors
     ///
-    /// As `command`. Replies that came before the error are lost with it.
+    /// The same as for `command`. Replies received before the error are discarded.
     pub fn pipeline(&mut self, commands: &[&[&[u8]]]) -> Result<Vec<Reply>, ClientError> {
         if self.broken {
-            let (address, source) = (self.address, given_up());
+            let (address, source) = (self.address, broken_connection_error());
             return Err(ClientError::Disconnected { address, source });
         }
-        let result = self.converse(commands);
+        let result = self.round_trip(commands);
         self.broken = result.is_err();
         result
     }
 
-    fn converse(&mut self, commands: &[&[&[u8]]]) -> Result<Vec<Reply>, ClientError> {
-        commands.iter().for_each(|arguments| self.conversation.say(arguments));
-        let written = self.stream.write_all(&self.conversation.outgoing);
-        written.map_err(|source| self.lost(source))?;
-        self.conversation.sent();
+    fn round_trip(&mut self, commands: &[&[&[u8]]]) -> Result<Vec<Reply>, ClientError> {
+        commands.iter().for_each(|arguments| self.codec.encode(arguments));
+        let written = self.stream.write_all(&self.codec.outgoing);
+        written.map_err(|source| self.io_error(source))?;
+        self.codec.clear_outgoing();
         let mut replies = Vec::with_capacity(commands.len());
         for _ in commands {
             replies.push(self.next_reply()?);
@@ -117,29 +117,30 @@ impl BlockingClient {
         let started_us = clock::monotonic_us();
         let mut chunk = [0; READ_SIZE];
         loop {
-            let heard = self.conversation.hear();
+            let decoded = self.codec.decode();
             if let Some(reply) =
-                heard.map_err(|source| ClientError::Protocol { address, source })?
+                decoded.map_err(|source| ClientError::Protocol { address, source })?
             {
                 return Ok(reply);
             }
             let waited = Duration::from_micros(clock::monotonic_us() - started_us);
             let left = self.options.reply_timeout.saturating_sub(waited);
             if left.is_zero() {
-                return Err(self.lost(io::ErrorKind::TimedOut.into()));
+                return Err(self.io_error(io::ErrorKind::TimedOut.into()));
             }
-            self.stream.set_read_timeout(Some(left)).map_err(|source| self.lost(source))?;
+            self.stream.set_read_timeout(Some(left)).map_err(|source| self.io_error(source))?;
             match self.stream.read(&mut chunk) {
-                Ok(0) => return Err(self.lost(io::ErrorKind::UnexpectedEof.into())),
-                Ok(size) => self.conversation.room().extend_from_slice(&chunk[..size]),
+                Ok(0) => return Err(self.io_error(io::ErrorKind::UnexpectedEof.into())),
+                Ok(size) => self.codec.read_buffer().extend_from_slice(&chunk[..size]),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => (),
-                Err(source) => return Err(self.lost(source)),
+                Err(source) => return Err(self.io_error(source)),
             }
         }
     }
 
-    /// A socket's timeout is `WouldBlock` on some systems, `TimedOut` on others.
-    fn lost(&self, source: io::Error) -> ClientError {
+    /// Converts a socket error. A timeout is reported as `WouldBlock` on some systems and as
+    /// `TimedOut` on others.
+    fn io_error(&self, source: io::Error) -> ClientError {
         let address = self.address;
         match source.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {

@@ -1,4 +1,4 @@
-//! One connection to one node.
+//! An asynchronous connection to one node.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,17 +8,17 @@ use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::timeout;
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use crate::conversation::Conversation;
+use crate::codec::Codec;
 use crate::error::ClientError;
 
-/// How patient a client is, and how it introduces itself.
+/// The timeouts and the protocol version of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Until the connection stands.
+    /// Timeout for establishing the connection.
     pub connect_timeout: Duration,
-    /// From the last byte sent to the last byte of a reply.
+    /// Timeout from the last byte sent to the last byte of a reply.
     pub reply_timeout: Duration,
-    /// RESP3 costs a `HELLO` on connect.
+    /// The protocol version. RESP3 requires a `HELLO` after connecting.
     pub protocol: Protocol,
 }
 
@@ -32,23 +32,24 @@ impl Default for Options {
     }
 }
 
-/// A connection to a node. Commands are answered in the order in which they are sent.
+/// A connection to a node. Replies arrive in the order in which the commands were sent.
 ///
-/// Futures may be dropped: a reply nobody waits for any more is skipped by the next `command`, and a
-/// connection left in the middle of a command is given up.
+/// Futures may be cancelled. The next `command` skips the replies to cancelled commands. If a
+/// future is cancelled while it is sending, the connection becomes unusable.
 #[derive(Debug)]
 pub struct Client {
     address: SocketAddr,
     options: Options,
     reader: TcpReader,
     writer: TcpWriter,
-    conversation: Conversation,
-    /// Some of a command may be sent, or a reply is not to be had: nothing more can be said here.
+    codec: Codec,
+    /// Set if a command may be partly sent or a reply could not be read. The connection cannot be
+    /// used again.
     broken: bool,
 }
 
 impl Client {
-    /// Connects, with `Options::default()`.
+    /// Connects with the default options.
     ///
     /// # Errors
     ///
@@ -57,12 +58,12 @@ impl Client {
         Client::connect_with(address, Options::default()).await
     }
 
-    /// Connects, and says `HELLO 3` if the options want RESP3.
+    /// Connects and, if the options select RESP3, sends `HELLO 3`.
     ///
     /// # Errors
     ///
-    /// * `Refused` — nobody there, or nobody who answers in time.
-    /// * After that, as `ask`.
+    /// - `Refused` if the connection fails or times out.
+    /// - The errors of `ask` if `HELLO` fails.
     pub async fn connect_with(
         address: SocketAddr,
         options: Options,
@@ -73,27 +74,27 @@ impl Client {
             .map_err(|elapsed| refused(io::Error::new(io::ErrorKind::TimedOut, elapsed)))?
             .map_err(refused)?;
         let (reader, writer) = stream.into_split();
-        let conversation = Conversation::default();
-        let mut client = Client { address, options, reader, writer, conversation, broken: false };
+        let codec = Codec::default();
+        let mut client = Client { address, options, reader, writer, codec, broken: false };
         if options.protocol == Protocol::Resp3 {
             client.ask(&[b"HELLO", b"3"]).await?;
         }
         Ok(client)
     }
 
-    /// The node's address, as given.
+    /// Returns the address passed to `connect`.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends a command and waits for its reply, which may be a `Reply::Error`. Replies to earlier
-    /// commands that nobody has received are skipped.
+    /// Sends a command and waits for its reply, which may be a `Reply::Error`. Unread replies to
+    /// earlier commands are discarded.
     ///
     /// # Errors
     ///
     /// See `ClientError`; never `Refused` or `Server`.
     pub async fn command(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
-        let stale = self.conversation.unanswered();
+        let stale = self.codec.outstanding();
         self.send(arguments);
         self.flush().await?;
         for _ in 0..stale {
@@ -102,7 +103,7 @@ impl Client {
         self.receive().await
     }
 
-    /// As `command`, and an error reply is an error.
+    /// Like `command`, but returns an error reply as `ClientError::Server`.
     ///
     /// # Errors
     ///
@@ -114,13 +115,13 @@ impl Client {
         }
     }
 
-    /// Sends all commands at once and waits for as many replies, in the same order.
+    /// Sends all commands in one batch and returns their replies in the same order.
     ///
     /// # Errors
     ///
-    /// As `command`. Replies that came before the error are lost with it.
+    /// The same as for `command`. Replies received before the error are discarded.
     pub async fn pipeline(&mut self, commands: &[&[&[u8]]]) -> Result<Vec<Reply>, ClientError> {
-        let stale = self.conversation.unanswered();
+        let stale = self.codec.outstanding();
         commands.iter().for_each(|arguments| self.send(arguments));
         self.flush().await?;
         for _ in 0..stale {
@@ -133,43 +134,45 @@ impl Client {
         Ok(replies)
     }
 
-    /// Queues a command; `flush` sends it. For callers who receive on their own account.
+    /// Buffers a command without sending it. Call `flush` to send it and `receive` to read its
+    /// reply.
     pub fn send(&mut self, arguments: &[&[u8]]) {
-        self.conversation.say(arguments);
+        self.codec.encode(arguments);
     }
 
-    /// Sends what is queued.
+    /// Sends the buffered commands.
     ///
     /// # Errors
     ///
-    /// `Disconnected`, `TimedOut`.
+    /// `Disconnected` or `TimedOut`.
     pub async fn flush(&mut self) -> Result<(), ClientError> {
         let address = self.address;
         if self.broken {
-            return Err(ClientError::Disconnected { address, source: given_up() });
+            return Err(ClientError::Disconnected { address, source: broken_connection_error() });
         }
-        // Until all of it is sent: whoever drops this future leaves half a command behind.
+        // Set during the write, because cancelling this future can leave a partial command on the
+        // connection.
         self.broken = true;
         let after = self.options.reply_timeout;
-        timeout(after, self.writer.write_all(&self.conversation.outgoing))
+        timeout(after, self.writer.write_all(&self.codec.outgoing))
             .await
             .map_err(|_| ClientError::TimedOut { address, after })?
             .map_err(|source| ClientError::Disconnected { address, source })?;
         self.broken = false;
-        self.conversation.sent();
+        self.codec.clear_outgoing();
         Ok(())
     }
 
-    /// Waits for the next reply. There must be a command that it can belong to.
+    /// Waits for the next reply. Panics if no command is waiting for a reply.
     ///
     /// # Errors
     ///
-    /// As `command`.
+    /// The same as for `command`.
     pub async fn receive(&mut self) -> Result<Reply, ClientError> {
-        assert!(0 < self.conversation.unanswered(), "nothing was asked");
+        assert!(0 < self.codec.outstanding(), "no command is waiting for a reply");
         let address = self.address;
         if self.broken {
-            return Err(ClientError::Disconnected { address, source: given_up() });
+            return Err(ClientError::Disconnected { address, source: broken_connection_error() });
         }
         let after = self.options.reply_timeout;
         let result = match timeout(after, self.next_reply()).await {
@@ -180,19 +183,19 @@ impl Client {
         result
     }
 
-    /// Says goodbye: the node sees the end of the stream instead of a reset.
+    /// Shuts the connection down cleanly, so that the node sees end of stream instead of a reset.
     pub async fn close(mut self) {
-        // It may be gone already; that is what we want.
+        // An error means that the connection is already closed.
         let _ = self.writer.shutdown().await;
     }
 
     async fn next_reply(&mut self) -> Result<Reply, ClientError> {
         let address = self.address;
         loop {
-            let heard = self.conversation.hear();
-            match heard.map_err(|source| ClientError::Protocol { address, source })? {
+            let decoded = self.codec.decode();
+            match decoded.map_err(|source| ClientError::Protocol { address, source })? {
                 Some(reply) => return Ok(reply),
-                None => match self.reader.read(self.conversation.room()).await {
+                None => match self.reader.read(self.codec.read_buffer()).await {
                     Ok(0) => {
                         let source = io::ErrorKind::UnexpectedEof.into();
                         return Err(ClientError::Disconnected { address, source });
@@ -205,6 +208,6 @@ impl Client {
     }
 }
 
-pub(crate) fn given_up() -> io::Error {
+pub(crate) fn broken_connection_error() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "an earlier command on this connection failed")
 }

@@ -1,6 +1,7 @@
-//! A client of the whole cluster: asks a node, and goes where `MOVED` sends it.
+//! A cluster client that follows `MOVED` redirects.
 //!
-//! A node that says `MOVED` has not done what it was asked, so asking another one repeats nothing.
+//! A node that replies `MOVED` has not executed the command, so sending it to another node cannot
+//! execute it twice.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,34 +11,34 @@ use evenkeel_wire::reply::Reply;
 use crate::client::{Client, Options};
 use crate::error::ClientError;
 
-/// So often may one command be sent on before we think that the nodes go in circles.
+/// Maximum number of redirects for one command. More are treated as a redirect loop.
 const MOVED_COUNT_MAX: usize = 5;
 
-/// Connections to the nodes of one cluster, made when they are first needed.
+/// Connections to the nodes of a cluster, opened on first use.
 #[derive(Debug)]
 pub struct ClusterClient {
-    /// Asked first, in this order, as long as nobody said otherwise.
+    /// The nodes to try, in this order, if `current` is unset or unreachable.
     seeds: Vec<SocketAddr>,
     options: Options,
     clients: BTreeMap<SocketAddr, Client>,
-    /// Answered last: likely to answer again.
+    /// The node that last replied successfully. It is tried first.
     current: Option<SocketAddr>,
 }
 
 impl ClusterClient {
-    /// A client that knows these nodes; at least one. Connects to nobody yet.
+    /// Creates a client without connecting. Panics if `seeds` is empty.
     pub fn new(seeds: Vec<SocketAddr>, options: Options) -> ClusterClient {
-        assert!(!seeds.is_empty(), "without a node there is nobody to ask");
+        assert!(!seeds.is_empty(), "at least one seed node is required");
         ClusterClient { seeds, options, clients: BTreeMap::new(), current: None }
     }
 
-    /// Sends a command to a node that answers it. The reply may be a `Reply::Error`.
+    /// Sends a command, following redirects. The reply may be a `Reply::Error`.
     ///
     /// # Errors
     ///
-    /// * `Refused` — no node can be reached; nothing was sent.
-    /// * `Server` — the nodes send us in circles; nothing was done.
-    /// * Others as `Client::command`. The next command finds a new connection.
+    /// - `Refused` if no node is reachable. The command was not executed.
+    /// - `Server` if there are too many redirects. The command was not executed.
+    /// - Otherwise the errors of `Client::command`. The next command opens a new connection.
     pub async fn command(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
         let mut address = self.reachable().await?;
         for _ in 0..=MOVED_COUNT_MAX {
@@ -62,34 +63,34 @@ impl ClusterClient {
         Err(ClientError::Server(text))
     }
 
-    /// A node to which there is a connection now.
+    /// Returns the address of a connected node, connecting first if necessary.
     async fn reachable(&mut self) -> Result<SocketAddr, ClientError> {
-        let mut refusal = None;
+        let mut last_error = None;
         for address in self.current.into_iter().chain(self.seeds.clone()) {
             match self.client(address).await {
                 Ok(_) => return Ok(address),
-                Err(error) => refusal = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        Err(refusal.expect("at least one seed was asked"))
+        Err(last_error.expect("there is at least one seed"))
     }
 
     async fn client(&mut self, address: SocketAddr) -> Result<&mut Client, ClientError> {
-        // Not `entry`: its borrow would have to outlive the connecting.
+        // The `entry` API would hold its borrow while connecting.
         if !self.clients.contains_key(&address) {
             let client = Client::connect_with(address, self.options).await?;
             self.clients.insert(address, client);
         }
-        Ok(self.clients.get_mut(&address).expect("just put there"))
+        Ok(self.clients.get_mut(&address).expect("the client was inserted above"))
     }
 }
 
-/// The address in `MOVED 3999 127.0.0.1:7002`.
+/// Extracts the address from an error such as `MOVED 3999 127.0.0.1:7002`.
 pub fn moved_to(error: &str) -> Option<SocketAddr> {
     address(error.strip_prefix("MOVED ")?.split(' ').nth(1)?)
 }
 
-/// An address as nodes write it: Redis has no brackets around IPv6, others do.
+/// Parses `ip:port`. An IPv6 address may have brackets or, as in Redis, omit them.
 pub fn address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.rsplit_once(':')?;
     let ip = ip.strip_prefix('[').and_then(|ip| ip.strip_suffix(']')).unwrap_or(ip);

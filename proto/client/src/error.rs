@@ -1,4 +1,4 @@
-//! What can go wrong when talking to a node, seen by a caller who has to decide what to do next.
+//! Client errors, classified by what the caller can do next.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,58 +6,60 @@ use std::time::Duration;
 
 use evenkeel_wire::reply::ReplyError;
 
-/// A command has no usable reply.
+/// The reason why a command has no usable reply.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// There is no connection, and nothing was sent: try this node later, or another one now.
+    /// The connection could not be established, and nothing was sent. Retry later or use another
+    /// node.
     #[error("cannot connect to {address}")]
     Refused {
-        /// The node's.
+        /// The node's address.
         address: SocketAddr,
-        /// `TimedOut` if nobody answered.
+        /// The cause. Its kind is `TimedOut` if the node did not respond.
         source: io::Error,
     },
 
-    /// The connection ended. Commands without a reply may have been carried out, or not, or may be
-    /// later. Connect again.
+    /// The connection was lost. Commands without a reply may have been executed, or may still be.
+    /// Reconnect to continue.
     #[error(
         "the connection to {address} ended before the reply; what was asked may have been done"
     )]
     Disconnected {
-        /// The node's.
+        /// The node's address.
         address: SocketAddr,
-        /// `UnexpectedEof` if the node closed it.
+        /// The cause. Its kind is `UnexpectedEof` if the node closed the connection.
         source: io::Error,
     },
 
-    /// No reply in time; otherwise as `Disconnected`. The connection is of no more use.
+    /// No reply arrived in time. As with `Disconnected`, the outcome is unknown and the connection
+    /// is unusable.
     #[error("{address} did not answer within {after:?}; what was asked may have been done")]
     TimedOut {
-        /// The node's.
+        /// The node's address.
         address: SocketAddr,
         /// `Options::reply_timeout`.
         after: Duration,
     },
 
-    /// The node says no. The connection is good, and what the error's first word means is the
-    /// protocol's to say.
+    /// The node replied with an error, whose first word is the error code. The connection is still
+    /// usable.
     #[error("{0}")]
     Server(String),
 
-    /// Whoever answers does not speak the protocol, or says more than we hold. The connection is of
-    /// no more use; see `Disconnected` for what became of commands.
+    /// The reply is not valid RESP or exceeds a limit. As with `Disconnected`, the outcome is
+    /// unknown and the connection is unusable.
     #[error("{address} does not answer as a node would")]
     Protocol {
-        /// The node's.
+        /// The node's address.
         address: SocketAddr,
-        /// What is wrong with the answer.
+        /// The decoding error.
         source: ReplyError,
     },
 }
 
 impl ClientError {
-    /// Whether what was asked may have been done, or may still be.
+    /// Returns true if the command may have been executed, or may still be.
     pub fn is_outcome_unknown(&self) -> bool {
         match self {
             ClientError::Refused { .. } | ClientError::Server(_) => false,

@@ -1,11 +1,13 @@
-//! The other side of the door: the client that the CLI, the simulator and the benches use.
+//! The Rust client for Evenkeel, used by the CLI and the simulator.
 //!
-//! `client::Client` runs wherever `evenkeel_runtime` runs, the simulator included. `blocking` is for
-//! programs without a runtime, over the machine's own sockets. `cluster` follows `MOVED`. `snapshot`
-//! fetches a cluster's shards for a backup.
+//! - `Client` runs on `evenkeel_runtime`, including in the simulator.
+//! - `blocking` uses standard library sockets, for programs without a runtime.
+//! - `cluster` follows `MOVED` redirects.
+//! - `snapshot` fetches a cluster's shards for a backup.
 //!
-//! **Invariant.** A client never repeats a command by itself: only its user knows whether doing it
-//! twice does harm (`snapshot` knows that of its own). Every error says whether the command may have been carried out.
+//! **Invariant.** A client never retries a command that may have been executed, because only the
+//! caller knows whether the command is idempotent. The exception is `snapshot`, whose requests are
+//! safe to retry. Every error states whether the command may have been executed.
 
 pub use client::{Client, Options};
 pub use error::ClientError;
@@ -13,7 +15,8 @@ pub use error::ClientError;
 pub mod blocking;
 mod client;
 pub mod cluster;
-mod conversation;
+mod codec;
+mod compat;
 mod error;
 pub mod snapshot;
 

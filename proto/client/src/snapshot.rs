@@ -1,8 +1,8 @@
-//! Fetching a cluster's shards for a backup, through whichever node answers.
+//! Fetches shard snapshots for a backup through any reachable node.
 //!
-//! The requests of a snapshot can be repeated without harm, and here they are: with another node, if
-//! one is gone. What cannot go on is a snapshot whose holder is gone or has given it up: then that
-//! shard has to be begun again, which is for the caller to decide.
+//! Snapshot requests are safe to retry, so this client retries them and fails over to other nodes.
+//! A snapshot cannot be resumed if the node that holds it fails or releases it. The caller then
+//! decides whether to restart that shard.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,74 +13,82 @@ use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::reply::Reply;
 
 use crate::client::{Client, Options};
+pub use crate::compat::snapshot::*;
 use crate::error::ClientError;
 
-/// How long to wait before asking again.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Errors that pass.
-const PASSING: &[&str] =
+/// Delay between retries.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Prefixes of the error replies that are transient.
+const TRANSIENT_ERRORS: &[&str] =
     &["TIMEOUT ", "CLUSTERDOWN ", "BUSY ", "LOADING ", "ERR the node is stopping"];
-/// A node's id ends with so many digits that all of its cluster have.
+/// Length of the node id suffix that all nodes of a cluster share, in hexadecimal digits.
 const CLUSTER_DIGIT_COUNT: usize = 8;
 
-/// A snapshot of a shard that can be fetched.
+/// A shard snapshot that is ready to be fetched.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Begun {
-    /// Names it.
+pub struct SnapshotInfo {
+    /// Identifies the snapshot in later requests.
     pub token: Bytes,
-    /// Which shard.
+    /// Shard number.
     pub shard: u16,
-    /// The slot of the shard's log that it is as of.
+    /// The log index at which the snapshot was taken.
     pub position: u64,
-    /// When that was: Unix milliseconds.
+    /// Time of the snapshot, in Unix milliseconds.
     pub taken_ms: u64,
-    /// The cluster's number.
+    /// The cluster id.
     pub cluster: u64,
-    /// The epoch of its placement map.
+    /// The epoch of the cluster's placement map.
     pub epoch: u64,
-    /// How many shards it has.
+    /// Number of shards in the cluster.
     pub shard_count: u32,
 }
 
-/// What comes of asking for a part.
+/// The result of requesting a part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// The part.
+    /// The encoded part.
     Part(Bytes),
-    /// There are no more.
+    /// All parts have been fetched.
     Done,
-    /// The snapshot is not held any more, and why: begin again.
+    /// The snapshot is no longer available, for the given reason. The shard must be restarted with
+    /// `begin`.
     Gone(String),
 }
 
-/// A client that asks one node at a time, and the next one when that does not answer.
+/// A client that uses one node at a time and fails over to the next.
 #[derive(Debug)]
 pub struct SnapshotClient {
     nodes: Vec<SocketAddr>,
     options: Options,
-    patience: Duration,
+    retry_timeout: Duration,
     current: usize,
     client: Option<Client>,
-    /// What the ids of its nodes end with, once they were asked for.
+    /// The node id suffix of the cluster, set by `discover_nodes`.
     cluster: Option<[u8; CLUSTER_DIGIT_COUNT]>,
 }
 
 impl SnapshotClient {
-    /// Knows these nodes, at least one. Gives up when no node answers for as long as `patience`.
-    pub fn new(nodes: Vec<SocketAddr>, options: Options, patience: Duration) -> SnapshotClient {
-        assert!(!nodes.is_empty(), "without a node there is nobody to ask");
-        SnapshotClient { nodes, options, patience, current: 0, client: None, cluster: None }
+    /// Creates a client that retries each request for up to `retry_timeout`. Panics if `nodes` is
+    /// empty.
+    pub fn new(
+        nodes: Vec<SocketAddr>,
+        options: Options,
+        retry_timeout: Duration,
+    ) -> SnapshotClient {
+        assert!(!nodes.is_empty(), "at least one node is required");
+        SnapshotClient { nodes, options, retry_timeout, current: 0, client: None, cluster: None }
     }
 
-    /// Asks the cluster for its other nodes, to go on with when this one is gone. From then on no node of
-    /// another cluster is asked: seen through a tunnel, the addresses that nodes give may be anybody's.
+    /// Adds the cluster's other nodes as failover targets. From then on, each new connection is
+    /// checked to belong to the same cluster: through a tunnel, an advertised address can lead to
+    /// an unrelated server.
     ///
     /// # Errors
-    /// As `begin`.
-    pub async fn learn_nodes(&mut self) -> Result<(), ClientError> {
-        let reply = self.ask(&[b"CLUSTER", b"NODES"]).await?;
+    /// The same as for `begin`.
+    pub async fn discover_nodes(&mut self) -> Result<(), ClientError> {
+        let reply = self.request(&[b"CLUSTER", b"NODES"]).await?;
         let (Reply::Bulk(text) | Reply::Verbatim { text, .. }) = reply else {
-            return Err(strange());
+            return Err(unexpected_reply());
         };
         for line in String::from_utf8_lossy(&text).lines() {
             let mut words = line.split(' ');
@@ -92,15 +100,16 @@ impl SnapshotClient {
         Ok(())
     }
 
-    /// The nodes that it knows.
+    /// Returns the addresses of the known nodes.
     pub fn nodes(&self) -> &[SocketAddr] {
         &self.nodes
     }
 
-    /// A connection to a node of this cluster.
+    /// Connects to a node of this cluster.
     ///
     /// # Errors
-    /// As `Client::connect_with`; `Refused` too if somebody else answers there.
+    /// The same as for `Client::connect_with`. Also `Refused` if the node belongs to another
+    /// cluster.
     pub async fn connect(&self, address: SocketAddr) -> Result<Client, ClientError> {
         let mut client = Client::connect_with(address, self.options).await?;
         let Some(cluster) = &self.cluster else { return Ok(client) };
@@ -113,54 +122,58 @@ impl SnapshotClient {
         }
     }
 
-    /// Has the cluster take a snapshot of a shard, as of a moment between the call and its end.
+    /// Takes a snapshot of a shard. The snapshot reflects a point in time during this call.
     ///
     /// # Errors
-    /// * `Server` — it cannot be had; the error says why.
-    /// * Others — no node answered in time.
-    pub async fn begin(&mut self, shard: u16) -> Result<Begun, ClientError> {
+    /// - `Server` if the cluster cannot provide the snapshot. The error gives the reason.
+    /// - Any other variant if no node replied in time.
+    pub async fn begin(&mut self, shard: u16) -> Result<SnapshotInfo, ClientError> {
         let number = shard.to_string();
-        let reply = self.ask(&[b"EVENKEEL", b"SNAPSHOT", b"BEGIN", number.as_bytes()]).await?;
-        begun(&reply).filter(|begun| begun.shard == shard).ok_or_else(strange)
+        let reply = self.request(&[b"EVENKEEL", b"SNAPSHOT", b"BEGIN", number.as_bytes()]).await?;
+        parse_snapshot_info(&reply)
+            .filter(|snapshot| snapshot.shard == shard)
+            .ok_or_else(unexpected_reply)
     }
 
-    /// Fetches a part; parts count from 0.
+    /// Fetches a part. The first part has index 0.
     ///
     /// # Errors
-    /// As `begin`.
-    pub async fn next(&mut self, begun: &Begun, index: u64) -> Result<Step, ClientError> {
+    /// The same as for `begin`.
+    pub async fn next(&mut self, snapshot: &SnapshotInfo, index: u64) -> Result<Step, ClientError> {
         let index = index.to_string();
-        let words: [&[u8]; 5] = [b"EVENKEEL", b"SNAPSHOT", b"NEXT", &begun.token, index.as_bytes()];
-        match self.ask(&words).await {
+        let arguments: [&[u8]; 5] =
+            [b"EVENKEEL", b"SNAPSHOT", b"NEXT", &snapshot.token, index.as_bytes()];
+        match self.request(&arguments).await {
             Ok(Reply::Bulk(part)) => Ok(Step::Part(part)),
             Ok(Reply::Null) => Ok(Step::Done),
-            Ok(_) => Err(strange()),
+            Ok(_) => Err(unexpected_reply()),
             Err(ClientError::Server(text)) => match text.strip_prefix("NOSNAPSHOT ") {
-                Some(why) => Ok(Step::Gone(why.to_string())),
+                Some(reason) => Ok(Step::Gone(reason.to_string())),
                 None => Err(ClientError::Server(text)),
             },
             Err(error) => Err(error),
         }
     }
 
-    /// Gives a snapshot up. If nobody hears it, the holder notices by itself.
-    pub async fn end(&mut self, begun: &Begun) {
+    /// Releases a snapshot on a best-effort basis. If the request is lost, the holder eventually
+    /// releases it by itself.
+    pub async fn end(&mut self, snapshot: &SnapshotInfo) {
         if let Some(client) = &mut self.client {
-            let words: [&[u8]; 4] = [b"EVENKEEL", b"SNAPSHOT", b"END", &begun.token];
-            if client.command(&words).await.is_err() {
+            let arguments: [&[u8]; 4] = [b"EVENKEEL", b"SNAPSHOT", b"END", &snapshot.token];
+            if client.command(&arguments).await.is_err() {
                 self.client = None;
             }
         }
     }
 
-    /// Asks until somebody answers, and not with an error that passes.
-    async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, ClientError> {
-        let deadline = clock::monotonic_us() + self.patience.as_micros() as u64;
+    /// Sends a command. After a transient error, retries on the next node until the retry timeout.
+    async fn request(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
+        let deadline = clock::monotonic_us() + self.retry_timeout.as_micros() as u64;
         loop {
-            let error = match self.ask_once(words).await {
+            let error = match self.request_once(arguments).await {
                 Ok(Reply::Error(text)) => {
                     let error = ClientError::Server(text);
-                    if !passes(&error) {
+                    if !is_retryable(&error) {
                         return Err(error);
                     }
                     error
@@ -173,25 +186,25 @@ impl SnapshotClient {
             if deadline <= clock::monotonic_us() {
                 return Err(error);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn ask_once(&mut self, words: &[&[u8]]) -> Result<Reply, ClientError> {
+    async fn request_once(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
         let mut client = match self.client.take() {
             Some(client) => client,
             None => self.connect(self.nodes[self.current]).await?,
         };
-        let reply = client.command(words).await?;
+        let reply = client.command(arguments).await?;
         self.client = Some(client);
         Ok(reply)
     }
 }
 
-/// Whether asking again may help.
-pub fn passes(error: &ClientError) -> bool {
+/// Returns true if the error is transient, so that a retry may succeed.
+pub fn is_retryable(error: &ClientError) -> bool {
     match error {
-        ClientError::Server(text) => PASSING.iter().any(|start| text.starts_with(start)),
+        ClientError::Server(text) => TRANSIENT_ERRORS.iter().any(|start| text.starts_with(start)),
         ClientError::Refused { .. }
         | ClientError::Disconnected { .. }
         | ClientError::TimedOut { .. } => true,
@@ -199,25 +212,25 @@ pub fn passes(error: &ClientError) -> bool {
     }
 }
 
-fn strange() -> ClientError {
+fn unexpected_reply() -> ClientError {
     ClientError::Server(
         "ERR the node gave an answer of an unknown kind: is it another server, or another release?"
             .to_string(),
     )
 }
 
-fn begun(reply: &Reply) -> Option<Begun> {
+fn parse_snapshot_info(reply: &Reply) -> Option<SnapshotInfo> {
     let number = |name| match field(reply, name)? {
         Reply::Integer(number) => u64::try_from(*number).ok(),
         _ => None,
     };
-    let word = |name| match field(reply, name)? {
-        Reply::Bulk(word) => Some(word.clone()),
+    let bulk = |name| match field(reply, name)? {
+        Reply::Bulk(bulk) => Some(bulk.clone()),
         _ => None,
     };
-    let cluster = word("cluster")?;
-    Some(Begun {
-        token: word("token")?,
+    let cluster = bulk("cluster")?;
+    Some(SnapshotInfo {
+        token: bulk("token")?,
         shard: u16::try_from(number("shard")?).ok()?,
         position: number("position")?,
         taken_ms: number("taken_ms")?,
@@ -227,7 +240,8 @@ fn begun(reply: &Reply) -> Option<Begun> {
     })
 }
 
-/// A field of a map, which RESP2 writes as an array of names and values.
+/// Looks up a field of a map reply. RESP2 encodes a map as an array of alternating names and
+/// values.
 fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     let is_named = |key: &Reply| matches!(key, Reply::Bulk(key) if key == name.as_bytes());
     match reply {
