@@ -1,73 +1,81 @@
-//! Bugs planted on purpose, so that every oracle can prove that it would notice them.
+//! Planted bugs, used to verify that the tests and simulator oracles detect real defects.
 //!
-//! Without the feature `planted-bugs`, `planted` is `false` at compile time and the wrong branches are
-//! gone from the binary.
+//! Without the `planted-bugs` feature, `planted` is a constant `false` and the faulty branches are
+//! compiled out.
 
-/// What can be broken, and where. Each was somebody's real bug.
+/// A bug that can be planted. Each variant names the file that contains it and is modelled on a bug
+/// from a real system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Bug {
-    /// `acceptor.rs`: a promise leaves before the disk has it.
+    /// `acceptor.rs`: a promise is sent before it is durable.
     PromiseBeforeFlush,
-    /// `acceptor.rs`: an entry is vouched for before the disk has it.
+    /// `acceptor.rs`: an entry is acknowledged before it is durable.
     AcceptedBeforeFlush,
-    /// `election.rs`: the value of the last responder wins, not the one of the highest ballot.
+    /// `election.rs`: the candidate takes the last responder's value instead of the value with the
+    /// highest ballot.
     ValueFromWrongBallot,
-    /// `election.rs`: a new leader keeps found values in its log under their old ballots.
+    /// `election.rs`: a new leader keeps recovered values in its log under their old ballots.
     GhostEntryRevived,
-    /// `election.rs`: a slot that a responder knows chosen but cannot report any more gets a no-op.
+    /// `election.rs`: a committed entry that a responder can no longer report is replaced by a
+    /// no-op.
     ChosenHoleFilled,
-    /// `paxos.rs`: after a restart the replica's own promise is forgotten.
+    /// `paxos.rs`: a restarted replica forgets the promise that it made to its own ballot.
     BallotReusedAfterRestart,
-    /// `quorum.rs`: the median of unsorted progress.
+    /// `quorum.rs`: a quorum is one voter short of a majority.
     CommitWithMinority,
-    /// `leader.rs`: a vouch given to an older ballot counts in this one.
+    /// `leader.rs`: an acknowledgement for an older ballot is counted in the current one.
     StaleAcceptedCounted,
-    /// `leader.rs`: the leader counts its own vote before its own flush.
+    /// `leader.rs`: the leader counts itself towards a quorum before its own flush.
     LeaderVoteBeforeFlush,
-    /// `reads.rs`: a new leader serves before a slot of its own ballot is chosen.
+    /// `reads.rs`: a new leader serves reads before an entry of its own ballot is committed.
     ReadBeforeOwnCommit,
-    /// `reads.rs`: a leader serves locally, lease or not.
+    /// `reads.rs`: the leader serves reads locally without a valid lease.
     ReadWithoutLease,
-    /// `lease.rs`: the lease counts from the reply's receipt, without the drift bound.
+    /// `lease.rs`: the lease starts when the reply is received, and ignores clock drift.
     LeaseFromReceipt,
-    /// `transfer.rs`: the leader keeps its lease while it hands over.
+    /// `transfer.rs`: the leader keeps its lease during a leadership transfer.
     TransferKeepsLease,
-    /// `reads.rs`: a read is confirmed by a round that was answered before it arrived.
+    /// `reads.rs`: a read is confirmed by a heartbeat round that was answered before the read
+    /// arrived.
     ReadIndexUsesOldRound,
-    /// `lease.rs`: a follower promises another ballot during the lease it granted.
+    /// `lease.rs`: a follower promises another ballot during a lease that it granted.
     VoteDuringLease,
-    /// `paxos.rs`: a restarted replica votes at once, though it may have granted a lease.
+    /// `paxos.rs`: a restarted replica votes immediately, although it may have granted a lease.
     BootGraceSkipped,
-    /// `election.rs`: no pre-vote: a replica that was cut off raises its ballot alone.
+    /// `election.rs`: pre-vote is skipped, so a partitioned replica keeps raising its ballot.
     RejoiningNodeDeposes,
-    /// `acceptor.rs`: a lower ballot than the promised one is accepted.
+    /// `acceptor.rs`: a ballot lower than the promised one is accepted.
     AcceptLowerBallot,
-    /// `acceptor.rs`: a follower commits what the leader has chosen, though its own entries may differ.
+    /// `acceptor.rs`: a follower adopts the leader's commit index for entries that may differ from
+    /// the leader's.
     CommitBeyondHave,
-    /// `membership.rs`: a leader goes on after its own removal is chosen.
+    /// `membership.rs`: the leader keeps serving after its own removal is committed.
     RemovedLeaderServesOn,
-    /// `quorum.rs`: whoever answers counts, voter or not.
+    /// `quorum.rs`: acknowledgements from non-voters count towards a quorum.
     AcksFromNonVoters,
-    /// `quorum.rs`: a change of voters that is not chosen yet needs no quorum of the old ones.
+    /// `quorum.rs`: an uncommitted configuration change needs no quorum of the old voters.
     JointQuorumSkipped,
-    /// `leader.rs`: a learner's answers to heartbeats count as the voters'.
+    /// `leader.rs`: a learner's heartbeat replies are counted as those of the voters.
     LearnerCounted,
-    /// `acceptor.rs`: whoever missed its own removal is promised to, if it asks a leaderless voter.
+    /// `acceptor.rs`: a voter without a leader makes a promise to a candidate that missed its own
+    /// removal.
     OutvotedElected,
-    /// `leader.rs`, and the node's `values.rs`: a leader whose disk hangs goes on sending heartbeats.
+    /// `leader.rs` and `evenkeel-node`: a leader with a hung disk keeps sending heartbeats.
     HungLeaderBeatsOn,
-    /// `acceptor.rs`: who lacks entries never gets a pre-vote, though nobody else can reach a quorum.
+    /// `acceptor.rs`: a replica that lacks entries is never granted a pre-vote, even if no other
+    /// replica can reach a quorum.
     PreVoteDeadlock,
-    /// `log.rs`: a snapshot takes the place of entries behind it, too.
+    /// `log.rs`: installing a snapshot also drops the entries after it.
     SnapshotDropsNewer,
-    /// `paxos.rs`: who says that it has promised another ballot counts as having promised this one.
+    /// `paxos.rs`: a `Reject` is counted as a promise.
     RefusalCounted,
-    /// `membership.rs`: a leader changes the voters before a slot of its own ballot is chosen.
+    /// `membership.rs`: the leader changes the configuration before an entry of its own ballot is
+    /// committed.
     ChangeBeforeOwnCommit,
 }
 
 impl Bug {
-    /// All of them, in order.
+    /// All bugs, in declaration order.
     pub const ALL: &'static [Bug] = &[
         Bug::PromiseBeforeFlush,
         Bug::AcceptedBeforeFlush,
@@ -100,14 +108,16 @@ impl Bug {
         Bug::ChangeBeforeOwnCommit,
     ];
 
-    /// Whether clients of a cluster can run into it. Nodes learn from the placement map that they were removed
-    /// before they could ask for a vote; the core does not count on that, and its own tests find the bug. And an early
-    /// change of voters does harm only where the old voters are not asked, which is `JointQuorumSkipped`.
+    /// Returns true if the bug is observable by the clients of a whole cluster.
+    ///
+    /// `OutvotedElected` is not, because a node learns of its removal from the placement map before
+    /// it can campaign. This crate does not rely on that, and its own tests detect the bug.
+    /// `ChangeBeforeOwnCommit` is harmful only together with `JointQuorumSkipped`.
     pub fn shows_in_a_cluster(self) -> bool {
         !matches!(self, Bug::OutvotedElected | Bug::ChangeBeforeOwnCommit)
     }
 
-    /// For command lines and reports.
+    /// Returns the name used on command lines and in reports.
     pub fn name(self) -> &'static str {
         match self {
             Bug::PromiseBeforeFlush => "promise-before-flush",
@@ -145,40 +155,40 @@ impl Bug {
 
 #[cfg(feature = "planted-bugs")]
 static PLANTED: core::sync::atomic::AtomicU32 = core::sync::atomic::AtomicU32::new(0);
-/// A bit for each bug whose site was passed.
+/// One bit per bug, set when execution reaches the bug's code site.
 #[cfg(feature = "planted-bugs")]
-static PASSED: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
+static REACHED: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
 
-/// Plants one bug in this process, or none.
+/// Plants `bug` for the whole process, replacing any earlier one. `None` removes it.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Option<Bug>) {
     let number = bug.map_or(0, |bug| bug as u32 + 1);
     PLANTED.store(number, core::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether this bug is planted in this process.
+/// Returns true if `bug` is planted in this process.
 #[cfg(feature = "planted-bugs")]
 pub fn planted(bug: Bug) -> bool {
     if !was_passed(bug) {
-        PASSED.fetch_or(1 << bug as u64, core::sync::atomic::Ordering::Relaxed);
+        REACHED.fetch_or(1 << bug as u64, core::sync::atomic::Ordering::Relaxed);
     }
     PLANTED.load(core::sync::atomic::Ordering::Relaxed) == bug as u32 + 1
 }
 
-/// Whether this process has come to where this bug makes a difference. If not, planting it would have changed
-/// nothing.
+/// Returns true if this process has reached a code site of `bug`. If it has not, planting the bug
+/// would have had no effect.
 #[cfg(feature = "planted-bugs")]
 pub fn was_passed(bug: Bug) -> bool {
-    PASSED.load(core::sync::atomic::Ordering::Relaxed) & 1 << bug as u64 != 0
+    REACHED.load(core::sync::atomic::Ordering::Relaxed) & 1 << bug as u64 != 0
 }
 
-/// Without the feature nothing is ever planted; asking for it is a mistake of the caller.
+/// Does nothing. Panics if `bug` is `Some`, because the `planted-bugs` feature is off.
 #[cfg(not(feature = "planted-bugs"))]
 pub fn plant(bug: Option<Bug>) {
     assert!(bug.is_none(), "built without the feature planted-bugs");
 }
 
-/// Never, without the feature.
+/// Returns false, because the `planted-bugs` feature is off.
 #[cfg(not(feature = "planted-bugs"))]
 pub const fn planted(_bug: Bug) -> bool {
     false

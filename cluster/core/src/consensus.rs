@@ -1,437 +1,463 @@
-//! What every consensus core takes and gives: the trait that Multi-Paxos implements and Raft will.
+//! The interface between a consensus algorithm and its driver: inputs, effects, messages and the
+//! `Consensus` trait. `paxos` implements it.
 //!
-//! **Durability invariant.** A message that vouches for a promise or an entry carries
-//! `after: Some(token)`; the driver sends it only once its disk has reported that token. There is no
-//! other way to say "vouch", so acknowledging before the flush cannot be written by accident.
+//! **Durability invariant.** A message that acknowledges a promise or an entry carries
+//! `after: Some(token)` while a write is pending. The driver sends it only after the disk has
+//! reported that token as durable, so no acknowledgement can precede its flush.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-/// Microseconds of a monotonic clock of this node. Its zero means nothing.
+pub use crate::compat::consensus::*;
+
+/// A duration, or a reading of this node's monotonic clock, in microseconds. The clock's origin is
+/// arbitrary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Micros(pub u64);
 
 impl Micros {
-    /// This much later.
+    /// Adds a duration, saturating on overflow.
     pub fn plus(self, duration: Micros) -> Micros {
         Micros(self.0.saturating_add(duration.0))
     }
 
-    /// How long after `earlier`; zero if it is not.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is in the future.
     pub fn since(self, earlier: Micros) -> Micros {
         Micros(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// A replica, for ever: a node that lost its disk comes back with a new one.
+/// The permanent id of a replica. A node that loses its disk rejoins with a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ReplicaId(pub u64);
 
-/// A position in a shard's log; 1 is the first, 0 means "before the first".
+/// A position in a shard's replication log. The first entry has index 1; 0 means "before the first
+/// entry".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Slot(pub u64);
+pub struct LogIndex(pub u64);
 
-impl Slot {
-    /// The slot behind this one.
-    pub fn next(self) -> Slot {
-        Slot(self.0 + 1)
+impl LogIndex {
+    /// Returns the following index.
+    pub fn next(self) -> LogIndex {
+        LogIndex(self.0 + 1)
     }
 
-    /// The slot before this one; of the first one, and of "before the first", 0.
-    pub fn previous(self) -> Slot {
-        Slot(self.0.saturating_sub(1))
+    /// Returns the preceding index, saturating at 0.
+    pub fn previous(self) -> LogIndex {
+        LogIndex(self.0.saturating_sub(1))
     }
 }
 
-/// Who leads, and since when. Ordered by round, then by replica; zero is below all real ones.
+/// A Paxos ballot. Ballots are ordered by round, then by replica id. The default ballot is lower
+/// than any ballot in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ballot {
-    /// Grows with every election.
+    /// Increases with every election.
     pub round: u64,
-    /// The replica that may lead in this ballot.
+    /// The replica that owns the ballot. Only this replica can lead in it.
     pub replica: ReplicaId,
 }
 
-/// Names a batch of writes from `Effect::Persist` to `Input::Persisted`; grows by one per batch.
+/// Identifies a write batch from `Effect::Persist` to `Input::Persisted`. Tokens increase by one
+/// per batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Token(pub u64);
 
-/// Chosen by the driver; comes back in `Effect::Proposed` or `Effect::Refused`.
+/// Identifies a proposal. Assigned by the driver and returned in `Effect::Proposed` or
+/// `Effect::Refused`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// Chosen by the driver; comes back in `Effect::ReadReady` or `Effect::ReadRefused`.
+/// Identifies a read. Assigned by the driver and returned in `Effect::ReadReady` or
+/// `Effect::ReadRefused`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// What a slot holds.
+/// The content of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Payload {
-    /// Fills a hole, or opens a ballot.
+    /// Fills a gap in the log, or marks the start of a new leader's ballot.
     Noop,
-    /// Bytes that mean something to the driver only.
+    /// Application data, opaque to this crate.
     Application(Bytes),
-    /// From this slot on (as soon as it is in a replica's log) these are the voters.
+    /// A new set of voters. It takes effect on a replica as soon as it is in that replica's log.
     Configuration(Configuration),
 }
 
-/// Who votes. Sorted, without duplicates, never empty.
+/// A set of voters: sorted, without duplicates and never empty.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Configuration {
-    /// The voters; a majority of them is a quorum.
+    /// The voters. A majority of them is a quorum.
     pub voters: Vec<ReplicaId>,
 }
 
 impl Configuration {
-    /// Sorts, and drops duplicates. At least one voter, or this panics.
+    /// Sorts and deduplicates `voters`. Panics if `voters` is empty.
     pub fn new(mut voters: Vec<ReplicaId>) -> Configuration {
         voters.sort_unstable();
         voters.dedup();
-        assert!(!voters.is_empty(), "without a voter nothing is ever chosen");
+        assert!(!voters.is_empty(), "a configuration needs at least one voter");
         Configuration { voters }
     }
 
-    /// Whether this replica votes.
+    /// Returns true if `replica` is a voter.
     pub fn contains(&self, replica: ReplicaId) -> bool {
         self.voters.binary_search(&replica).is_ok()
     }
 
-    /// How many voters make a quorum.
+    /// Returns the number of voters in a quorum.
     pub fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 }
 
-/// One accepted value: `payload` was accepted in `ballot` at `slot`.
+/// An accepted log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Where.
-    pub slot: Slot,
-    /// The ballot in which it was last accepted here.
+    /// The entry's log index.
+    pub slot: LogIndex,
+    /// The ballot in which this replica last accepted the entry.
     pub ballot: Ballot,
-    /// What.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// What a replica must never forget, beside its entries.
+/// The state that a replica must persist in addition to its entries.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct HardState {
-    /// No ballot below this one may be accepted any more.
+    /// The highest ballot promised. The replica rejects all lower ballots.
     pub promised: Ballot,
 }
 
-/// Where a snapshot stands: the state after applying every slot up to `slot`.
+/// Snapshot metadata: the last log index that a snapshot covers, and the configuration at that
+/// index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SnapshotMark {
-    /// The last slot the snapshot contains.
-    pub slot: Slot,
-    /// The voters as of `slot`.
+    /// The log index of the last entry included in the snapshot.
+    pub slot: LogIndex,
+    /// The voters as of that index.
     pub configuration: Configuration,
 }
 
-/// Everything a replica recovers from its disk.
+/// The state that a replica recovers from disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Recovered {
-    /// The last hard state that was written.
+    /// The last hard state written.
     pub hard_state: HardState,
-    /// Where the log starts: the state up to here is in the store, not in `entries`.
+    /// The start of the log. Entries up to this point are applied to the store and are not in
+    /// `entries`.
     pub snapshot: SnapshotMark,
-    /// Accepted entries above the snapshot, in slot order; holes are possible.
+    /// Accepted entries after the snapshot, in index order. There may be gaps.
     pub entries: Vec<Entry>,
-    /// The highest slot known chosen; every slot up to it is in `entries` or in the snapshot.
-    pub commit: Slot,
+    /// The commit index. Every entry up to it is in `entries` or in the snapshot.
+    pub commit: LogIndex,
 }
 
 impl Recovered {
-    /// Of a replica that has lived, and whose disk has nothing of it: it may have granted a lease before
-    /// anything was written. `configuration` is who votes.
-    pub fn nothing(configuration: Configuration) -> Recovered {
+    /// Returns the state of a replica that has run before but has nothing on disk. Such a replica
+    /// may have granted a lease before its first write.
+    pub fn empty(configuration: Configuration) -> Recovered {
         Recovered {
             hard_state: HardState::default(),
-            snapshot: SnapshotMark { slot: Slot(0), configuration },
+            snapshot: SnapshotMark { slot: LogIndex(0), configuration },
             entries: Vec::new(),
-            commit: Slot(0),
+            commit: LogIndex(0),
         }
     }
 }
 
-/// What may happen to a replica.
+/// An event that the driver passes to `Consensus::step`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input {
-    /// Time has passed. At `Consensus::due_at`, and with every heartbeat of the clock.
+    /// A timer tick. The driver sends one at `Consensus::due_at` and at every
+    /// `Timing::next_heartbeat`.
     Tick,
-    /// A peer's message arrived. It may be old, repeated, or out of order.
+    /// A message from a peer. It may be stale, duplicated or out of order.
     Receive {
-        /// Its sender.
+        /// The sender.
         from: ReplicaId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// Put these into the log, in this order. Answered by one effect each.
+    /// Appends these values to the log, in order. Each gets one `Effect::Proposed` or
+    /// `Effect::Refused`.
     Propose(Vec<(ProposalId, Bytes)>),
-    /// From which slot on may a linearizable read be served?
+    /// Requests the read index for a linearizable read.
     Read(ReadId),
-    /// The disk has everything up to and including this token. Said again, it means that the disk still works, though
-    /// it has other things to write first.
+    /// All writes up to and including this token are durable. Repeating a token signals that the
+    /// disk is still making progress on other writes.
     Persisted(Token),
-    /// The driver has applied everything up to here: older entries may leave memory.
-    Applied(Slot),
-    /// The snapshot sent by the leader is installed and durable.
+    /// The driver has applied all entries up to this index, so they may be evicted from memory.
+    Applied(LogIndex),
+    /// A snapshot from the leader is installed and durable.
     SnapshotInstalled(SnapshotMark),
-    /// Entries that were gone from memory have been read back from the log, for a peer that lacks them.
+    /// The result of a log fetch: entries that are no longer in memory, read from disk for a
+    /// lagging follower.
     Recalled {
-        /// The peer.
+        /// The lagging follower.
         to: ReplicaId,
-        /// The slot before the first of them.
-        after: Slot,
-        /// Chosen values of consecutive slots; at least one.
+        /// The index before the first fetched entry.
+        after: LogIndex,
+        /// The payloads of consecutive committed entries. Never empty.
         payloads: Vec<Payload>,
     },
-    /// The snapshot stream to this peer ended, well or not: it may be tried again.
+    /// A snapshot transfer has finished or failed, so another one may be started.
     SnapshotEnded {
-        /// The peer.
+        /// The receiver of the snapshot.
         to: ReplicaId,
     },
-    /// What a peer lacks is damaged on this leader's disk, and nobody else who was asked has applied it.
+    /// Entries that a peer needs are corrupt on this leader's disk, and none of the replicas that
+    /// were asked has applied them.
     Unreadable,
-    /// This replica's log is damaged, and no promise that it has forgotten was as high as this round: from now on it
-    /// refuses all ballots below. Its leader hears of that, and is elected anew.
+    /// Makes the replica reject all ballots below this round. Used when its log is corrupt, with a
+    /// round higher than any promise that it may have lost. The leader then gets a `Reject` and is
+    /// re-elected with a higher ballot.
     Fence(u64),
-    /// Change the voters. One voter may join or leave at a time; one that joins catches up first, and
-    /// the change is refused (`Refusal::CatchingUp`) and must be asked for again until it has.
+    /// Changes the voters by adding or removing one. A new voter must catch up first. Until it has,
+    /// the change is refused with `Refusal::CatchingUp` and the caller must retry.
     Reconfigure(ProposalId, Configuration),
-    /// Hand leadership over to a voter (or to the best one), now.
+    /// Transfers leadership to the given voter, or with `None` to the most up-to-date one.
     Transfer(Option<ReplicaId>),
-    /// The leader of this ballot knows chosen what is up to here: it has told the driver, which had a
-    /// question of its own. A follower need not wait for the next heartbeat to say so.
+    /// The leader's commit index, which the driver learned from its own request to the leader
+    /// (ReadIndex). It lets a follower commit without waiting for the next heartbeat.
     Chosen {
         /// The leader's ballot.
         ballot: Ballot,
-        /// The highest slot that it knows chosen.
-        upto: Slot,
+        /// The leader's commit index.
+        upto: LogIndex,
     },
 }
 
-/// What must now happen. The driver may run effects in any order, or all at once; only `after` and the
-/// order of `Persist` among themselves matter.
+/// An action for the driver to execute. Effects may run in any order or concurrently, except that
+/// `Persist` effects must stay in order and `Send` must respect `after`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Append these to the log, in this order; an entry replaces an older one at its slot. Report
-    /// `Input::Persisted(token)` once they, and all before them, would survive a power cut.
+    /// Appends records to the on-disk log, in order. An entry replaces any older entry with the
+    /// same index. The driver reports `Input::Persisted(token)` once this batch and all earlier
+    /// ones would survive a power loss.
     Persist {
-        /// Names this batch.
+        /// Identifies this batch.
         token: Token,
-        /// Written first, if there.
+        /// If present, must be written before the entries.
         hard_state: Option<HardState>,
-        /// Accepted entries, in slot order.
+        /// Accepted entries, in index order.
         entries: Vec<Entry>,
-        /// What this replica knows to be chosen by now; a hint that saves work after a restart.
-        commit: Slot,
+        /// The current commit index. It is a hint that saves work after a restart.
+        commit: LogIndex,
     },
-    /// Send, once `after` is persisted.
+    /// Sends a message to a peer.
     Send {
         /// The receiver.
         to: ReplicaId,
-        /// What to say.
+        /// The message.
         message: Message,
-        /// Hold the message back until this token is durable.
+        /// If present, the message must not be sent until this token is durable.
         after: Option<Token>,
     },
-    /// Every slot up to here is chosen and readable by `Consensus::entry`. Apply in slot order.
-    Commit(Slot),
-    /// The proposal is in the log at this slot, of this ballot; not yet chosen.
-    Proposed(ProposalId, Slot, Ballot),
-    /// The proposal was not put into any log and never will be.
+    /// All entries up to this index are committed and available from `Consensus::entry`. The driver
+    /// applies them in order.
+    Commit(LogIndex),
+    /// The proposal was appended at this index in this ballot. It is not committed yet.
+    Proposed(ProposalId, LogIndex, Ballot),
+    /// The proposal was not appended to any log and never will be.
     Refused(ProposalId, Refusal),
-    /// A linearizable read may be served once every slot up to here is applied; lease reads must ask
-    /// `Consensus::lease_holds` once more just before the reply leaves.
-    ReadReady(ReadId, Slot, ReadBasis),
-    /// Ask elsewhere, or again.
+    /// The read may be served once all entries up to this index are applied. For a lease read, the
+    /// driver must check `Consensus::lease_holds` again just before it replies.
+    ReadReady(ReadId, LogIndex, ReadBasis),
+    /// The read must be retried, possibly on another replica.
     ReadRefused(ReadId, Refusal),
-    /// This peer lacks entries that are gone from memory. Read them back from the log, and hand some of them
-    /// in by `Input::Recalled`; or send it the state itself, and say so by `Input::SnapshotEnded`.
+    /// A peer needs entries that are no longer in memory. The driver either reads some of them from
+    /// disk and passes them in `Input::Recalled`, or sends a snapshot and then reports
+    /// `Input::SnapshotEnded`.
     CatchUp {
-        /// Who lacks them.
+        /// The lagging follower.
         to: ReplicaId,
-        /// The first one that it lacks.
-        first: Slot,
+        /// The first index that it needs.
+        first: LogIndex,
     },
-    /// This replica's role or its idea of the leader changed.
+    /// The replica's role or its known leader changed.
     Role(Role),
 }
 
-/// Why a read is linearizable.
+/// The mechanism that makes a read linearizable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ReadBasis {
-    /// A quorum has promised not to elect anyone else before the lease ends.
+    /// A quorum has promised not to elect another leader before the lease expires.
     Lease,
     /// A quorum confirmed the leader after the read arrived.
     Quorum,
 }
 
-/// Why not.
+/// The reason why a proposal or a read was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// Another replica leads, or nobody known.
+    /// This replica is not the leader.
     NotLeader {
-        /// Who, as far as this replica knows.
+        /// The leader, if known.
         leader: Option<ReplicaId>,
     },
-    /// Too much is in flight: try again after a pause.
+    /// Too many requests are in flight. Retry after a delay.
     Busy,
-    /// The change of voters is not one this core makes now: one at a time, and one voter at a time.
+    /// The configuration change is malformed, does not add or remove exactly one voter, or overlaps
+    /// an uncommitted change.
     BadConfiguration,
-    /// The joining voter learns what there is, and votes nowhere meanwhile: ask again.
+    /// The new voter is still catching up as a learner. Retry later.
     CatchingUp,
 }
 
-/// What a replica is, right now.
+/// The current role of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Follows this leader, or waits for one.
+    /// Follows a leader or waits for one.
     Follower {
-        /// Who leads, as far as it knows.
+        /// The leader, if known.
         leader: Option<ReplicaId>,
     },
-    /// Collects promises.
+    /// Is collecting promises.
     Candidate,
-    /// Leads; ready once a slot of its own ballot is chosen.
+    /// Leads the shard. It serves reads once an entry of its own ballot is committed.
     Leader,
 }
 
-/// For people, metrics and oracles.
+/// A summary of a replica's state for operators, metrics and test oracles.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Status {
-    /// See `Role`.
+    /// The current role.
     pub role: Role,
     /// The highest ballot promised.
     pub promised: Ballot,
-    /// The highest slot known chosen.
-    pub commit: Slot,
-    /// The highest slot accepted.
-    pub last: Slot,
-    /// The first slot still in memory.
-    pub first: Slot,
-    /// The voters in force.
+    /// The commit index.
+    pub commit: LogIndex,
+    /// The highest accepted index.
+    pub last: LogIndex,
+    /// The first index still in memory.
+    pub first: LogIndex,
+    /// The latest configuration in the log, committed or not.
     pub configuration: Configuration,
-    /// A leader's view of its peers: (replica, vouched up to).
-    pub progress: Vec<(ReplicaId, Slot)>,
-    /// A leader's learner: it receives everything and votes nowhere.
+    /// On a leader, the highest index that each replica has durably acknowledged.
+    pub progress: Vec<(ReplicaId, LogIndex)>,
+    /// On a leader, the learner, if any. It receives all entries but does not vote.
     pub learner: Option<ReplicaId>,
 }
 
-/// What replicas of a shard tell each other.
+/// A message between the replicas of a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// "Would you promise me this ballot?" Changes nothing at the receiver.
+    /// Pre-vote request: asks whether the receiver would promise `ballot`. It does not change the
+    /// receiver's promise.
     PrePrepare {
-        /// The ballot the sender would use.
+        /// The ballot that the sender would use.
         ballot: Ballot,
-        /// The highest slot the sender has accepted.
-        last: Slot,
-        /// The highest slot the sender knows chosen.
-        commit: Slot,
-        /// The leader itself asked the sender to take over: a lease does not stand in the way.
+        /// The sender's highest accepted index.
+        last: LogIndex,
+        /// The sender's commit index.
+        commit: LogIndex,
+        /// True if the leader asked the sender to take over, in which case that leader's lease does
+        /// not block the vote.
         transfer: bool,
     },
-    /// Answer to `PrePrepare`.
+    /// The reply to `PrePrepare`.
     PrePromise {
-        /// As asked.
+        /// The ballot from the request.
         ballot: Ballot,
-        /// Yes or no.
+        /// True if the responder would promise the ballot.
         granted: bool,
-        /// The responder's promised ballot: a refused sender learns what to exceed.
+        /// The responder's promised ballot, which a refused sender must exceed.
         promised: Ballot,
     },
-    /// Phase 1a.
+    /// Phase 1a: requests a promise.
     Prepare {
-        /// The ballot asked for.
+        /// The candidate's ballot.
         ballot: Ballot,
-        /// Report what was accepted from here on.
-        from: Slot,
+        /// The first index for which the receiver must report accepted entries.
+        from: LogIndex,
         /// As in `PrePrepare`.
         transfer: bool,
     },
-    /// Phase 1b: vouches for the promise and for the entries.
+    /// Phase 1b: a promise. Sent only after the promise and the reported entries are durable.
     Promise {
         /// The ballot promised.
         ballot: Ballot,
-        /// All that the sender has accepted from `Prepare::from` on.
+        /// All entries that the sender has accepted, starting at `Prepare::from`.
         accepted: Vec<Entry>,
-        /// The highest slot the sender knows chosen.
-        commit: Slot,
+        /// The sender's commit index.
+        commit: LogIndex,
     },
-    /// "I have promised a higher ballot."
+    /// Rejects a request because the sender has promised a conflicting ballot.
     Reject {
-        /// That ballot.
+        /// The sender's promised ballot.
         promised: Ballot,
     },
-    /// Phase 2a, pipelined: values for the slots right behind `after`.
+    /// Phase 2a, pipelined: the values for the indexes that directly follow `after`.
     Accept {
         /// The leader's ballot.
         ballot: Ballot,
-        /// The slot before the first payload.
-        after: Slot,
-        /// Values of consecutive slots.
+        /// The index before the first payload.
+        after: LogIndex,
+        /// The payloads of consecutive entries.
         payloads: Vec<Payload>,
-        /// What the leader knows chosen.
-        commit: Slot,
+        /// The leader's commit index.
+        commit: LogIndex,
     },
-    /// Phase 2b: "all slots up to here are, on my disk, what you sent in this ballot, or chosen."
+    /// Phase 2b: a durable ack. Every entry up to `upto` is on the sender's disk, and either was
+    /// accepted in this ballot or is committed.
     Accepted {
-        /// The ballot vouched in.
+        /// The ballot being acknowledged.
         ballot: Ballot,
-        /// Vouched up to.
-        upto: Slot,
+        /// The highest acknowledged index.
+        upto: LogIndex,
     },
-    /// "I cannot place your `after`; send from behind `have`."
+    /// Asks the leader to resend from the index after `have`, because an `Accept` would have left a
+    /// gap in the sender's log.
     Gap {
         /// The leader's ballot.
         ballot: Ballot,
-        /// All up to here is known to equal the leader's log.
-        have: Slot,
+        /// The match index: the sender's log is known to equal the leader's up to here.
+        have: LogIndex,
     },
-    /// "I still lead."
+    /// Asserts leadership and requests a lease.
     Heartbeat {
         /// The leader's ballot.
         ballot: Ballot,
-        /// What the leader knows chosen.
-        commit: Slot,
-        /// Grows with every round of heartbeats; the answer carries it back.
+        /// The leader's commit index.
+        commit: LogIndex,
+        /// The heartbeat round. It increases with every round and is echoed in the reply.
         round: u64,
     },
-    /// "I heard round `round`, and elect nobody else for a lease's time."
+    /// The reply to `Heartbeat`. The sender promises not to elect another leader for the lease
+    /// duration.
     HeartbeatOk {
         /// The leader's ballot.
         ballot: Ballot,
-        /// As heard.
+        /// The round from the heartbeat.
         round: u64,
-        /// All up to here is known to equal the leader's log.
-        have: Slot,
+        /// The match index: the sender's log is known to equal the leader's up to here.
+        have: LogIndex,
     },
-    /// "I let go of my lease: stand for election now."
+    /// Tells the receiver to start an election now. The leader has released its lease.
     TakeOver {
         /// The old leader's ballot.
         ballot: Ballot,
     },
 }
 
-/// A replica of one shard. Clone, Eq and Hash, so that a model checker can drive it.
+/// One replica of a shard. Implementations should be `Clone`, `Eq` and `Hash` so that a model
+/// checker can run them.
 pub trait Consensus {
-    /// Consumes one input, appends what must now happen to `effects`.
+    /// Processes one input and appends the resulting effects to `effects`.
     fn step(&mut self, now: Micros, input: Input, effects: &mut Vec<Effect>);
 
-    /// The accepted entry at a slot, while it is in memory.
-    fn entry(&self, slot: Slot) -> Option<&Entry>;
+    /// Returns the accepted entry at `index`, if it is still in memory.
+    fn entry(&self, index: LogIndex) -> Option<&Entry>;
 
-    /// Whether this replica may answer a lease read at this very moment.
+    /// Returns true if this replica may serve a lease read at `now`.
     fn lease_holds(&self, now: Micros) -> bool;
 
-    /// When `Input::Tick` will have something to do; before that it changes nothing. Another input may make
-    /// something due earlier, but not before the clock's next heartbeat (`Timing::next_heartbeat`).
+    /// Returns the earliest time at which `Input::Tick` has an effect. Another input may make this
+    /// time earlier, but never earlier than `Timing::next_heartbeat`.
     fn due_at(&self) -> Micros;
 
-    /// What it is and where it stands.
+    /// Returns a summary of the replica's state.
     fn status(&self) -> Status;
 }

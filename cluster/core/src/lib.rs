@@ -1,8 +1,8 @@
-//! Decides: consensus, membership, placement. Plain data in, plain data out.
+//! Consensus, membership and shard placement as pure state machines.
 //!
-//! There is no clock, no disk, no socket and no randomness in here: time and completions are inputs,
-//! everything that must happen is an effect. That is why one seed replays a cluster and why a model
-//! checker can drive the very code that runs in production.
+//! This crate has no clock, disk, socket or source of randomness. Time and I/O completions are
+//! inputs, and all I/O is returned as effects for a driver to execute. A cluster can therefore be
+//! replayed from a seed, and a model checker can run the production code.
 #![no_std]
 
 extern crate alloc;
@@ -13,4 +13,5 @@ pub mod placement;
 
 pub mod ascending;
 pub mod bugs;
+mod compat;
 mod scramble;

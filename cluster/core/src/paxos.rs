@@ -1,6 +1,6 @@
-//! One replica of one shard: Multi-Paxos as a pure state machine.
+//! Multi-Paxos for one replica of one shard, as a pure state machine.
 //!
-//! `Paxos::step` is the only way in, its `effects` the only way out.
+//! `Paxos::step` takes every input and returns all resulting I/O as effects.
 //!
 //! ```text
 //!               timeout               quorum of grants             quorum of promises
@@ -9,14 +9,15 @@
 //!      └──────────────────────┴── a leader, a higher ballot ─┴──── or no quorum in time ───┘
 //! ```
 //!
-//! Phase 1 runs once per leadership, over all slots that are not known chosen. The new leader proposes
-//! every value it found again, in its own ballot, and a no-op behind them; when that one is chosen it
-//! serves. Phase 2 is pipelined: a follower takes slots in order, so that one number, `have`, says how
-//! far its log is known to equal the leader's.
+//! Phase 1 runs once per election and covers all indexes that are not known to be committed. The
+//! new leader re-proposes every recovered value in its own ballot and appends a no-op. It serves
+//! reads once that no-op is committed. Phase 2 is pipelined. A follower accepts entries in index
+//! order, so a single match index records how far its log is known to equal the leader's.
 //!
-//! **Invariants.** At most one replica leads in a round (a replica promises one ballot a round). What a
-//! quorum has accepted in one ballot at a slot never changes. Nothing that vouches leaves before the
-//! disk has reported it.
+//! **Invariants.**
+//! - At most one replica leads in a round, because a replica promises one ballot per round.
+//! - A value that a quorum has accepted at an index in one ballot never changes.
+//! - No promise or acknowledgement is sent before it is durable.
 
 mod acceptor;
 mod election;
@@ -41,12 +42,12 @@ use self::log::Log;
 use self::timing::{Limits, Timing};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{
-    Ballot, Configuration, Consensus, Effect, Entry, HardState, Input, Message, Micros, Recovered,
-    Refusal, ReplicaId, Role, Slot, SnapshotMark, Status, Token,
+    Ballot, Configuration, Consensus, Effect, Entry, HardState, Input, LogIndex, Message, Micros,
+    Recovered, Refusal, ReplicaId, Role, SnapshotMark, Status, Token,
 };
 use crate::scramble::scramble;
 
-/// A Multi-Paxos replica. See the module's page.
+/// A Multi-Paxos replica. The module documentation describes the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Paxos {
     id: ReplicaId,
@@ -56,19 +57,20 @@ pub struct Paxos {
     state: State,
     log: Log,
     flushes: Flushes,
-    /// No ballot below this one is accepted any more.
+    /// The highest ballot promised. Lower ballots are rejected.
     promised: Ballot,
-    /// Everything up to here is known to equal the log of the leader of `promised`.
-    have: Slot,
-    /// Until then this replica elects nobody but the leader of `promised`.
+    /// The match index: up to here, the log is known to equal that of the leader of `promised`.
+    matched: LogIndex,
+    /// Until this time, the replica votes only for the leader of `promised`.
     lease_promised_until: Micros,
-    /// The highest ballot that another one said it has promised: an own one must be higher.
-    seen: Ballot,
-    /// When to stand for election, unless a leader is heard before.
+    /// The highest ballot that a peer has reported as promised. This replica's next ballot must
+    /// exceed it.
+    highest_seen: Ballot,
+    /// The election deadline. Each message from the leader postpones it.
     election_at: Micros,
-    /// Asked for votes in vain since a leader was last heard.
-    tried: bool,
-    role_told: Role,
+    /// True if an election attempt has timed out since the last message from a leader.
+    election_failed: bool,
+    reported_role: Role,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -80,9 +82,13 @@ enum State {
 }
 
 impl Paxos {
-    /// A replica as it starts. `recovered` is what its disk held, `None` for one that never lived before;
-    /// `configuration` is who votes if nothing was recovered. A replica that is not in it waits to be added.
-    /// Panics if `timing.problem()` is some.
+    /// Creates a replica.
+    ///
+    /// `recovered` is the state read from disk, or `None` on the replica's first start.
+    /// `configuration` is used only if nothing was recovered. A replica that is not a voter waits
+    /// to be added.
+    ///
+    /// Panics if `timing.problem()` reports a problem.
     pub fn new(
         id: ReplicaId,
         configuration: Configuration,
@@ -92,9 +98,9 @@ impl Paxos {
         now: Micros,
     ) -> Paxos {
         assert!(timing.problem().is_none(), "{}", timing.problem().unwrap_or_default());
-        assert!(!configuration.voters.is_empty(), "without a voter nothing is ever chosen");
+        assert!(!configuration.voters.is_empty(), "a configuration needs at least one voter");
         let restarted = recovered.is_some();
-        let recovered = recovered.unwrap_or_else(|| Recovered::nothing(configuration));
+        let recovered = recovered.unwrap_or_else(|| Recovered::empty(configuration));
         let mut promised = recovered.hard_state.promised;
         if planted(Bug::BallotReusedAfterRestart) && promised.replica == id {
             promised = Ballot::default();
@@ -106,60 +112,61 @@ impl Paxos {
             limits: Limits::default(),
             seed,
             state: State::Follower { leader: None },
-            have: log.commit(),
+            matched: log.commit(),
             log,
             flushes: Flushes::default(),
             promised,
             lease_promised_until: now,
-            seen: Ballot::default(),
+            highest_seen: Ballot::default(),
             election_at: now,
-            tried: false,
-            role_told: Role::Follower { leader: None },
+            election_failed: false,
+            reported_role: Role::Follower { leader: None },
         };
         if restarted && !planted(Bug::BootGraceSkipped) {
-            // It may have granted a lease just before it went down.
+            // The replica may have granted a lease just before it stopped.
             replica.lease_promised_until = now.plus(timing.lease);
         }
-        let alone = replica.log.configuration().voters == [id];
-        if !alone {
-            replica.wait_for_leader(now);
+        let is_sole_voter = replica.log.configuration().voters == [id];
+        if !is_sole_voter {
+            replica.reset_election_timer(now);
         }
         replica
     }
 
-    /// The same replica with other bounds on memory and messages.
+    /// Replaces the default limits on memory and message size.
     pub fn with_limits(mut self, limits: Limits) -> Paxos {
-        assert!(0 < limits.accept_count_max, "an accept carries at least one payload");
+        assert!(0 < limits.accept_count_max, "accept_count_max must be at least 1");
         self.limits = limits;
         self
     }
 
-    /// `Status::promised`, without the cost of the rest.
+    /// Returns `Status::promised` without building a whole `Status`.
     pub fn promised(&self) -> Ballot {
         self.promised
     }
 
-    /// `Status::configuration`, without a copy of anything.
+    /// Returns `Status::configuration` without cloning it.
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()
     }
 
-    /// Who voted as of a slot: what a snapshot up to there must carry. `None` below `Status::first`.
-    pub fn configuration_at(&self, slot: Slot) -> Option<&Configuration> {
-        self.log.configuration_at(slot)
+    /// Returns the configuration as of `index`, which a snapshot at that index must carry. Returns
+    /// `None` if the in-memory log no longer reaches back to `index`.
+    pub fn configuration_at(&self, index: LogIndex) -> Option<&Configuration> {
+        self.log.configuration_at(index)
     }
 
     fn tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         match &self.state {
             State::Leader(_) => self.tick_leader(now, effects),
             State::Follower { .. } if now < self.election_at => {}
-            State::Follower { .. } => self.ask_for_votes(now, effects),
+            State::Follower { .. } => self.campaign(now, effects),
             State::PreVote(_) | State::Candidate(_) if now < self.election_at => {
-                self.ask_again(now, effects);
+                self.resend_requests(now, effects);
             }
             State::PreVote(_) | State::Candidate(_) => {
-                self.tried = true;
-                self.ask_for_votes(now, effects);
+                self.election_failed = true;
+                self.campaign(now, effects);
             }
         }
     }
@@ -172,7 +179,7 @@ impl Paxos {
         effects: &mut Vec<Effect>,
     ) {
         if from == self.id {
-            return; // Somebody else uses this id, or an address leads back here.
+            return; // Another node uses this id, or a peer address points to this node.
         }
         match message {
             Message::PrePrepare { ballot, last, commit, transfer } => {
@@ -190,7 +197,7 @@ impl Paxos {
             Message::Reject { .. }
                 if self.role() == Role::Candidate && planted(Bug::RefusalCounted) =>
             {
-                self.on_promise(now, from, self.promised, Vec::new(), Slot(0), effects);
+                self.on_promise(now, from, self.promised, Vec::new(), LogIndex(0), effects);
             }
             Message::Reject { promised } => self.on_reject(now, promised, effects),
             Message::Accept { ballot, after, payloads, commit } => {
@@ -199,12 +206,14 @@ impl Paxos {
             Message::Accepted { ballot, upto } => {
                 self.on_accepted(now, from, ballot, upto, effects);
             }
-            Message::Gap { ballot, have } => self.on_gap(now, from, ballot, have, effects),
+            Message::Gap { ballot, have: matched } => {
+                self.on_gap(now, from, ballot, matched, effects)
+            }
             Message::Heartbeat { ballot, commit, round } => {
                 self.on_heartbeat(now, from, ballot, commit, round, effects);
             }
-            Message::HeartbeatOk { ballot, round, have } => {
-                self.on_heartbeat_ok(now, from, ballot, round, have, effects);
+            Message::HeartbeatOk { ballot, round, have: matched } => {
+                self.on_heartbeat_ok(now, from, ballot, round, matched, effects);
             }
             Message::TakeOver { ballot } => self.on_take_over(now, from, ballot, effects),
         }
@@ -227,17 +236,17 @@ impl Paxos {
 
     fn on_snapshot_installed(&mut self, mark: SnapshotMark, effects: &mut Vec<Effect>) {
         if mark.slot <= self.log.commit() {
-            return; // The log overtook it.
+            return; // The log is already past the snapshot.
         }
-        self.have = self.have.max(mark.slot);
+        self.matched = self.matched.max(mark.slot);
         self.log.install(mark);
         if let State::Follower { leader: Some(leader) } = self.state {
-            let message = Message::Gap { ballot: self.promised, have: self.have };
+            let message = Message::Gap { ballot: self.promised, have: self.matched };
             effects.push(Effect::Send { to: leader, message, after: None });
         }
     }
 
-    /// Everything that must be on disk goes through here.
+    /// Emits a `Persist` effect and returns its token. All disk writes go through this function.
     fn persist(
         &mut self,
         now: Micros,
@@ -245,7 +254,7 @@ impl Paxos {
         entries: Vec<Entry>,
         effects: &mut Vec<Effect>,
     ) -> Token {
-        assert!(promise || !entries.is_empty(), "there is nothing to write");
+        assert!(promise || !entries.is_empty(), "empty write batch");
         let token = self.flushes.issue(now);
         let hard_state = promise.then_some(HardState { promised: self.promised });
         effects.push(Effect::Persist { token, hard_state, entries, commit: self.log.commit() });
@@ -258,31 +267,36 @@ impl Paxos {
         }
     }
 
-    /// Every voter of every configuration in force, but this replica.
+    /// Returns the voters of all active configurations, except this replica.
     fn others(&self) -> BTreeSet<ReplicaId> {
         self.log.voters().filter(|&voter| voter != self.id).collect()
     }
 
-    fn commit_to(&mut self, slot: Slot, effects: &mut Vec<Effect>) -> bool {
-        let news = self.log.commit_to(slot);
-        if news {
-            effects.push(Effect::Commit(slot));
+    fn commit_to(&mut self, index: LogIndex, effects: &mut Vec<Effect>) -> bool {
+        let advanced = self.log.commit_to(index);
+        if advanced {
+            effects.push(Effect::Commit(index));
         }
-        news
+        advanced
     }
 
-    fn follow(&mut self, now: Micros, leader: Option<ReplicaId>, effects: &mut Vec<Effect>) {
+    fn become_follower(
+        &mut self,
+        now: Micros,
+        leader: Option<ReplicaId>,
+        effects: &mut Vec<Effect>,
+    ) {
         if let State::Leader(leadership) = &mut self.state {
             let refusal = Refusal::NotLeader { leader };
             leadership.reads.refuse_all(refusal, effects);
         }
         self.state = State::Follower { leader };
-        self.wait_for_leader(now);
+        self.reset_election_timer(now);
     }
 
-    /// Draws a new time-out. The jitter depends on nothing but the seed and the time, so that two
-    /// replicas that went through the same differ in nothing else.
-    fn wait_for_leader(&mut self, now: Micros) {
+    /// Sets a new randomized election deadline. The jitter is a function of the seed, the id and
+    /// the time, with no generator state, so replicas that saw the same inputs compare equal.
+    fn reset_election_timer(&mut self, now: Micros) {
         let span = self.timing.election_max.0 - self.timing.election_min.0;
         let jitter = scramble(self.seed ^ now.0 ^ self.id.0.rotate_left(32)) % span;
         self.election_at = now.plus(self.timing.election_min).plus(Micros(jitter));
@@ -307,8 +321,7 @@ impl Paxos {
 }
 
 impl Consensus for Paxos {
-    /// All control flow between inputs and the functions that handle them is here, in `tick` and in
-    /// `receive`.
+    /// Dispatches the input to its handler. All dispatch is here, in `tick` and in `receive`.
     fn step(&mut self, now: Micros, input: Input, effects: &mut Vec<Effect>) {
         let (promised_before, commit_before) = (self.promised, self.log.commit());
         match input {
@@ -317,10 +330,10 @@ impl Consensus for Paxos {
             Input::Propose(proposals) => self.on_propose(now, proposals, effects),
             Input::Read(read) => self.on_read(now, read, effects),
             Input::Persisted(token) => self.on_persisted(now, token, effects),
-            Input::Applied(slot) => self.log.applied(slot, &self.limits),
+            Input::Applied(index) => self.log.applied(index, &self.limits),
             Input::SnapshotInstalled(mark) => self.on_snapshot_installed(mark, effects),
             Input::Recalled { to, after, payloads } => {
-                self.on_recalled(to, after, payloads, effects);
+                self.on_log_fetched(to, after, payloads, effects);
             }
             Input::SnapshotEnded { to } => self.on_snapshot_ended(to),
             Input::Unreadable => self.on_unreadable(now, effects),
@@ -329,20 +342,20 @@ impl Consensus for Paxos {
                 self.on_reconfigure(now, id, configuration, effects);
             }
             Input::Transfer(to) => self.on_transfer(now, to, effects),
-            Input::Chosen { ballot, upto } => self.on_chosen(ballot, upto, effects),
+            Input::Chosen { ballot, upto } => self.on_commit_index(ballot, upto, effects),
         }
         let role = self.role();
-        if role != self.role_told {
-            self.role_told = role;
+        if role != self.reported_role {
+            self.reported_role = role;
             effects.push(Effect::Role(role));
         }
-        assert!(promised_before <= self.promised, "a promise was taken back");
-        assert!(commit_before <= self.log.commit(), "a chosen slot was taken back");
-        assert!(self.log.commit() <= self.log.last(), "chosen, but never accepted");
+        assert!(promised_before <= self.promised, "the promised ballot decreased");
+        assert!(commit_before <= self.log.commit(), "the commit index decreased");
+        assert!(self.log.commit() <= self.log.last(), "the commit index is past the last entry");
     }
 
-    fn entry(&self, slot: Slot) -> Option<&Entry> {
-        self.log.entry(slot)
+    fn entry(&self, index: LogIndex) -> Option<&Entry> {
+        self.log.entry(index)
     }
 
     fn lease_holds(&self, now: Micros) -> bool {
@@ -352,15 +365,15 @@ impl Consensus for Paxos {
     fn due_at(&self) -> Micros {
         match &self.state {
             State::Follower { .. } => self.election_at,
-            State::PreVote(vote) => self.election_at.min(vote.ask_again_at),
-            State::Candidate(candidacy) => self.election_at.min(candidacy.ask_again_at),
+            State::PreVote(vote) => self.election_at.min(vote.resend_at),
+            State::Candidate(candidacy) => self.election_at.min(candidacy.resend_at),
             State::Leader(leadership) => leadership.heartbeat_at,
         }
     }
 
     fn status(&self) -> Status {
         let progress = match &self.state {
-            State::Leader(leadership) => leadership.vouched(self.id).collect(),
+            State::Leader(leadership) => leadership.acked(self.id).collect(),
             State::Follower { .. } | State::PreVote(_) | State::Candidate(_) => Vec::new(),
         };
         Status {

@@ -1,20 +1,22 @@
-//! Which node holds what: the map from a key to the replicas that vote on it.
+//! The placement map, which assigns keys to shards and shards to nodes.
 //!
 //! ```text
 //!   key ──CRC16, {tag}──▶ hash slot (16,384) ──even ranges──▶ shard ──▶ voters ──▶ addresses
 //! ```
 //!
-//! The map is plain data. It lives in a consensus group of its own; every change is a `MapCommand` in
-//! that group's log and raises the epoch by one, so that two maps of one cluster can always be told
-//! apart, and the older one refused. The map says who *should* vote on a shard; who does is in the
-//! shard's own log, and its leader brings the two together one voter at a time.
+//! The map is plain data, replicated by its own consensus group. Every change is a `MapCommand` in
+//! that group's log and increments the epoch, so the older of two maps can always be identified and
+//! rejected. The map holds the *desired* voters of each shard. The actual voters are in the shard's
+//! replication log, and its leader reconciles the two, one voter at a time.
+//!
+//! A node's membership goes through these steps:
 //!
 //! ```text
-//!   Expect: a name ──the node starts, and says who it is──▶ Admit: a node ──votes, as any other──▶
-//!   ──drained: no votes──▶ Remove: nobody's
+//!   Expect ──▶ pending ──node starts, Admit──▶ member ──drained of replicas, Remove──▶ removed
 //! ```
 //!
-//! **Invariant.** A `PlacementMap` that exists is sound: see `MapError` for what that means.
+//! **Invariant.** Every `PlacementMap` value is valid. `MapError` lists the conditions that are
+//! checked.
 
 mod codec;
 pub mod plan;
@@ -32,220 +34,223 @@ use core::ops::Range;
 use self::slots::SLOT_COUNT;
 use crate::consensus::{Configuration, ReplicaId};
 
-/// Nodes of one cluster.
+/// Maximum number of nodes in a cluster.
 pub const NODE_COUNT_MAX: usize = 1_024;
-/// A node's or a keyspace's name, in bytes of UTF-8.
+/// Maximum length of a node or keyspace name, in bytes of UTF-8.
 pub const NAME_SIZE_MAX: usize = 64;
-/// Voters of one shard.
+/// Maximum number of voters of a shard.
 pub const VOTER_COUNT_MAX: usize = 9;
-/// Keyspaces of one cluster: one digit's worth of `SELECT`.
+/// Maximum number of keyspaces in a cluster.
 pub const KEYSPACE_COUNT_MAX: usize = 16;
-/// How many voters a shard gets, where there are so many nodes.
+/// The target number of voters per shard, if the cluster has enough nodes.
 pub const VOTER_COUNT_WANTED: usize = 3;
 
 const _: () = assert!(VOTER_COUNT_WANTED <= VOTER_COUNT_MAX);
 const _: () = assert!(NAME_SIZE_MAX <= u8::MAX as usize);
 
-/// One node of the cluster.
+/// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct NodeInfo {
-    /// Its identity; a node that lost its disk comes back with a new one.
+    /// The node's id. A node that loses its disk rejoins with a new id.
     pub replica: ReplicaId,
-    /// What people call it. It stays when the identity changes.
+    /// The name given by the operator. It stays the same when the id changes.
     pub name: String,
-    /// Where its peers reach it.
+    /// The address for peer connections.
     pub peer_address: SocketAddr,
-    /// Where clients reach it.
+    /// The address for client connections.
     pub client_address: SocketAddr,
 }
 
-/// Who votes on one shard.
+/// The desired voters of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ShardPlacement {
-    /// Sorted, without duplicates, all of them nodes of the map.
+    /// Sorted and without duplicates. Every voter is a node of the map.
     pub voters: Configuration,
 }
 
-/// How a keyspace keeps its copies.
+/// How a keyspace is replicated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Replication {
-    /// Not at all: each node has its own.
+    /// Not replicated: each node has its own data.
     None,
-    /// Through the shard's log: linearizable.
+    /// Replicated through the shard's replication log, and linearizable.
     Consensus,
 }
 
-/// When a write of a keyspace is acknowledged.
+/// When a write to a keyspace is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Durability {
-    /// When it is in memory.
+    /// As soon as it is in memory.
     None,
-    /// When a flush, shared by all writes that wait for one, has it on disk.
+    /// After a group commit has flushed it to disk.
     Group,
 }
 
-/// A keyspace and its promises.
+/// A keyspace and its guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Keyspace {
-    /// `SELECT` takes this.
+    /// The number passed to `SELECT`.
     pub number: u8,
-    /// Configuration files and messages say this.
+    /// The name used in configuration files and messages.
     pub name: String,
-    /// See `Replication`.
+    /// How the keyspace is replicated.
     pub replication: Replication,
-    /// See `Durability`.
+    /// When its writes are acknowledged.
     pub durability: Durability,
 }
 
-/// The whole map of a cluster.
+/// The nodes, shards and keyspaces of a cluster at one epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PlacementMap {
     epoch: u64,
     nodes: Vec<NodeInfo>,
     shards: Vec<ShardPlacement>,
     keyspaces: Vec<Keyspace>,
-    /// Names of nodes that may join, sorted.
+    /// The sorted names of the pending members: nodes that are allowed to join.
     expected: Vec<String>,
 }
 
-/// A change of the map, as it stands in the log.
+/// A change to the map, as stored in the map's replication log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum MapCommand {
-    /// The node of this name comes back without its disk, as another replica: it takes the old one's
-    /// place everywhere.
+    /// Replaces a node that lost its disk. Its new id takes over all replicas of the old id.
     ReplaceNode {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Who it was.
+        /// Its previous id.
         old: ReplicaId,
-        /// Who it is now.
+        /// Its new id.
         new: ReplicaId,
-        /// Where its peers reach it now.
+        /// Its new peer address.
         peer_address: SocketAddr,
-        /// Where clients reach it now.
+        /// Its new client address.
         client_address: SocketAddr,
     },
-    /// The same node is now reached elsewhere.
+    /// Changes the addresses of a node.
     SetAddresses {
-        /// As with `SetVoters`; 0 in logs of earlier releases: whatever the map is.
+        /// As in `SetVoters`. Logs written by earlier releases have 0, which skips the check.
         at_epoch: u64,
-        /// Which node.
+        /// The node's id.
         node: ReplicaId,
-        /// Where its peers reach it now.
+        /// Its new peer address.
         peer_address: SocketAddr,
-        /// Where clients reach it now.
+        /// Its new client address.
         client_address: SocketAddr,
     },
-    /// Other voters for some shards: all of them or, if one is refused, none.
+    /// Changes the voters of several shards atomically.
     SetVoters {
-        /// The map for which this was thought out: any other refuses it. So whoever does not know
-        /// whether it was decided may ask again, and two operators do not undo each other's work.
+        /// The epoch that the change was planned for. A map at any other epoch rejects it. This
+        /// makes retries safe and keeps two operators from overwriting each other's changes.
         at_epoch: u64,
-        /// Each shard with who should vote on it, by shard.
+        /// The shards and their new voters, sorted by shard.
         shards: Vec<(u16, Configuration)>,
     },
-    /// A node of this name may join.
+    /// Adds a pending member: allows a node with this name to join.
     Expect {
-        /// As with `SetVoters`.
+        /// As in `SetVoters`.
         at_epoch: u64,
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// The node that was expected is there. It votes on no shard yet.
+    /// Turns a pending member into a member. It has no replicas yet.
     Admit {
-        /// As with `SetVoters`. (A node may have this from others before its own log comes to it.)
+        /// As in `SetVoters`. A node may receive this change from a peer before its own log reaches
+        /// it.
         at_epoch: u64,
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Who it is.
+        /// Its id.
         replica: ReplicaId,
-        /// Where its peers reach it.
+        /// Its peer address.
         peer_address: SocketAddr,
-        /// Where clients reach it.
+        /// Its client address.
         client_address: SocketAddr,
     },
-    /// A node that votes on no shard goes for good, or is not expected any more.
+    /// Permanently removes a pending member, or a node that has no replicas.
     Remove {
-        /// As with `SetVoters`.
+        /// As in `SetVoters`.
         at_epoch: u64,
-        /// Its name.
+        /// The node's name.
         name: String,
     },
 }
 
-/// Why a map, a change or a row of bytes is refused. Nothing has changed then.
+/// The reason why a map, a command or its encoding was rejected. The map is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MapError {
-    /// The map has no node like that.
+    /// No node has this id.
     UnknownNode(ReplicaId),
-    /// The node of this name is another replica by now: somebody else was faster.
+    /// No node has this name and id, for example because it was already replaced.
     NotTheNode {
         /// The node's name.
         name: String,
-        /// The replica that was to be replaced.
+        /// The id that was to be replaced.
         old: ReplicaId,
     },
-    /// The map has changed since the change was thought out.
+    /// The map has changed since the command was planned.
     StaleEpoch {
-        /// Then.
+        /// The epoch in the command.
         at: u64,
-        /// Now.
+        /// The current epoch.
         now: u64,
     },
-    /// The map has no node of this name, and expects none.
+    /// No member or pending member has this name.
     UnknownName(String),
-    /// Nobody expects a node of this name.
+    /// No pending member has this name.
     NotExpected(String),
-    /// What nobody else has cannot begin anew.
+    /// The node cannot be replaced, because it holds the only replica of some shards.
     OnlyCopy {
         /// The node's name.
         name: String,
-        /// On how many shards it votes alone.
+        /// The number of such shards.
         shards: usize,
     },
-    /// A node that votes cannot be removed.
+    /// The node cannot be removed, because it still has replicas.
     HasVotes {
         /// The node's name.
         name: String,
-        /// On so many shards.
+        /// The number of shards that it is a voter of.
         shards: usize,
     },
     /// The map has no such shard.
     UnknownShard(u16),
-    /// Something would be there twice: a node's identity or name, a keyspace's number or name.
+    /// A node id or name, a keyspace number or name, or a shard's voter would appear twice.
     Duplicate(String),
-    /// There would be too many or too few of something.
+    /// A count would be zero or above its limit.
     Count {
-        /// Of what.
+        /// The items being counted.
         what: &'static str,
-        /// How many there would be.
+        /// The resulting count.
         count: usize,
-        /// How many there may be.
+        /// The limit.
         max: usize,
     },
-    /// So few voters survive no failure that more nodes could.
+    /// A shard would have fewer voters, and so tolerate fewer failures, than the cluster's size
+    /// allows.
     TooFewVoters {
-        /// How many there would be.
+        /// The requested number of voters.
         count: usize,
-        /// How many a shard of this cluster needs.
+        /// The minimum for this cluster.
         least: usize,
     },
     /// A name is empty or longer than `NAME_SIZE_MAX` bytes.
     Name(String),
-    /// The bytes are no map: what was expected, and where it was missing.
+    /// The bytes are not a valid encoding.
     Malformed {
-        /// What should have been there.
+        /// A description of the expected field.
         expected: &'static str,
-        /// At which byte.
+        /// The byte offset of the error.
         offset: usize,
     },
 }
 
 impl PlacementMap {
-    /// The first map of a cluster: epoch 1, `shard_count` shards (1 to 16,384), each on all of the
-    /// nodes if they are three or fewer, else on three of them by rendezvous hashing of their names.
-    /// The keyspaces are `default` (0) and `cache` (1).
+    /// Creates the bootstrap map at epoch 1, with `shard_count` shards (1 to 16,384) and the
+    /// keyspaces `default` (0) and `cache` (1).
+    ///
+    /// Each shard is placed on all nodes if there are at most three, and otherwise on three nodes
+    /// selected by rendezvous hashing of their names.
     pub fn initial(mut nodes: Vec<NodeInfo>, shard_count: u16) -> Result<PlacementMap, MapError> {
         nodes.sort_unstable_by_key(|node| node.replica);
         if nodes.is_empty() {
@@ -267,78 +272,78 @@ impl PlacementMap {
                 durability: Durability::None,
             },
         ]);
-        PlacementMap { epoch: 1, nodes, shards, keyspaces, expected: Vec::new() }.checked()
+        PlacementMap { epoch: 1, nodes, shards, keyspaces, expected: Vec::new() }.validated()
     }
 
-    /// Grows by one with every change.
+    /// Returns the epoch, which increases by one with every change.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Every node, by identity.
+    /// Returns all nodes, sorted by id.
     pub fn nodes(&self) -> &[NodeInfo] {
         &self.nodes
     }
 
-    /// Every shard, in the order of their slots.
+    /// Returns all shards, in hash slot order.
     pub fn shards(&self) -> &[ShardPlacement] {
         &self.shards
     }
 
-    /// Every keyspace, by number.
+    /// Returns all keyspaces, sorted by number.
     pub fn keyspaces(&self) -> &[Keyspace] {
         &self.keyspaces
     }
 
-    /// The names of nodes that may join, and have not, in order.
+    /// Returns the sorted names of the pending members.
     pub fn expected(&self) -> &[String] {
         &self.expected
     }
 
-    /// Whether a node of this name may join.
+    /// Returns true if `name` is a pending member.
     pub fn expects(&self, name: &str) -> bool {
         self.expected.iter().any(|expected| expected == name)
     }
 
-    /// The node with this identity.
+    /// Returns the node with this id.
     pub fn node(&self, replica: ReplicaId) -> Option<&NodeInfo> {
         let index = self.nodes.binary_search_by_key(&replica, |node| node.replica).ok()?;
         Some(&self.nodes[index])
     }
 
-    /// The node with this name.
+    /// Returns the node with this name.
     pub fn node_named(&self, name: &str) -> Option<&NodeInfo> {
         self.nodes.iter().find(|node| node.name == name)
     }
 
-    /// How many shards only the node of this name votes on.
+    /// Returns the number of shards whose only voter is the named node.
     pub fn only_copies(&self, name: &str) -> usize {
         let Some(node) = self.node_named(name) else { return 0 };
-        let alone = |shard: &&ShardPlacement| shard.voters.voters == [node.replica];
-        self.shards.iter().filter(alone).count()
+        let is_sole_voter = |shard: &&ShardPlacement| shard.voters.voters == [node.replica];
+        self.shards.iter().filter(is_sole_voter).count()
     }
 
-    /// The keyspace with this number.
+    /// Returns the keyspace with this number.
     pub fn keyspace(&self, number: u8) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.number == number)
     }
 
-    /// The shard that holds a hash slot. `slot` is below `SLOT_COUNT`.
+    /// Returns the shard that owns a hash slot. Panics unless `slot < SLOT_COUNT`.
     pub fn shard_of(&self, slot: u16) -> u16 {
-        assert!(slot < SLOT_COUNT, "slot {slot} is beyond the last");
+        assert!(slot < SLOT_COUNT, "hash slot {slot} is out of range");
         let shard = usize::from(slot) * self.shards.len() / usize::from(SLOT_COUNT);
         shard as u16 // Less than `shards.len()`, which is at most `SLOT_COUNT`.
     }
 
-    /// The hash slots of a shard. `shard` is below `shards().len()`.
+    /// Returns the hash slots of a shard. Panics if the shard does not exist.
     pub fn slots_of(&self, shard: u16) -> Range<u16> {
-        assert!(usize::from(shard) < self.shards.len(), "shard {shard} is beyond the last");
+        assert!(usize::from(shard) < self.shards.len(), "shard {shard} is out of range");
         let first =
             |shard: usize| (shard * usize::from(SLOT_COUNT)).div_ceil(self.shards.len()) as u16;
         first(usize::from(shard))..first(usize::from(shard) + 1)
     }
 
-    /// Changes the map and raises its epoch, or refuses and changes nothing.
+    /// Applies a command and increments the epoch. On error the map is unchanged.
     pub fn apply(&mut self, command: &MapCommand) -> Result<(), MapError> {
         let mut next = self.clone();
         match command {
@@ -380,7 +385,7 @@ impl PlacementMap {
             }
             MapCommand::Admit { at_epoch, name, replica, peer_address, client_address } => {
                 self.check_epoch(*at_epoch)?;
-                next.forget_expected(name).ok_or(MapError::NotExpected(name.clone()))?;
+                next.remove_expected(name).ok_or(MapError::NotExpected(name.clone()))?;
                 next.nodes.push(NodeInfo {
                     replica: *replica,
                     name: name.clone(),
@@ -391,13 +396,13 @@ impl PlacementMap {
             }
             MapCommand::Remove { at_epoch, name } => {
                 self.check_epoch(*at_epoch)?;
-                if next.forget_expected(name).is_none() {
+                if next.remove_expected(name).is_none() {
                     next.remove(name)?;
                 }
             }
         }
         next.epoch = next.epoch.saturating_add(1);
-        *self = next.checked()?;
+        *self = next.validated()?;
         Ok(())
     }
 
@@ -406,7 +411,7 @@ impl PlacementMap {
         if at == now { Ok(()) } else { Err(MapError::StaleEpoch { at, now }) }
     }
 
-    fn forget_expected(&mut self, name: &str) -> Option<String> {
+    fn remove_expected(&mut self, name: &str) -> Option<String> {
         let index = self.expected.iter().position(|expected| expected == name)?;
         Some(self.expected.remove(index))
     }
@@ -414,23 +419,24 @@ impl PlacementMap {
     fn remove(&mut self, name: &str) -> Result<(), MapError> {
         let node = self.node_named(name).ok_or(MapError::UnknownName(name.to_owned()))?;
         let replica = node.replica;
-        let votes = self.shards.iter().filter(|shard| shard.voters.contains(replica)).count();
-        if votes != 0 {
-            return Err(MapError::HasVotes { name: name.to_owned(), shards: votes });
+        let replica_count =
+            self.shards.iter().filter(|shard| shard.voters.contains(replica)).count();
+        if replica_count != 0 {
+            return Err(MapError::HasVotes { name: name.to_owned(), shards: replica_count });
         }
         self.nodes.retain(|node| node.replica != replica);
         Ok(())
     }
 
-    /// What every map must be, wherever it comes from.
-    fn checked(self) -> Result<PlacementMap, MapError> {
-        within(
+    /// Checks the invariants that every map must satisfy, whether it was built or decoded.
+    fn validated(self) -> Result<PlacementMap, MapError> {
+        check_count(
             "nodes",
             self.nodes.len(),
             NODE_COUNT_MAX - self.expected.len().min(NODE_COUNT_MAX),
         )?;
-        within("shards", self.shards.len(), usize::from(SLOT_COUNT))?;
-        within("keyspaces", self.keyspaces.len(), KEYSPACE_COUNT_MAX)?;
+        check_count("shards", self.shards.len(), usize::from(SLOT_COUNT))?;
+        check_count("keyspaces", self.keyspaces.len(), KEYSPACE_COUNT_MAX)?;
         for (index, node) in self.nodes.iter().enumerate() {
             check_name(&node.name)?;
             let others = &self.nodes[..index];
@@ -440,8 +446,8 @@ impl PlacementMap {
         }
         for (index, name) in self.expected.iter().enumerate() {
             check_name(name)?;
-            let is_twice = self.expected[..index].last().is_some_and(|before| name <= before);
-            if is_twice || self.node_named(name).is_some() {
+            let is_duplicate = self.expected[..index].last().is_some_and(|before| name <= before);
+            if is_duplicate || self.node_named(name).is_some() {
                 return Err(MapError::Duplicate(name.clone()));
             }
         }
@@ -454,7 +460,7 @@ impl PlacementMap {
         }
         for shard in &self.shards {
             let voters = &shard.voters.voters;
-            within("voters of a shard", voters.len(), VOTER_COUNT_MAX)?;
+            check_count("voters of a shard", voters.len(), VOTER_COUNT_MAX)?;
             if let Some(&unknown) = voters.iter().find(|&&voter| self.node(voter).is_none()) {
                 return Err(MapError::UnknownNode(unknown));
             }
@@ -517,7 +523,7 @@ impl fmt::Display for MapError {
 
 impl core::error::Error for MapError {}
 
-fn within(what: &'static str, count: usize, max: usize) -> Result<(), MapError> {
+fn check_count(what: &'static str, count: usize, max: usize) -> Result<(), MapError> {
     let fits = 0 < count && count <= max;
     if fits { Ok(()) } else { Err(MapError::Count { what, count, max }) }
 }
@@ -527,10 +533,10 @@ fn check_name(name: &str) -> Result<(), MapError> {
     if fits { Ok(()) } else { Err(MapError::Name(name.to_owned())) }
 }
 
-/// The nodes that score highest for a shard (Thaler & Ravishankar 1998). By name, not by identity: a
-/// node that comes back without its disk has its old place.
+/// Selects a shard's voters by rendezvous hashing (Thaler & Ravishankar 1998). Scores depend on the
+/// name and not the id, so a node that loses its disk keeps its shards.
 fn rank(nodes: &[NodeInfo], shard: u16) -> Configuration {
-    assert!(!nodes.is_empty(), "without a node there is no map");
+    assert!(!nodes.is_empty(), "a map needs at least one node");
     let mut ranked: Vec<(u64, ReplicaId)> =
         nodes.iter().map(|node| (score(&node.name, shard), node.replica)).collect();
     ranked.sort_unstable_by(|left, right| right.cmp(left));
@@ -538,7 +544,7 @@ fn rank(nodes: &[NodeInfo], shard: u16) -> Configuration {
     Configuration::new(voters.collect())
 }
 
-/// FNV-1a over the name, then mixed with the shard.
+/// Returns the rendezvous score: FNV-1a of the name, mixed with the shard number.
 fn score(name: &str, shard: u16) -> u64 {
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -1,4 +1,4 @@
-//! One number into another that looks unrelated, the same everywhere and for ever.
+//! An integer mixing function. Its output must stay the same across platforms and releases.
 
 /// SplitMix64's output function (Steele, Lea & Flood 2014).
 pub(crate) fn scramble(value: u64) -> u64 {

@@ -1,18 +1,20 @@
-//! Every history of a small configuration, by stateright.
+//! Model checking of small clusters with stateright.
 //!
-//! The network is a set: a message once sent may arrive at any later time, any number of times, or
-//! never; so loss, repetition and reordering come for free. A disk finishes its writes one by one, when
-//! it likes; a crash loses the rest.
+//! The network is a set of messages. A sent message may be delivered at any later time, any number
+//! of times, or never, which covers loss, duplication and reordering. A disk completes its writes
+//! one at a time, at arbitrary points, and a crash loses the pending ones.
 //!
-//! Every history starts when replica 1 has just been elected. What bounds it is in `Bounds`. What is left out: pre-votes always arrive (they promise nothing);
-//! heartbeats never do, so that there are no leases and no reads (the random world has those), and
-//! neither do gaps and rejects, which only say sooner what a time-out says later; time is the number of
-//! time-outs so far, each longer than any lease.
+//! Every execution starts just after replica 1 is elected, and `Bounds` limits it. The model makes
+//! these simplifications:
+//! - Pre-vote messages are always delivered, since they promise nothing.
+//! - Heartbeats are dropped, so there are no leases or reads. The random simulation covers those.
+//! - `Gap` and `Reject` are dropped, since they only speed up what a timeout would do.
+//! - Time advances only by election timeouts, each longer than a lease.
 
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a test that cannot go on has failed, and says how far it came"
+    reason = "tests fail by panicking, and print how many states were explored"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,58 +23,58 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Configuration, Consensus, Effect, Entry, HardState, Input, Message, Micros, Payload,
-    ProposalId, Recovered, ReplicaId, Role, Slot, Token,
+    Configuration, Consensus, Effect, Entry, HardState, Input, LogIndex, Message, Micros, Payload,
+    ProposalId, Recovered, ReplicaId, Role, Token,
 };
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
 use stateright::{Checker, Model, Property};
 
-/// Goal: replica 2 deposes replica 1 of three, each proposes a value: every history.
+/// Exhaustive: replica 2 deposes replica 1 in a group of three, and each proposes a value.
 #[test]
-fn a_leader_is_deposed() {
+fn leader_is_deposed() {
     let bounds =
-        Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 0, prompt_disks: true };
+        Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 0, instant_disks: true };
     check(bounds, None);
 }
 
-/// Goal: the same, and any of the three crashes at any point, between two writes: every history.
+/// Exhaustive: like `leader_is_deposed`, and any one replica may crash between two writes.
 #[test]
-fn one_of_three_crashes() {
+fn one_of_three_replicas_crashes() {
     let bounds =
-        Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 1, prompt_disks: true };
+        Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 1, instant_disks: true };
     check(bounds, None);
 }
 
-/// Goal: two leaders of three are deposed in turn, so that a slot may hold values of three ballots.
-/// Method: breadth first, the first 150,000 steps.
+/// Two leaders are deposed in turn, so one index may hold values from three ballots. Explores the
+/// first 150,000 states breadth first.
 #[test]
 fn two_leaders_are_deposed() {
     let bounds =
-        Bounds { replicas: 3, candidates: &[2, 3], values: 1, crashes: 0, prompt_disks: true };
+        Bounds { replicas: 3, candidates: &[2, 3], values: 1, crashes: 0, instant_disks: true };
     check(bounds, Some(150_000));
 }
 
-/// Goal: two replicas, where every quorum is both, slow disks, and a crash of either at any point.
-/// Method: breadth first, the first 300,000 steps.
+/// Two replicas with slow disks, so every quorum includes both. Either may crash at any point.
+/// Explores the first 300,000 states breadth first.
 #[test]
-fn a_replica_crashes() {
+fn one_of_two_replicas_crashes_with_slow_disks() {
     let bounds =
-        Bounds { replicas: 2, candidates: &[2], values: 1, crashes: 1, prompt_disks: false };
+        Bounds { replicas: 2, candidates: &[2], values: 1, crashes: 1, instant_disks: false };
     check(bounds, Some(300_000));
 }
 
 #[derive(Clone, Copy)]
 struct Bounds {
     replicas: u64,
-    /// Who times out, in this order, once each.
+    /// The replicas whose election timer fires, once each and in this order.
     candidates: &'static [u64],
-    /// Values proposed in each ballot.
+    /// The number of values proposed in each ballot.
     values: u64,
-    /// Of all replicas together.
+    /// The total number of crashes.
     crashes: u64,
-    /// Whether disks finish at once. If not, any time later, or never.
-    prompt_disks: bool,
+    /// If true, writes complete immediately. Otherwise they complete at any later point, or never.
+    instant_disks: bool,
 }
 
 fn check(bounds: Bounds, step_count_max: Option<usize>) {
@@ -89,15 +91,15 @@ fn check(bounds: Bounds, step_count_max: Option<usize>) {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct World {
     nodes: BTreeMap<ReplicaId, Node>,
-    network: BTreeSet<Arc<Letter>>,
+    network: BTreeSet<Arc<Envelope>>,
     timeouts: u64,
     crashes: u64,
-    /// What anyone has committed.
-    chosen: BTreeMap<Slot, Payload>,
-    /// Who has led, by round.
+    /// The entries committed by any replica.
+    committed: BTreeMap<LogIndex, Payload>,
+    /// The leader of each round.
     leaders: BTreeMap<u64, ReplicaId>,
-    broken: Option<&'static str>,
-    prompt_disks: bool,
+    violation: Option<&'static str>,
+    instant_disks: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -108,7 +110,7 @@ struct Node {
     durable: Token,
     recovered: Option<Recovered>,
     proposed: u64,
-    committed: Slot,
+    committed: LogIndex,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -116,12 +118,12 @@ struct Write {
     token: Token,
     hard_state: Option<HardState>,
     entries: Vec<Entry>,
-    commit: Slot,
+    commit: LogIndex,
 }
 
-/// Messages have no order of their own; their text has.
+/// A message in the network. `Message` is not `Ord`, so envelopes are ordered by its debug text.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Letter {
+struct Envelope {
     from: ReplicaId,
     to: ReplicaId,
     message: Message,
@@ -130,21 +132,21 @@ struct Letter {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Action {
-    Deliver(Arc<Letter>),
+    Deliver(Arc<Envelope>),
     Persist(ReplicaId),
     TimeOut(ReplicaId),
     Propose(ReplicaId),
     Crash(ReplicaId),
 }
 
-impl PartialOrd for Letter {
-    fn partial_cmp(&self, other: &Letter) -> Option<std::cmp::Ordering> {
+impl PartialOrd for Envelope {
+    fn partial_cmp(&self, other: &Envelope) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Letter {
-    fn cmp(&self, other: &Letter) -> std::cmp::Ordering {
+impl Ord for Envelope {
+    fn cmp(&self, other: &Envelope) -> std::cmp::Ordering {
         (self.from, self.to, &self.text).cmp(&(other.from, other.to, &other.text))
     }
 }
@@ -160,10 +162,10 @@ impl Model for Bounds {
             network: BTreeSet::new(),
             timeouts: 1,
             crashes: 0,
-            chosen: BTreeMap::new(),
+            committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            broken: None,
-            prompt_disks: self.prompt_disks,
+            violation: None,
+            instant_disks: self.instant_disks,
         };
         world.elect(ReplicaId(1));
         Vec::from([world])
@@ -190,9 +192,9 @@ impl Model for Bounds {
     fn next_state(&self, last: &World, action: Action) -> Option<World> {
         let mut world = last.clone();
         match action {
-            Action::Deliver(letter) => {
-                let (from, message) = (letter.from, letter.message.clone());
-                world.step(letter.to, Input::Receive { from, message });
+            Action::Deliver(envelope) => {
+                let (from, message) = (envelope.from, envelope.message.clone());
+                world.step(envelope.to, Input::Receive { from, message });
             }
             Action::Persist(id) => world.persist(id),
             Action::TimeOut(id) => {
@@ -217,16 +219,21 @@ impl Model for Bounds {
 
     fn properties(&self) -> Vec<Property<Bounds>> {
         Vec::from([
-            Property::always("no promise is broken", |_, world: &World| world.broken.is_none()),
+            Property::always("no invariant is violated", |_, world: &World| {
+                world.violation.is_none()
+            }),
             Property::sometimes("two replicas lead in turn", |_, world: &World| {
                 1 < world.leaders.len()
             }),
-            Property::sometimes("the value of a deposed leader is chosen", |_, world: &World| {
-                let first = Payload::Application(Bytes::from_static(b"value 1 of 1"));
-                1 < world.leaders.len() && world.chosen.values().any(|value| *value == first)
-            }),
+            Property::sometimes(
+                "the value of a deposed leader is committed",
+                |_, world: &World| {
+                    let first = Payload::Application(Bytes::from_static(b"value 1 of 1"));
+                    1 < world.leaders.len() && world.committed.values().any(|value| *value == first)
+                },
+            ),
             Property::sometimes("the value of a deposed leader is lost", |_, world: &World| {
-                world.chosen.get(&Slot(2)) == Some(&Payload::Noop)
+                world.committed.get(&LogIndex(2)) == Some(&Payload::Noop)
             }),
         ])
     }
@@ -236,7 +243,7 @@ impl Node {
     fn new(id: ReplicaId, bounds: &Bounds, recovered: Option<Recovered>, now: Micros) -> Node {
         let configuration = Configuration::new((1..=bounds.replicas).map(ReplicaId).collect());
         let timing = Timing::default();
-        let committed = recovered.as_ref().map_or(Slot(0), |recovered| recovered.commit);
+        let committed = recovered.as_ref().map_or(LogIndex(0), |recovered| recovered.commit);
         Node {
             paxos: Paxos::new(id, configuration, timing, 0, recovered.clone(), now),
             writes: Vec::new(),
@@ -254,21 +261,21 @@ impl World {
         Micros(self.timeouts * Timing::default().election_max.0)
     }
 
-    /// An election in which nothing is slow and nothing is lost: where every history starts.
+    /// Runs an election without delays or losses. Every execution starts from the result.
     fn elect(&mut self, id: ReplicaId) {
         self.step(id, Input::Tick);
         loop {
             let busy = |(&id, node): (&ReplicaId, &Node)| (!node.writes.is_empty()).then_some(id);
             if let Some(id) = self.nodes.iter().find_map(busy) {
                 self.persist(id);
-            } else if let Some(letter) = self.network.pop_first() {
-                let (from, message) = (letter.from, letter.message.clone());
-                self.step(letter.to, Input::Receive { from, message });
+            } else if let Some(envelope) = self.network.pop_first() {
+                let (from, message) = (envelope.from, envelope.message.clone());
+                self.step(envelope.to, Input::Receive { from, message });
             } else {
                 break;
             }
         }
-        assert_eq!(self.nodes[&id].paxos.status().commit, Slot(1));
+        assert_eq!(self.nodes[&id].paxos.status().commit, LogIndex(1));
     }
 
     fn step(&mut self, id: ReplicaId, input: Input) {
@@ -279,7 +286,7 @@ impl World {
         for effect in effects {
             self.execute(id, effect);
         }
-        while self.prompt_disks && !self.nodes[&id].writes.is_empty() {
+        while self.instant_disks && !self.nodes[&id].writes.is_empty() {
             self.persist(id);
         }
     }
@@ -299,11 +306,11 @@ impl World {
                     Some(_) | None => self.send(id, to, message),
                 }
             }
-            Effect::Commit(slot) => self.commit(id, slot),
+            Effect::Commit(index) => self.commit(id, index),
             Effect::Role(Role::Leader) => {
                 let round = self.nodes[&id].paxos.status().promised.round;
                 if *self.leaders.entry(round).or_insert(id) != id {
-                    self.broken = Some("two leaders in one round");
+                    self.violation = Some("two leaders in one round");
                 }
             }
             _ => {}
@@ -321,7 +328,7 @@ impl World {
             }
             _ => {
                 let text = format!("{message:?}");
-                self.network.insert(Arc::new(Letter { from, to, message, text }));
+                self.network.insert(Arc::new(Envelope { from, to, message, text }));
             }
         }
     }
@@ -331,7 +338,7 @@ impl World {
         let voters = node.paxos.status().configuration;
         let write = node.writes.remove(0);
         node.durable = write.token;
-        let recovered = node.recovered.get_or_insert_with(|| Recovered::nothing(voters));
+        let recovered = node.recovered.get_or_insert_with(|| Recovered::empty(voters));
         recovered.hard_state = write.hard_state.unwrap_or(recovered.hard_state.clone());
         recovered.commit = recovered.commit.max(write.commit);
         recovered.entries.retain(|old| write.entries.iter().all(|new| new.slot != old.slot));
@@ -347,14 +354,14 @@ impl World {
         self.step(id, Input::Persisted(write.token));
     }
 
-    fn commit(&mut self, id: ReplicaId, upto: Slot) {
+    fn commit(&mut self, id: ReplicaId, upto: LogIndex) {
         let node = self.nodes.get_mut(&id).unwrap();
         while node.committed < upto {
             node.committed = node.committed.next();
             let entry = node.paxos.entry(node.committed).expect("readable until applied");
-            let known = self.chosen.entry(entry.slot).or_insert_with(|| entry.payload.clone());
+            let known = self.committed.entry(entry.slot).or_insert_with(|| entry.payload.clone());
             if *known != entry.payload {
-                self.broken = Some("two values were chosen at one slot");
+                self.violation = Some("two values committed at one index");
             }
         }
     }

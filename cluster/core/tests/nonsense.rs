@@ -1,10 +1,11 @@
-//! What no sound replica says: a bug elsewhere, an address that leads astray, another release. It must not
-//! cost a promise, and where it shows that one was broken, the replica ends.
+//! Messages that no correct replica sends. They could come from a bug, a misconfigured address or
+//! another release. They must not compromise safety, and a replica must panic if they prove that
+//! safety was already violated.
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Ballot, Configuration, Consensus, Effect, Entry, Input, Message, Micros, Payload, ProposalId,
-    ReplicaId, Role, Slot, Token,
+    Ballot, Configuration, Consensus, Effect, Entry, Input, LogIndex, Message, Micros, Payload,
+    ProposalId, ReplicaId, Role, Token,
 };
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
@@ -12,7 +13,7 @@ use evenkeel_core::paxos::timing::Timing;
 const ONE: ReplicaId = ReplicaId(1);
 const TWO: ReplicaId = ReplicaId(2);
 const THREE: ReplicaId = ReplicaId(3);
-/// By then everybody has waited long enough for a leader.
+/// A time by which every election timeout has expired.
 const LATER: Micros = Micros(500_000);
 
 fn step(replica: &mut Paxos, input: Input) -> Vec<Effect> {
@@ -21,7 +22,7 @@ fn step(replica: &mut Paxos, input: Input) -> Vec<Effect> {
     effects
 }
 
-fn hear(replica: &mut Paxos, from: ReplicaId, message: Message) -> Vec<Effect> {
+fn receive(replica: &mut Paxos, from: ReplicaId, message: Message) -> Vec<Effect> {
     step(replica, Input::Receive { from, message })
 }
 
@@ -38,84 +39,89 @@ fn replica(id: ReplicaId) -> Paxos {
     Paxos::new(id, voters, Timing::default(), 0, None, Micros(0))
 }
 
-/// Replica 1 sends these for the slots from 1 on.
+/// Returns an `Accept` from replica 1 for the indexes starting at 1.
 fn accept(payloads: &[Payload], commit: u64) -> Message {
     let payloads = payloads.to_vec();
-    Message::Accept { ballot: ballot(1, ONE), after: Slot(0), payloads, commit: Slot(commit) }
+    Message::Accept {
+        ballot: ballot(1, ONE),
+        after: LogIndex(0),
+        payloads,
+        commit: LogIndex(commit),
+    }
 }
 
-/// Replica 2 follows replica 1.
+/// Returns replica 2 as a follower of replica 1.
 fn follower() -> Paxos {
     let mut follower = replica(TWO);
-    hear(&mut follower, ONE, accept(&[value("a"), value("b")], 1));
+    receive(&mut follower, ONE, accept(&[value("a"), value("b")], 1));
     follower
 }
 
-/// Replica 1 has asked for promises, its own is durable.
+/// Returns replica 1 as a candidate whose own promise is durable.
 fn candidate() -> Paxos {
     let mut candidate = replica(ONE);
     step(&mut candidate, Input::Tick);
     let grant =
         Message::PrePromise { ballot: ballot(1, ONE), granted: true, promised: Ballot::default() };
-    hear(&mut candidate, TWO, grant);
+    receive(&mut candidate, TWO, grant);
     step(&mut candidate, Input::Persisted(Token(1)));
     assert_eq!(candidate.status().role, Role::Candidate);
     candidate
 }
 
 fn promise(accepted: Vec<Entry>, commit: u64) -> Message {
-    Message::Promise { ballot: ballot(1, ONE), accepted, commit: Slot(commit) }
+    Message::Promise { ballot: ballot(1, ONE), accepted, commit: LogIndex(commit) }
 }
 
 #[test]
-fn nobody_speaks_for_another() {
+fn message_with_wrong_sender_is_ignored() {
     let (before, others) = (follower(), ballot(9, THREE));
-    let heartbeat = |ballot| Message::Heartbeat { ballot, commit: Slot(2), round: 1 };
+    let heartbeat = |ballot| Message::Heartbeat { ballot, commit: LogIndex(2), round: 1 };
     for (from, message) in [
         (TWO, heartbeat(ballot(9, TWO))),
         (ONE, heartbeat(others)),
-        (ONE, Message::Prepare { ballot: others, from: Slot(1), transfer: false }),
+        (ONE, Message::Prepare { ballot: others, from: LogIndex(1), transfer: false }),
         (THREE, Message::TakeOver { ballot: ballot(1, ONE) }),
     ] {
         let mut after = before.clone();
-        assert_eq!(hear(&mut after, from, message.clone()), [], "{message:?}");
+        assert_eq!(receive(&mut after, from, message.clone()), [], "{message:?}");
         assert_eq!(after, before, "{message:?}");
     }
 }
 
 #[test]
-fn whoever_knows_of_a_chosen_value_and_does_not_tell_it_elects_nobody() {
+fn promise_that_omits_committed_entry_aborts_election() {
     let mut candidate = candidate();
-    let told = Entry { slot: Slot(2), ballot: ballot(0, TWO), payload: value("b") };
-    hear(&mut candidate, TWO, promise(vec![told], 2));
+    let reported = Entry { slot: LogIndex(2), ballot: ballot(0, TWO), payload: value("b") };
+    receive(&mut candidate, TWO, promise(vec![reported], 2));
     assert_eq!(candidate.status().role, Role::Follower { leader: None });
 }
 
 #[test]
-fn answers_to_what_was_never_sent_confirm_nothing() {
+fn replies_to_unsent_messages_confirm_nothing() {
     let mut leader = candidate();
-    hear(&mut leader, TWO, promise(Vec::new(), 0));
+    receive(&mut leader, TWO, promise(Vec::new(), 0));
     assert_eq!(leader.status().role, Role::Leader);
     let before = leader.clone();
-    let answer = Message::HeartbeatOk { ballot: ballot(1, ONE), round: 99, have: Slot(0) };
-    assert_eq!(hear(&mut leader, TWO, answer), []);
+    let answer = Message::HeartbeatOk { ballot: ballot(1, ONE), round: 99, have: LogIndex(0) };
+    assert_eq!(receive(&mut leader, TWO, answer), []);
     assert_eq!(leader, before);
-    hear(&mut leader, TWO, Message::Accepted { ballot: ballot(1, ONE), upto: Slot(99) });
+    receive(&mut leader, TWO, Message::Accepted { ballot: ballot(1, ONE), upto: LogIndex(99) });
     let effects = step(&mut leader, Input::Propose(vec![(ProposalId(1), Bytes::new())]));
-    let is_told = |effect: &Effect| {
+    let is_accept_to_two = |effect: &Effect| {
         matches!(effect, Effect::Send { to: TWO, message: Message::Accept { .. }, .. })
     };
-    assert!(effects.iter().any(is_told), "{effects:?}");
+    assert!(effects.iter().any(is_accept_to_two), "{effects:?}");
 }
 
 #[test]
-#[should_panic(expected = "two values were chosen at slot 1")]
-fn a_second_value_for_a_chosen_slot_ends_the_replica() {
-    hear(&mut follower(), ONE, accept(&[value("other")], 1));
+#[should_panic(expected = "two values committed at index 1")]
+fn second_value_for_committed_index_panics() {
+    receive(&mut follower(), ONE, accept(&[value("other")], 1));
 }
 
 #[test]
-#[should_panic(expected = "one ballot, two values at slot 2")]
-fn a_second_value_of_one_ballot_ends_the_replica() {
-    hear(&mut follower(), ONE, accept(&[value("a"), value("other")], 1));
+#[should_panic(expected = "two values in one ballot at index 2")]
+fn second_value_in_one_ballot_panics() {
+    receive(&mut follower(), ONE, accept(&[value("a"), value("other")], 1));
 }

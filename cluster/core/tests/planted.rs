@@ -1,10 +1,11 @@
-//! Every planted bug is noticed: by the random world, or by a story that then reads otherwise.
+//! Checks that every planted bug is detected by the random simulation or by a data-driven test.
 //!
-//! `cargo test -p evenkeel-core --features planted-bugs --test planted -- --nocapture` tells by what.
+//! To see which tests detect each bug, run `cargo test -p evenkeel-core --features planted-bugs
+//! --test planted -- --nocapture`.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-mod conversation;
+mod harness;
 mod simulation;
 
 use std::any::Any;
@@ -12,54 +13,54 @@ use std::panic::catch_unwind;
 
 use evenkeel_core::bugs::{Bug, plant};
 
-/// Random worlds to try before a bug counts as unnoticed; fewer, if a story has noticed it already.
+/// The number of seeds to try before a bug counts as undetected. The smaller number applies if a
+/// data-driven test has already detected the bug.
 const SEEDS: u64 = 3_000;
-const SEEDS_MORE: u64 = 150;
+const SEEDS_IF_DETECTED: u64 = 150;
 
-/// Goal: no oracle is blind, no story is decoration.
-/// Method: plant one bug after the other in this process; the stories go first, they are quicker. One
-/// test, because what is planted is planted for the whole process.
+/// Plants each bug in turn. The data-driven tests run first because they are faster. This is a
+/// single test because the planted bug is process-wide state.
 #[test]
-fn every_planted_bug_is_noticed() {
-    std::panic::set_hook(Box::new(|_| ())); // Hundreds of panics are expected here.
-    let noticed: Vec<(Bug, Option<String>)> =
-        Bug::ALL.iter().map(|&bug| (bug, notice(bug))).collect();
+fn every_planted_bug_is_detected() {
+    std::panic::set_hook(Box::new(|_| ())); // Hundreds of panics are expected.
+    let detected: Vec<(Bug, Option<String>)> =
+        Bug::ALL.iter().map(|&bug| (bug, detect(bug))).collect();
     drop(std::panic::take_hook());
-    for (bug, how) in &noticed {
-        println!("{}: {}", bug.name(), how.as_deref().unwrap_or("NOT NOTICED"));
+    for (bug, how) in &detected {
+        println!("{}: {}", bug.name(), how.as_deref().unwrap_or("NOT DETECTED"));
     }
-    assert!(notice_in_stories().is_empty(), "without a bug the stories read as written");
-    let unnoticed: Vec<&str> =
-        noticed.iter().filter(|(_, how)| how.is_none()).map(|(bug, _)| bug.name()).collect();
-    assert!(unnoticed.is_empty(), "nobody noticed {unnoticed:?}");
+    assert!(failing_test_files().is_empty(), "data-driven tests fail without a planted bug");
+    let undetected: Vec<&str> =
+        detected.iter().filter(|(_, how)| how.is_none()).map(|(bug, _)| bug.name()).collect();
+    assert!(undetected.is_empty(), "undetected bugs: {undetected:?}");
 }
 
-fn notice(bug: Bug) -> Option<String> {
+fn detect(bug: Bug) -> Option<String> {
     plant(Some(bug));
-    let stories = notice_in_stories();
-    let seeds = if stories.is_empty() { SEEDS } else { SEEDS_MORE };
-    let world = (0..seeds).find_map(|seed| {
-        let panic = catch_unwind(|| simulation::live(seed)).err()?;
-        Some(format!("world: {}", first_line(panic.as_ref())))
+    let failing = failing_test_files();
+    let seeds = if failing.is_empty() { SEEDS } else { SEEDS_IF_DETECTED };
+    let simulated = (0..seeds).find_map(|seed| {
+        let panic = catch_unwind(|| simulation::run_seed(seed)).err()?;
+        Some(format!("simulation: {}", first_line(panic.as_ref())))
     });
     plant(None);
-    let all: Vec<String> = stories.into_iter().chain(world).collect();
+    let all: Vec<String> = failing.into_iter().chain(simulated).collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// The stories that read otherwise, or end in a broken invariant.
-fn notice_in_stories() -> Vec<String> {
+/// Returns the names of the data-driven tests that produce different output or panic.
+fn failing_test_files() -> Vec<String> {
     let mut paths: Vec<_> =
         std::fs::read_dir("tests/testdata").unwrap().map(|file| file.unwrap().path()).collect();
     paths.sort();
-    let differs = |path: &std::path::PathBuf| catch_unwind(|| tell(path)).is_err();
+    let differs = |path: &std::path::PathBuf| catch_unwind(|| run_test_file(path)).is_err();
     let name = |path: std::path::PathBuf| path.file_stem().unwrap().to_string_lossy().into_owned();
     paths.into_iter().filter(differs).map(name).collect()
 }
 
-fn tell(path: &std::path::Path) {
+fn run_test_file(path: &std::path::Path) {
     datadriven::walk(path.to_str().unwrap(), |file| {
-        let mut world = conversation::World::default();
+        let mut world = harness::World::default();
         file.run(|case| world.run(&format!("{} {}", case.directive, case.input.trim())));
     });
 }

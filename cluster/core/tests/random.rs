@@ -1,22 +1,21 @@
-//! Thousands of small random clusters. See `simulation/mod.rs` for the world and its promises.
+//! Runs the random simulation in `simulation/mod.rs` over many seeds.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod simulation;
 
-use simulation::{Statistics, live};
+use simulation::{Statistics, run_seed};
 
-/// Goal: no seed breaks a promise.
-/// Method: live one history per seed; `SEED=7 cargo test -p evenkeel-core --test random` lives one.
+/// Runs 400 seeds, or as many as `SEEDS` says. `SEED=7` runs a single seed.
 #[test]
-fn no_weather_breaks_a_promise() {
-    let one: Option<u64> = std::env::var("SEED").ok().map(|seed| seed.parse().unwrap());
+fn invariants_hold_under_random_faults() {
+    let single_seed: Option<u64> = std::env::var("SEED").ok().map(|seed| seed.parse().unwrap());
     let count: u64 = std::env::var("SEEDS").map_or(400, |count| count.parse().unwrap());
-    let seeds = one.map_or(0..count, |seed| seed..seed + 1);
+    let seeds = single_seed.map_or(0..count, |seed| seed..seed + 1);
     let mut total = Statistics::default();
     for seed in seeds {
-        let lived = std::panic::catch_unwind(|| live(seed));
-        match lived {
+        let result = std::panic::catch_unwind(|| run_seed(seed));
+        match result {
             Ok(statistics) => total.add(statistics),
             Err(panic) => {
                 println!("replay: SEED={seed} cargo test -p evenkeel-core --test random");
@@ -25,11 +24,14 @@ fn no_weather_breaks_a_promise() {
         }
     }
     println!("{total:?}");
-    if one.is_none() {
-        assert!(count < total.commits, "too little happened to prove anything: {total:?}");
+    if single_seed.is_none() {
+        assert!(count < total.commits, "too few commits: {total:?}");
         assert!(0 < total.lease_reads && 0 < total.quorum_reads, "no reads: {total:?}");
-        assert!(0 < total.snapshots && 0 < total.crashes, "no snapshots, no crashes: {total:?}");
-        assert!(0 < total.recalls, "nothing was read back from a log: {total:?}");
-        assert!(0 < total.reconfigurations && 0 < total.transfers, "no changes: {total:?}");
+        assert!(0 < total.snapshots && 0 < total.crashes, "no snapshots or no crashes: {total:?}");
+        assert!(0 < total.log_fetches, "no log fetches: {total:?}");
+        assert!(
+            0 < total.reconfigurations && 0 < total.transfers,
+            "no reconfigurations or no transfers: {total:?}"
+        );
     }
 }

@@ -1,46 +1,50 @@
-//! Consensus, as conversations. Each file in `testdata` is one story, told in these commands:
+//! Data-driven consensus tests. Each file in `testdata` is a script of these commands, followed by
+//! the expected output:
 //!
 //! ```text
-//! cluster 1 2 3             start over: three fresh voters
-//! newcomer 4                a fresh replica that votes nowhere yet
-//! limit window 2            (before `cluster`) of entries in flight; `World::limit` has the others
-//! propose 1 x y             a client asks replica 1
-//! read 1
-//! reconfigure 1 1 2 3 4     an operator does
-//! transfer 1 2
-//! tell 2 chosen 1.1 5       replica 2 hears that the leader of ballot 1.1 knows chosen what is up to 5
-//! persist 2                 replica 2's disk finishes its oldest write
-//! busy 2                    it finishes something else first
-//! deliver 1->2              the oldest message on that link arrives
-//! hold, release 1->2        only `deliver` moves messages there, until it is released
-//! drop, repeat, delay 1->2  it is lost, or is there twice, or goes to the end of the queue
-//! settle                    disks and links go on until nothing is left to happen
-//! wait 300                  so many milliseconds pass for everyone
-//! tick 1                    replica 1 looks at its clock
-//! pass 300                  so many pass, everyone looks at its clock, and nothing is slow
-//! elect 1                   replica 1 stands for election, and nothing is slow
-//! timeout 1                 the longest election time-out passes, and replica 1 notices first
-//! crash 2, restart 2        what was not persisted is lost
-//! isolate 3, join 3         what is sent to it or by it is lost
-//! cut 1-2 1-3               these pairs hear each other no more
-//! applied 1                 replica 1's driver has applied what is committed
-//! snapshot 1->4             replica 1's state, as of its commit, is installed at 4
-//! recall 1->3 2 5           replica 1's log still has the slots 2 to 5, which 3 lacks
-//! unreadable 1              what a peer lacks is damaged on replica 1's disk
-//! lease 1, state
+//! cluster 1 2 3             reset to three new voters
+//! newcomer 4                start a new replica that is not a voter
+//! limit window 2            set a limit, before `cluster`; `World::limit` lists the names
+//! propose 1 x y             propose two values on replica 1
+//! read 1                    request a linearizable read on replica 1
+//! reconfigure 1 1 2 3 4     ask replica 1 to change the voters to 1 2 3 4
+//! transfer 1 2              transfer leadership from 1 to 2 (or to the best voter, if omitted)
+//! fence 3 100               make replica 3 reject all ballots below round 100
+//! tell 2 chosen 1.1 5       tell replica 2 that the leader of ballot 1.1 has commit index 5
+//! persist 2                 complete the oldest pending write of replica 2
+//! busy 2                    report progress of replica 2's disk on unrelated writes
+//! deliver 1->2              deliver the oldest message on the link
+//! hold, release 1->2        until the link is released, only `deliver` moves its messages
+//! drop, repeat, delay 1->2  drop or duplicate the oldest message, or move it to the back
+//! settle                    complete all writes and deliver all messages until idle
+//! wait 300                  advance the clock by 300 ms, without ticks
+//! tick 1                    tick replica 1
+//! pass 300                  advance by 300 ms, ticking all replicas and settling every 10 ms
+//! elect 1                   let replica 1 campaign, and settle
+//! timeout 1                 advance by the longest election timeout and tick replica 1
+//! crash 2, restart 2        stop replica 2 and lose its pending writes; start it again
+//! isolate 3, join 3         drop all messages to and from replica 3; stop dropping them
+//! cut 1-2 1-3               partition these pairs in both directions
+//! applied 1                 report that replica 1 has applied all committed entries
+//! snapshot 1->4             install a snapshot at replica 1's commit index on replica 4
+//! recall 1->3 2 5           complete a log fetch of entries 2 to 5 on replica 1 for replica 3
+//! unreadable 1              report that entries needed by a peer are corrupt on replica 1
+//! lease 1                   print whether replica 1 holds a lease
+//! state                     print the role, commit index and log of every replica
 //! ```
 //!
-//! `#3` is a replica's third write. After a change: `REWRITE=1 cargo test -p evenkeel-core --test
-//! stories`, then read the diff as a reviewer would.
+//! In the output, `#3` is a replica's third write, `2.3` is the ballot of replica 3 in round 2, and
+//! `have` is a follower's match index. To update the expected output, run the test with `REWRITE=1`
+//! and review the diff.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-mod conversation;
+mod harness;
 
-use conversation::World;
+use harness::World;
 
 #[test]
-fn stories_read_as_written() {
+fn scripts_produce_expected_output() {
     datadriven::walk("tests/testdata", |file| {
         let mut world = World::default();
         file.run(|case| world.run(&format!("{} {}", case.directive, case.input.trim())));

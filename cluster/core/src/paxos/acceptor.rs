@@ -1,45 +1,49 @@
-//! What every replica does for others: promise, accept, vouch. (The acceptor of the textbooks.)
+//! The Paxos acceptor: makes promises, accepts entries and acknowledges them once they are durable.
 
 use alloc::vec::Vec;
 
 use super::{Paxos, State};
 use crate::bugs::{Bug, planted};
-use crate::consensus::{Ballot, Effect, Entry, Message, Micros, Payload, ReplicaId, Slot, Token};
+use crate::consensus::{
+    Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ReplicaId, Token,
+};
 
-/// What a message of a leader is, by its ballot.
+/// The result of comparing a leader's ballot with the promised ballot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Heard {
-    /// Deposed, or not its sender's ballot: nothing to do.
+enum BallotCheck {
+    /// The ballot is superseded or does not belong to the sender. The message is ignored.
     Stale,
-    /// The leader this replica follows.
-    Known,
-    /// A new one: the promise was raised and must be persisted.
+    /// The ballot is the one already promised.
+    Current,
+    /// The ballot is higher. The promise was raised and must be persisted.
     New,
 }
 
 impl Paxos {
-    /// Would this replica promise? Asking changes nothing here.
+    /// Answers a pre-vote request without changing the promise.
     pub(super) fn on_pre_prepare(
         &mut self,
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        (last, commit): (Slot, Slot),
+        (last, commit): (LogIndex, LogIndex),
         transfer: bool,
         effects: &mut Vec<Effect>,
     ) {
-        // A laggard can win and learn the rest from the promises, but whoever has more goes first:
-        // who has tried in vain itself lets it.
-        let complete = self.log.commit() <= last || self.tried && !planted(Bug::PreVoteDeadlock);
+        // A lagging candidate can win and recover the missing entries from the promises, but
+        // up-to-date replicas are preferred. Grant its request only after our own attempt has
+        // failed.
+        let is_eligible =
+            self.log.commit() <= last || self.election_failed && !planted(Bug::PreVoteDeadlock);
         let granted = self.promised.round < ballot.round
             && self.may_elect(now, from, ballot, transfer)
             && self.can_report_from(commit.next())
-            && !self.is_outvoted(from, commit)
-            && complete;
+            && !self.missed_own_removal(from, commit)
+            && is_eligible;
         let message = Message::PrePromise { ballot, granted, promised: self.promised };
         effects.push(Effect::Send { to: from, message, after: None });
         if commit < self.log.base() && self.may_elect(now, self.id, ballot, false) {
-            self.take_care(now, effects);
+            self.campaign_if_removed(now, effects);
         }
     }
 
@@ -48,28 +52,30 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        first: Slot,
+        first: LogIndex,
         transfer: bool,
         effects: &mut Vec<Effect>,
     ) {
         if ballot.replica != from {
             return;
         }
-        let again = ballot == self.promised;
-        if !again && ballot.round <= self.promised.round {
+        let is_repeat = ballot == self.promised;
+        if !is_repeat && ballot.round <= self.promised.round {
             let message = Message::Reject { promised: self.promised };
             return effects.push(Effect::Send { to: from, message, after: None });
         }
-        if !self.can_report_from(first) || self.is_outvoted(from, first.previous()) {
-            return; // Chosen entries it asks for are gone from memory, or it is: it must not lead.
+        if !self.can_report_from(first) || self.missed_own_removal(from, first.previous()) {
+            // The candidate must not lead: it needs committed entries that are no longer in memory,
+            // or it has been removed.
+            return;
         }
-        if !again {
+        if !is_repeat {
             if !self.may_elect(now, from, ballot, transfer) {
                 return;
             }
             self.raise_promise(ballot);
-            self.lease_promised_until = now; // It is over, or its holder let go.
-            self.follow(now, None, effects);
+            self.lease_promised_until = now; // The lease has expired or its holder released it.
+            self.become_follower(now, None, effects);
             self.persist(now, true, Vec::new(), effects);
         }
         let accepted = self.log.entries_from(first).cloned().collect();
@@ -84,27 +90,27 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        after: Slot,
+        after: LogIndex,
         payloads: Vec<Payload>,
-        commit: Slot,
+        commit: LogIndex,
         effects: &mut Vec<Effect>,
     ) {
-        let heard = self.hear(now, from, ballot, effects);
-        if heard == Heard::Stale {
+        let check = self.check_ballot(now, from, ballot, effects);
+        if check == BallotCheck::Stale {
             return;
         }
-        let end = Slot(after.0 + payloads.len() as u64);
-        let fits = after <= self.have;
-        let written = if fits { self.accept(ballot, after, payloads) } else { Vec::new() };
-        if heard == Heard::New || !written.is_empty() {
-            self.persist(now, heard == Heard::New, written, effects);
+        let end = LogIndex(after.0 + payloads.len() as u64);
+        let is_contiguous = after <= self.matched;
+        let written = if is_contiguous { self.accept(ballot, after, payloads) } else { Vec::new() };
+        if check == BallotCheck::New || !written.is_empty() {
+            self.persist(now, check == BallotCheck::New, written, effects);
         }
-        if fits {
-            self.have = self.have.max(end);
-            self.vouch(from, ballot, effects);
+        if is_contiguous {
+            self.matched = self.matched.max(end);
+            self.send_ack(from, ballot, effects);
             self.learn_commit(commit, effects);
         } else {
-            let message = Message::Gap { ballot, have: self.have };
+            let message = Message::Gap { ballot, have: self.matched };
             effects.push(Effect::Send { to: from, message, after: None });
         }
     }
@@ -114,128 +120,142 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        commit: Slot,
+        commit: LogIndex,
         round: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let heard = self.hear(now, from, ballot, effects);
-        if heard == Heard::Stale {
+        let check = self.check_ballot(now, from, ballot, effects);
+        if check == BallotCheck::Stale {
             return;
         }
-        if heard == Heard::New {
+        if check == BallotCheck::New {
             self.persist(now, true, Vec::new(), effects);
         }
         self.promise_lease(now);
-        let message = Message::HeartbeatOk { ballot, round, have: self.have };
-        // It vouches for no entry, but a leader's ballot must not be forgotten once it was confirmed.
-        let after: Option<Token> = self.flushes.pending().filter(|_| heard == Heard::New);
+        let message = Message::HeartbeatOk { ballot, round, have: self.matched };
+        // The reply acknowledges no entry, but a new ballot must be durable before it is confirmed.
+        let after: Option<Token> = self.flushes.pending().filter(|_| check == BallotCheck::New);
         effects.push(Effect::Send { to: from, message, after });
         self.learn_commit(commit, effects);
     }
 
-    /// Of another leader it says nothing: what is here equals its log no further than is known chosen.
-    pub(super) fn on_chosen(&mut self, ballot: Ballot, upto: Slot, effects: &mut Vec<Effect>) {
+    /// Advances the commit index. Other ballots are ignored, because the uncommitted entries in
+    /// this log may differ from that leader's.
+    pub(super) fn on_commit_index(
+        &mut self,
+        ballot: Ballot,
+        upto: LogIndex,
+        effects: &mut Vec<Effect>,
+    ) {
         if ballot == self.promised && matches!(self.state, State::Follower { .. }) {
             self.learn_commit(upto, effects);
         }
     }
 
-    /// A promise to nobody.
+    /// Raises the promise to a ballot that no replica owns, which rejects all lower rounds.
     pub(super) fn on_fence(&mut self, now: Micros, round: u64, effects: &mut Vec<Effect>) {
         if self.promised.round < round {
             self.raise_promise(Ballot { round, replica: ReplicaId(0) });
-            self.follow(now, None, effects);
+            self.become_follower(now, None, effects);
             self.persist(now, true, Vec::new(), effects);
         }
     }
 
-    /// Whether everything this replica has accepted from there on is still in memory.
-    fn can_report_from(&self, first: Slot) -> bool {
+    /// Returns true if all accepted entries from `first` on are still in memory.
+    fn can_report_from(&self, first: LogIndex) -> bool {
         self.log.base() < first || planted(Bug::ChosenHoleFilled)
     }
 
-    /// Whether a candidate that knows chosen what is up to `commit` has missed its own removal. Two such
-    /// would elect each other by the voters of old, and raise the ballots of those of today.
+    /// Returns true if `candidate`, whose commit index is `commit`, has missed its own removal. Two
+    /// such replicas could elect each other under the old configuration and raise the ballots of
+    /// the current voters.
     ///
-    /// One that knows as much as this replica may be the last that does: see `take_care`.
-    fn is_outvoted(&self, candidate: ReplicaId, commit: Slot) -> bool {
+    /// A removed replica whose commit index is not behind ours is allowed, because it may be the
+    /// last one that has the entries. See `campaign_if_removed`.
+    fn missed_own_removal(&self, candidate: ReplicaId, commit: LogIndex) -> bool {
         !self.log.has_voter(candidate)
             && commit < self.log.commit()
             && !planted(Bug::OutvotedElected)
     }
 
-    /// A replica that promises a ballot starts over in what it knows of its leader's log.
+    /// Promises a higher ballot and resets the match index to the commit index.
     pub(super) fn raise_promise(&mut self, ballot: Ballot) {
-        assert!(self.promised < ballot, "a promise only grows");
+        assert!(self.promised < ballot, "the promised ballot must increase");
         self.promised = ballot;
-        self.have = self.log.commit();
+        self.matched = self.log.commit();
     }
 
-    fn hear(
+    /// Checks the ballot of a leader's message. Follows the sender unless the ballot is stale.
+    fn check_ballot(
         &mut self,
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
         effects: &mut Vec<Effect>,
-    ) -> Heard {
+    ) -> BallotCheck {
         if ballot.replica != from {
-            return Heard::Stale;
+            return BallotCheck::Stale;
         }
         if ballot < self.promised && !planted(Bug::AcceptLowerBallot) {
             let message = Message::Reject { promised: self.promised };
             effects.push(Effect::Send { to: from, message, after: None });
-            return Heard::Stale;
+            return BallotCheck::Stale;
         }
         let is_new = self.promised < ballot;
         if is_new {
             self.raise_promise(ballot);
         }
-        self.follow(now, Some(from), effects);
-        self.tried = false;
-        if is_new { Heard::New } else { Heard::Known }
+        self.become_follower(now, Some(from), effects);
+        self.election_failed = false;
+        if is_new { BallotCheck::New } else { BallotCheck::Current }
     }
 
-    /// Takes values for the slots behind `after`; returns what is new and must be written.
-    fn accept(&mut self, ballot: Ballot, after: Slot, payloads: Vec<Payload>) -> Vec<Entry> {
-        assert!(after <= self.have, "there would be a hole");
-        assert!(self.log.commit() <= self.have, "what is chosen equals any leader's log");
+    /// Accepts `payloads` at the indexes following `after`. Returns the new entries, which must be
+    /// persisted.
+    fn accept(&mut self, ballot: Ballot, after: LogIndex, payloads: Vec<Payload>) -> Vec<Entry> {
+        assert!(after <= self.matched, "accepting would leave a gap in the log");
+        assert!(self.log.commit() <= self.matched, "the match index is behind the commit index");
         let mut written = Vec::with_capacity(payloads.len());
-        let mut slot = after;
+        let mut index = after;
         for payload in payloads {
-            slot = slot.next();
-            if slot <= self.log.base() {
-                continue; // Chosen, applied, and gone from memory.
+            index = index.next();
+            if index <= self.log.base() {
+                continue; // Already committed, applied and evicted.
             }
-            let old = self.log.entry(slot);
-            if slot <= self.log.commit() {
+            let old = self.log.entry(index);
+            if index <= self.log.commit() {
                 let same = old.is_some_and(|entry| entry.payload == payload);
-                assert!(same, "two values were chosen at slot {}", slot.0);
+                assert!(same, "two values committed at index {}", index.0);
                 continue;
             }
             if let Some(old) = old.filter(|entry| entry.ballot == ballot) {
-                assert!(old.payload == payload, "one ballot, two values at slot {}", slot.0);
-                continue; // A duplicate: the network may repeat anything.
+                assert!(old.payload == payload, "two values in one ballot at index {}", index.0);
+                continue; // A duplicate message.
             }
-            let entry = Entry { slot, ballot, payload };
+            let entry = Entry { slot: index, ballot, payload };
             self.log.put(entry.clone());
             written.push(entry);
         }
         written
     }
 
-    /// Tells the leader what is safe here, once it is. A repeated `Accept` gets the same answer, with
-    /// the same reservation: being in memory is not being on disk.
-    fn vouch(&self, leader: ReplicaId, ballot: Ballot, effects: &mut Vec<Effect>) {
-        assert!(self.log.commit() <= self.have, "what is chosen equals any leader's log");
-        let message = Message::Accepted { ballot, upto: self.have };
+    /// Acknowledges the match index once all pending writes are durable. A duplicate `Accept` waits
+    /// too, because its entries may be in memory but not yet on disk.
+    fn send_ack(&self, leader: ReplicaId, ballot: Ballot, effects: &mut Vec<Effect>) {
+        assert!(self.log.commit() <= self.matched, "the match index is behind the commit index");
+        let message = Message::Accepted { ballot, upto: self.matched };
         let after = if planted(Bug::AcceptedBeforeFlush) { None } else { self.flushes.pending() };
         effects.push(Effect::Send { to: leader, message, after });
     }
 
-    /// The leader may know more chosen than this replica has; what else is here may differ from it.
-    fn learn_commit(&mut self, commit: Slot, effects: &mut Vec<Effect>) {
-        assert!(matches!(self.state, State::Follower { .. }), "a leader learns from vouches");
-        let known = if planted(Bug::CommitBeyondHave) { self.log.last() } else { self.have };
+    /// Adopts the leader's commit index, capped at the match index. Later entries may differ from
+    /// the leader's.
+    fn learn_commit(&mut self, commit: LogIndex, effects: &mut Vec<Effect>) {
+        assert!(
+            matches!(self.state, State::Follower { .. }),
+            "only a follower adopts a commit index"
+        );
+        let known = if planted(Bug::CommitBeyondHave) { self.log.last() } else { self.matched };
         self.commit_to(commit.min(known), effects);
     }
 }

@@ -1,48 +1,52 @@
-//! Which of this replica's writes its disk has reported.
+//! Tracks which of this replica's writes are durable.
 
 use alloc::collections::VecDeque;
 
 use crate::consensus::{Micros, Token};
 
-/// **Invariant.** `durable` never passes `issued`, and neither ever goes back.
+/// **Invariant.** `durable <= issued`, and neither decreases.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Flushes {
     issued: Token,
     durable: Token,
     outstanding: VecDeque<(Token, Micros)>,
-    /// When it last reported anything: also that something of others is written, which was asked for before.
-    reported: Micros,
+    /// The time of the disk's last progress report, including reports of earlier writes by other
+    /// shards.
+    last_progress_at: Micros,
 }
 
 impl Flushes {
     pub(super) fn issue(&mut self, now: Micros) -> Token {
-        assert!(self.durable <= self.issued, "the disk reported a write that was never asked for");
+        assert!(self.durable <= self.issued, "a token is durable before it was issued");
         self.issued = Token(self.issued.0 + 1);
         self.outstanding.push_back((self.issued, now));
         self.issued
     }
 
     pub(super) fn persisted(&mut self, now: Micros, token: Token) {
-        assert!(token <= self.issued, "the driver reported a write that was never asked for");
-        self.reported = now;
+        assert!(token <= self.issued, "the driver reported a token that was never issued");
+        self.last_progress_at = now;
         self.durable = self.durable.max(token);
         while self.outstanding.front().is_some_and(|&(oldest, _)| oldest <= token) {
             self.outstanding.pop_front();
         }
     }
 
-    /// What a message that vouches for anything must wait for: everything, in its order.
+    /// Returns the token that a promise or acknowledgement must wait for: the latest one, unless it
+    /// is already durable.
     pub(super) fn pending(&self) -> Option<Token> {
         (self.durable < self.issued).then_some(self.issued)
     }
 
-    /// Whether a write has been out for longer than this, and nothing else was written meanwhile either. A disk that
-    /// has much to do does not hang: those of the other replicas have the same to do. (If it alone is slow, a leader
-    /// finds out by what is chosen without it.)
-    pub(super) fn hang(&self, now: Micros, patience: Micros) -> bool {
-        let silent_since = |since: Micros| since.max(self.reported);
+    /// Returns true if a write has been pending for longer than `timeout` and the disk reported no
+    /// progress in that time.
+    ///
+    /// A busy disk does not count as hung, because the other replicas' disks have the same load. A
+    /// leader detects separately that only its own disk is slow; see `Leadership::own_disk_lags`.
+    pub(super) fn is_hung(&self, now: Micros, timeout: Micros) -> bool {
+        let stalled_since = |since: Micros| since.max(self.last_progress_at);
         self.outstanding
             .front()
-            .is_some_and(|&(_, since)| patience < now.since(silent_since(since)))
+            .is_some_and(|&(_, since)| timeout < now.since(stalled_since(since)))
     }
 }

@@ -1,4 +1,5 @@
-//! What a leader does: propose, replicate, count, keep its followers.
+//! The leader role: proposes and replicates entries, advances the commit index and sends
+//! heartbeats.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -13,54 +14,60 @@ use super::transfer::Transfer;
 use super::{Paxos, State, quorum};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{
-    Ballot, Effect, Entry, Message, Micros, Payload, ProposalId, Refusal, ReplicaId, Slot, Token,
+    Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
+    Token,
 };
 
-/// Rounds that are remembered until they are answered: more than a lease can span.
+/// Number of heartbeat rounds whose start times are kept. This is more than a lease can span.
 const ROUNDS_MAX: usize = 64;
-/// A learner that nobody has asked for lately is let go: after so many election time-outs.
-const LEARNER_PATIENCE: u64 = 4;
+/// Number of election timeouts after which a learner is dropped if its addition is not requested
+/// again.
+const LEARNER_IDLE_TIMEOUTS: u64 = 4;
 
-/// One replica's time as leader of one ballot.
+/// The state of a leader during one ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Leadership {
-    /// The no-op that opened the ballot: once it is chosen, everything before it is too.
-    pub(super) opening: Slot,
+    /// The index of the no-op appended on election. Once it is committed, all earlier entries are
+    /// too.
+    pub(super) noop_index: LogIndex,
     pub(super) peers: BTreeMap<ReplicaId, Progress>,
-    /// What is on this replica's own disk, and the batches that are on their way there.
-    own_vouched: Slot,
-    own_batches: VecDeque<(Token, Slot)>,
-    /// A slot that the others had chosen when this disk had it not, and since when that is so.
-    behind: Option<(Slot, Micros)>,
-    /// The newest round of heartbeats, and when the last ones started.
+    /// The highest index that is durable on the leader's own disk. `own_batches` holds the writes
+    /// in flight.
+    own_acked: LogIndex,
+    own_batches: VecDeque<(Token, LogIndex)>,
+    /// An index that was committed before the leader's own disk had it, and the time when that was
+    /// noticed.
+    disk_lag: Option<(LogIndex, Micros)>,
+    /// The latest heartbeat round. `rounds` holds the start times of recent rounds.
     pub(super) round: u64,
     rounds: VecDeque<(u64, Micros)>,
-    /// When it next looks at the clock, and starts a round.
+    /// The time of the next tick, which starts a heartbeat round.
     pub(super) heartbeat_at: Micros,
     pub(super) reads: Reads,
-    /// Let go for the rest of this ballot: a `TakeOver` once sent may be acted on at any time.
+    /// Once set, stays set for the rest of the ballot, because a `TakeOver` may arrive arbitrarily
+    /// late.
     pub(super) lease_released: bool,
     pub(super) transfer: Option<Transfer>,
-    /// The one peer that is no voter: it is told everything, and its answers count for nothing.
+    /// The only non-voting peer. It receives all entries, but its replies count towards no quorum.
     pub(super) learner: Option<Learner>,
 }
 
 impl Leadership {
     pub(super) fn new(
-        commit: Slot,
-        opening: Slot,
+        commit: LogIndex,
+        noop_index: LogIndex,
         peers: BTreeSet<ReplicaId>,
         now: Micros,
         heartbeat_at: Micros,
     ) -> Leadership {
-        assert!(commit < opening, "the opening slot is this ballot's own");
+        assert!(commit < noop_index, "the leader's no-op is already committed");
         let progress = Progress::new(commit.next(), now);
         Leadership {
-            opening,
+            noop_index,
             peers: peers.into_iter().map(|peer| (peer, progress.clone())).collect(),
-            own_vouched: commit,
+            own_acked: commit,
             own_batches: VecDeque::new(),
-            behind: None,
+            disk_lag: None,
             round: 0,
             rounds: VecDeque::new(),
             heartbeat_at,
@@ -71,22 +78,28 @@ impl Leadership {
         }
     }
 
-    /// What everyone has on disk, in this ballot or chosen. This replica is `id`.
-    pub(super) fn vouched(&self, id: ReplicaId) -> impl Iterator<Item = (ReplicaId, Slot)> + Clone {
-        assert!(!self.peers.contains_key(&id), "a leader is not its own peer");
-        let peers = self.peers.iter().map(|(&peer, progress)| (peer, progress.vouched));
-        peers.chain([(id, self.own_vouched)])
+    /// Returns the highest durably acknowledged index of every peer and of the leader, whose id is
+    /// `id`.
+    pub(super) fn acked(
+        &self,
+        id: ReplicaId,
+    ) -> impl Iterator<Item = (ReplicaId, LogIndex)> + Clone {
+        assert!(!self.peers.contains_key(&id), "the leader is listed as its own peer");
+        let peers = self.peers.iter().map(|(&peer, progress)| (peer, progress.acked));
+        peers.chain([(id, self.own_acked)])
     }
 
-    /// The same of one replica; nothing, if it is no peer.
-    pub(super) fn vouched_by(&self, id: ReplicaId, voter: ReplicaId) -> Slot {
+    /// Returns the highest index that `voter` has durably acknowledged, or 0 if it is not a peer.
+    /// `id` is the leader's id.
+    pub(super) fn acked_by(&self, id: ReplicaId, voter: ReplicaId) -> LogIndex {
         if voter == id {
-            return self.own_vouched;
+            return self.own_acked;
         }
-        self.peers.get(&voter).map_or(Slot(0), |progress| progress.vouched)
+        self.peers.get(&voter).map_or(LogIndex(0), |progress| progress.acked)
     }
 
-    /// The newest round a replica has answered, and when it started. This replica is `id`.
+    /// Returns the latest heartbeat round that `voter` answered, and its start time. `id` is the
+    /// leader's id.
     pub(super) fn round_answered_by(
         &self,
         id: ReplicaId,
@@ -95,25 +108,27 @@ impl Leadership {
         if voter == id {
             return (self.round, self.rounds.back().map(|&(_, started)| started));
         }
-        let stand_in = self.learner.as_ref().filter(|_| planted(Bug::LearnerCounted));
-        let voter = stand_in.map_or(voter, |learner| learner.replica);
+        let learner_as_voter = self.learner.as_ref().filter(|_| planted(Bug::LearnerCounted));
+        let voter = learner_as_voter.map_or(voter, |learner| learner.replica);
         let progress = self.peers.get(&voter);
         progress.map_or((0, None), |progress| (progress.round, progress.round_started))
     }
 
-    /// Whether this replica's disk alone is so slow: it has for longer than this not got what is chosen without it.
-    fn lags(&mut self, now: Micros, commit: Slot, patience: Micros) -> bool {
-        let behind = self.behind.filter(|&(slot, _)| self.own_vouched < slot);
-        self.behind = behind.or_else(|| (self.own_vouched < commit).then_some((commit, now)));
-        behind.is_some_and(|(_, since)| patience < now.since(since))
+    /// Returns true if the leader's own disk has lacked a committed entry for longer than
+    /// `timeout`, which means that it is slower than the followers' disks.
+    fn own_disk_lags(&mut self, now: Micros, commit: LogIndex, timeout: Micros) -> bool {
+        let disk_lag = self.disk_lag.filter(|&(index, _)| self.own_acked < index);
+        self.disk_lag = disk_lag.or_else(|| (self.own_acked < commit).then_some((commit, now)));
+        disk_lag.is_some_and(|(_, since)| timeout < now.since(since))
     }
 
-    /// This replica's own vote: it counts from when the disk has it, like everyone's.
+    /// Records that the leader's own writes up to `token` are durable. Only then do they count
+    /// towards a quorum.
     pub(super) fn own_persisted(&mut self, token: Token) {
         while self.own_batches.front().is_some_and(|&(oldest, _)| oldest <= token) {
-            let (_, upto) = self.own_batches.pop_front().expect("looked at it just now");
-            assert!(self.own_vouched < upto, "batches are written in slot order");
-            self.own_vouched = upto;
+            let (_, upto) = self.own_batches.pop_front().expect("checked above");
+            assert!(self.own_acked < upto, "batches must be written in index order");
+            self.own_acked = upto;
         }
     }
 }
@@ -125,13 +140,13 @@ impl Paxos {
         proposals: Vec<(ProposalId, Bytes)>,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(leader) = self.proposals_go_to() {
+        if let Some(leader) = self.proposal_redirect() {
             let refusal = Refusal::NotLeader { leader };
             let all = proposals.into_iter();
             return effects.extend(all.map(|(id, _)| Effect::Refused(id, refusal)));
         }
         let ballot = self.promised;
-        let mut slot = self.log.last();
+        let mut index = self.log.last();
         let (mut count, mut bytes) = self.log.window();
         let mut entries = Vec::with_capacity(proposals.len());
         for (id, value) in proposals {
@@ -143,46 +158,48 @@ impl Paxos {
                 effects.push(Effect::Refused(id, Refusal::Busy));
                 continue;
             }
-            (count, bytes, slot) = (count + 1, bytes + size, slot.next());
-            effects.push(Effect::Proposed(id, slot, ballot));
-            entries.push(Entry { slot, ballot, payload });
+            (count, bytes, index) = (count + 1, bytes + size, index.next());
+            effects.push(Effect::Proposed(id, index, ballot));
+            entries.push(Entry { slot: index, ballot, payload });
         }
         self.propose(now, entries, effects);
     }
 
-    /// Puts entries of this ballot into the log, on their way to the disk and to every follower.
+    /// Appends entries of the current ballot to the log, persists them and sends them to all peers.
     pub(super) fn propose(&mut self, now: Micros, entries: Vec<Entry>, effects: &mut Vec<Effect>) {
         if entries.is_empty() {
             return;
         }
         for entry in &entries {
-            assert!(entry.slot == self.log.last().next(), "a leader's log has no holes");
+            assert!(entry.slot == self.log.last().next(), "gap in the leader's log");
             self.log.put(entry.clone());
         }
-        self.write_own(now, entries, effects);
+        self.persist_own(now, entries, effects);
         self.replicate_all(effects);
     }
 
-    /// Writes entries that are in the log already; the own vote for them comes with `Persisted`.
-    pub(super) fn write_own(
+    /// Persists entries that are already in the in-memory log. They count as acknowledged on
+    /// `Input::Persisted`.
+    pub(super) fn persist_own(
         &mut self,
         now: Micros,
         entries: Vec<Entry>,
         effects: &mut Vec<Effect>,
     ) {
-        let last = entries.last().expect("somebody checked").slot;
+        let last = entries.last().expect("the batch is not empty").slot;
         let token = self.persist(now, false, entries, effects);
         let State::Leader(leadership) = &mut self.state else {
             unreachable!("only a leader proposes");
         };
-        assert!(leadership.own_vouched < last, "batches are written in slot order");
+        assert!(leadership.own_acked < last, "batches must be written in index order");
         leadership.own_batches.push_back((token, last));
         if planted(Bug::LeaderVoteBeforeFlush) {
             leadership.own_persisted(token);
         }
     }
 
-    /// Accepts leave before the leader's own flush: the flushes of all replicas run side by side.
+    /// Sends pending entries to all peers. It does not wait for the leader's own flush, so all
+    /// replicas flush in parallel.
     pub(super) fn replicate_all(&mut self, effects: &mut Vec<Effect>) {
         let State::Leader(leadership) = &mut self.state else { return };
         for (&peer, progress) in &mut leadership.peers {
@@ -195,7 +212,7 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        upto: Slot,
+        upto: LogIndex,
         effects: &mut Vec<Effect>,
     ) {
         let stale = ballot != self.promised && !planted(Bug::StaleAcceptedCounted);
@@ -203,11 +220,12 @@ impl Paxos {
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&from) else { return };
         if stale {
-            return; // What it vouched for then may not be what is in this log now.
+            return; // The entries acknowledged in that ballot may differ from the current ones.
         }
-        progress.heard_at = now;
-        // Beyond `last` is what another leader had chosen, or nonsense; either way not from here.
-        progress.vouch(upto.min(last));
+        progress.last_contact = now;
+        // An index past `last` was committed by another leader or is invalid. This leader did not
+        // send it.
+        progress.record_ack(upto.min(last));
         progress.stream(from, self.promised, &self.log, &self.limits, effects);
         self.advance_commit(now, effects);
         self.send_take_over_if_ready(effects);
@@ -218,7 +236,7 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        have: Slot,
+        matched: LogIndex,
         effects: &mut Vec<Effect>,
     ) {
         let State::Leader(leadership) = &mut self.state else { return };
@@ -226,8 +244,8 @@ impl Paxos {
         if ballot != self.promised {
             return;
         }
-        progress.heard_at = now;
-        progress.rewind(have, leadership.round);
+        progress.last_contact = now;
+        progress.rewind(matched, leadership.round);
         progress.stream(from, self.promised, &self.log, &self.limits, effects);
     }
 
@@ -237,7 +255,7 @@ impl Paxos {
         from: ReplicaId,
         ballot: Ballot,
         round: u64,
-        have: Slot,
+        matched: LogIndex,
         effects: &mut Vec<Effect>,
     ) {
         let State::Leader(leadership) = &mut self.state else { return };
@@ -245,34 +263,35 @@ impl Paxos {
         if ballot != self.promised || leadership.round < round {
             return;
         }
-        progress.heard_at = now;
+        progress.last_contact = now;
         if round <= progress.round {
-            return; // Late, or repeated.
+            return; // A late or duplicate reply.
         }
         progress.round = round;
         let started = leadership.rounds.iter().rfind(|&&(number, _)| number == round);
         let started = started.map(|&(_, started)| started);
         progress.round_started = if planted(Bug::LeaseFromReceipt) { Some(now) } else { started };
-        if progress.has_lost_vouch(have, leadership.round) {
-            progress.ask_for_vouch(from, self.promised, &self.log, effects);
+        if progress.detect_lost_ack(matched, leadership.round) {
+            progress.request_ack(from, self.promised, &self.log, effects);
         }
         progress.stream(from, self.promised, &self.log, &self.limits, effects);
         self.serve_reads(now, effects);
     }
 
-    /// What has left memory is sent as if it had not. It is chosen, so it is the same in every ballot.
-    pub(super) fn on_recalled(
+    /// Sends entries that the driver fetched from disk. They are committed, so they are valid in
+    /// every ballot.
+    pub(super) fn on_log_fetched(
         &mut self,
         to: ReplicaId,
-        after: Slot,
+        after: LogIndex,
         payloads: Vec<Payload>,
         effects: &mut Vec<Effect>,
     ) {
         let end = after.0 + payloads.len() as u64;
-        assert!(end <= self.log.commit().0, "only what is chosen leaves memory");
+        assert!(end <= self.log.commit().0, "fetched entries must be committed");
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&to) else { return };
-        if let Some(message) = progress.accept_recalled(self.promised, after, payloads, &self.log) {
+        if let Some(message) = progress.accept_fetched(self.promised, after, payloads, &self.log) {
             effects.push(Effect::Send { to, message, after: None });
         }
         progress.stream(to, self.promised, &self.log, &self.limits, effects);
@@ -286,22 +305,22 @@ impl Paxos {
         }
     }
 
-    /// Counts; tells what is chosen now.
+    /// Advances the commit index to the highest index that a quorum has acknowledged.
     pub(super) fn advance_commit(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         loop {
             let State::Leader(leadership) = &self.state else { return };
-            let chosen = quorum::chosen(&self.log, leadership, self.id);
-            assert!(chosen <= self.log.last(), "chosen, but never proposed");
-            if !self.commit_to(chosen, effects) {
+            let committed = quorum::committed(&self.log, leadership, self.id);
+            assert!(committed <= self.log.last(), "the commit index is past the last entry");
+            if !self.commit_to(committed, effects) {
                 return;
             }
-            // A change of voters that is chosen now changes who counts from here on.
-            self.settle_membership(now, effects);
+            // A newly committed configuration changes the quorum for later entries.
+            self.update_membership(now, effects);
             self.serve_reads(now, effects);
         }
     }
 
-    /// Whatever a leader does by the clock, it does when its heartbeats are due.
+    /// Runs all of the leader's timers. They are checked only when a heartbeat is due.
     pub(super) fn tick_leader(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         let State::Leader(leadership) = &mut self.state else { return };
         if now < leadership.heartbeat_at {
@@ -309,30 +328,34 @@ impl Paxos {
         }
         leadership.heartbeat_at = self.timing.next_heartbeat(now);
         if leadership.transfer.as_ref().is_some_and(|transfer| transfer.until <= now) {
-            leadership.transfer = None; // The target did not make it.
-            if self.is_voter() && self.may_stand(now) {
-                // The lease is gone for this ballot. Its followers elect it once more, and it has a new one.
-                return self.ask_for_votes(now, effects);
+            leadership.transfer = None; // The transfer timed out.
+            if self.is_voter() && self.can_campaign(now) {
+                // The lease is released for this ballot. Get re-elected to obtain a new one.
+                return self.campaign(now, effects);
             }
         }
         let State::Leader(leadership) = &mut self.state else { return };
-        leadership.forget_learner(now, Micros(LEARNER_PATIENCE * self.timing.election_max.0));
-        let patience = self.timing.election_max;
-        if patience < now.since(self.quorum_heard_at(now)) {
-            return self.follow(now, None, effects);
+        leadership
+            .remove_idle_learner(now, Micros(LEARNER_IDLE_TIMEOUTS * self.timing.election_max.0));
+        let timeout = self.timing.election_max;
+        if timeout < now.since(self.last_quorum_contact(now)) {
+            return self.become_follower(now, None, effects);
         }
         let commit = self.log.commit();
         let State::Leader(leadership) = &mut self.state else { return };
-        let lags = leadership.lags(now, commit, patience);
-        let is_unfit = lags || self.flushes.hang(now, patience);
-        if is_unfit && !planted(Bug::HungLeaderBeatsOn) && self.hand_over(now, effects) {
+        let own_disk_lags = leadership.own_disk_lags(now, commit, timeout);
+        let has_disk_problem = own_disk_lags || self.flushes.is_hung(now, timeout);
+        if has_disk_problem
+            && !planted(Bug::HungLeaderBeatsOn)
+            && self.step_down_for_successor(now, effects)
+        {
             return;
         }
         self.start_round(now, effects);
         self.send_take_over_if_ready(effects);
     }
 
-    /// One round of heartbeats. The leader promises itself what it asks of the others.
+    /// Starts a heartbeat round. The leader makes the same lease promise as its followers.
     pub(super) fn start_round(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         self.promise_lease(now);
         let (ballot, commit) = (self.promised, self.log.commit());
@@ -342,18 +365,18 @@ impl Paxos {
         if ROUNDS_MAX < leadership.rounds.len() {
             leadership.rounds.pop_front();
         }
-        assert!(leadership.rounds.len() <= ROUNDS_MAX, "rounds are remembered for ever");
+        assert!(leadership.rounds.len() <= ROUNDS_MAX, "too many heartbeat rounds are kept");
         let message = Message::Heartbeat { ballot, commit, round: leadership.round };
         for &to in leadership.peers.keys() {
             effects.push(Effect::Send { to, message: message.clone(), after: None });
         }
     }
 
-    /// When a quorum was last known to be there.
-    fn quorum_heard_at(&self, now: Micros) -> Micros {
+    /// Returns the latest time since which the leader has had contact with a quorum.
+    fn last_quorum_contact(&self, now: Micros) -> Micros {
         let State::Leader(leadership) = &self.state else { return now };
         quorum::reached_in_all(&self.log, |voter| {
-            let peer = leadership.peers.get(&voter).map(|progress| progress.heard_at);
+            let peer = leadership.peers.get(&voter).map(|progress| progress.last_contact);
             if voter == self.id { now } else { peer.unwrap_or_default() }
         })
     }

@@ -1,22 +1,24 @@
-//! Leases: a quorum's promise to elect nobody else for a while, so that the leader may read alone.
+//! Leader leases. A quorum promises not to elect another leader for a fixed time, during which the
+//! leader can serve reads locally.
 //!
-//! The follower counts from when it heard the question, the leader from when it asked, less what two
-//! clocks may drift apart meanwhile: so the leader's lease ends first. (Gray & Cheriton 1989; Chandra,
-//! Griesemer & Redstone 2007, §5.2.)
+//! **Invariant.** The leader's lease expires before its followers' promises do. A follower counts
+//! from when it received the heartbeat. The leader counts from when it sent the heartbeat and
+//! subtracts the maximum clock drift. (Gray & Cheriton 1989; Chandra, Griesemer & Redstone 2007,
+//! §5.2.)
 
 use super::{Paxos, State, quorum};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Micros, ReplicaId};
 
 impl Paxos {
-    /// From now on, for a lease's time, this replica elects nobody but its leader.
+    /// Promises to vote only for the current leader for one lease duration from `now`.
     pub(super) fn promise_lease(&mut self, now: Micros) {
         let until = now.plus(self.timing.lease);
         self.lease_promised_until = self.lease_promised_until.max(until);
-        assert!(now < self.lease_promised_until, "a lease lasts");
+        assert!(now < self.lease_promised_until, "the lease duration must be positive");
     }
 
-    /// Whether the lease that this replica promised leaves room for `candidate`.
+    /// Returns true if the lease that this replica granted allows it to vote for `candidate`.
     pub(super) fn may_elect(
         &self,
         now: Micros,
@@ -27,12 +29,12 @@ impl Paxos {
         if planted(Bug::VoteDuringLease) {
             return true;
         }
-        // The holder itself may be elected again.
+        // The lease holder itself may be re-elected.
         let is_holder = self.leader() == Some(candidate);
-        // One leader a round, and a candidate by transfer takes the very next: so it is the holder of
-        // *this* lease who let go of it, not one deposed before.
-        let holder_let_go = transfer && ballot.round == self.promised.round + 1;
-        self.lease_promised_until <= now || is_holder || holder_let_go
+        // A round has one leader, and a transfer candidate uses the very next round. The round
+        // therefore proves that the holder of *this* lease released it, and not an earlier leader.
+        let holder_released = transfer && ballot.round == self.promised.round + 1;
+        self.lease_promised_until <= now || is_holder || holder_released
     }
 
     pub(super) fn lease_is_valid(&self, now: Micros) -> bool {
@@ -40,12 +42,12 @@ impl Paxos {
         if planted(Bug::ReadWithoutLease) {
             return true;
         }
-        let ready = leadership.opening <= self.log.commit() || planted(Bug::ReadBeforeOwnCommit);
+        let ready = leadership.noop_index <= self.log.commit() || planted(Bug::ReadBeforeOwnCommit);
         let released = leadership.lease_released && !planted(Bug::TransferKeepsLease);
         if !ready || released {
             return false;
         }
-        let asked = quorum::reached_in_all(&self.log, |voter| {
+        let sent_at = quorum::reached_in_all(&self.log, |voter| {
             leadership.round_answered_by(self.id, voter).1
         });
         let usable = if planted(Bug::LeaseFromReceipt) {
@@ -53,6 +55,6 @@ impl Paxos {
         } else {
             self.timing.lease_usable()
         };
-        asked.is_some_and(|asked| now < asked.plus(usable))
+        sent_at.is_some_and(|sent_at| now < sent_at.plus(usable))
     }
 }

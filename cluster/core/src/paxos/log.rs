@@ -1,11 +1,12 @@
-//! What one replica has accepted, and how much of it is chosen.
+//! The in-memory part of a replica's replication log.
 //!
 //! ```text
-//!        in the store only        in memory, applied    in memory, chosen     accepted, not chosen
-//!  1 ───────────────────── base ───────────────── applied ─────────── commit ───────────────── last
+//!     evicted (store only)    applied, in memory     committed     accepted, uncommitted
+//!  1 ───────────────────── base ─────────────── applied ─────── commit ──────────────── last
 //! ```
 //!
-//! **Invariant.** A slot up to `commit` never changes its payload, and none is missing above `base`.
+//! **Invariant.** The payload of an entry up to `commit` never changes, and there are no gaps
+//! between `base` and `commit`.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,24 +14,28 @@ use alloc::vec::Vec;
 use super::timing::Limits;
 use crate::ascending::Ascending;
 use crate::bugs::{Bug, planted};
-use crate::consensus::{Configuration, Entry, Payload, Recovered, ReplicaId, Slot, SnapshotMark};
+use crate::consensus::{
+    Configuration, Entry, LogIndex, Payload, Recovered, ReplicaId, SnapshotMark,
+};
 
-/// What an entry weighs beside its payload, about.
+/// Approximate memory overhead of an entry, in addition to its payload.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Log {
     base: SnapshotMark,
-    commit: Slot,
-    applied: Slot,
-    /// From `base` to `commit`, without a hole: written once, read for laggards, forgotten in order.
-    chosen: VecDeque<Entry>,
-    /// Above `commit`: few, and a disk that lost one leaves a hole.
-    open: Ascending<Entry>,
-    /// Every configuration in `chosen` and `open`, in order: a shortcut. Mostly there is none.
-    configurations: Vec<(Slot, Configuration)>,
-    bytes_chosen: u64,
-    bytes_open: u64,
+    commit: LogIndex,
+    applied: LogIndex,
+    /// Entries after `base` up to `commit`, without gaps. They are kept for lagging followers and
+    /// evicted in order.
+    committed: VecDeque<Entry>,
+    /// Entries after `commit`. There are few, and an entry lost from disk leaves a gap.
+    uncommitted: Ascending<Entry>,
+    /// The configuration entries in `committed` and `uncommitted`, in order, for fast lookup.
+    /// Usually empty.
+    configurations: Vec<(LogIndex, Configuration)>,
+    committed_bytes: u64,
+    uncommitted_bytes: u64,
 }
 
 impl Log {
@@ -40,192 +45,197 @@ impl Log {
             commit: base.slot,
             applied: base.slot,
             base,
-            chosen: VecDeque::new(),
-            open: Ascending::default(),
+            committed: VecDeque::new(),
+            uncommitted: Ascending::default(),
             configurations: Vec::new(),
-            bytes_chosen: 0,
-            bytes_open: 0,
+            committed_bytes: 0,
+            uncommitted_bytes: 0,
         };
         for entry in recovered.entries {
             if log.base.slot < entry.slot {
                 log.put(entry);
             }
         }
-        // A disk may have lost an entry that was known chosen; what is not here is not known.
-        while log.commit < recovered.commit && log.open.get(log.commit.next().0).is_some() {
+        // The disk may have lost a committed entry. Stop the commit index at the first gap.
+        while log.commit < recovered.commit && log.uncommitted.get(log.commit.next().0).is_some() {
             log.commit_to(log.commit.next());
         }
         log
     }
 
-    /// The last slot that is gone from memory.
-    pub(super) fn base(&self) -> Slot {
+    /// Returns the last index that is no longer in memory.
+    pub(super) fn base(&self) -> LogIndex {
         self.base.slot
     }
 
-    pub(super) fn commit(&self) -> Slot {
+    pub(super) fn commit(&self) -> LogIndex {
         self.commit
     }
 
-    /// The highest slot accepted.
-    pub(super) fn last(&self) -> Slot {
-        self.open.last().map_or(self.commit, Slot)
+    /// Returns the highest accepted index.
+    pub(super) fn last(&self) -> LogIndex {
+        self.uncommitted.last().map_or(self.commit, LogIndex)
     }
 
-    pub(super) fn entry(&self, slot: Slot) -> Option<&Entry> {
-        match self.place(slot) {
-            Some(place) => self.chosen.get(place),
-            None => self.open.get(slot.0),
+    pub(super) fn entry(&self, index: LogIndex) -> Option<&Entry> {
+        match self.position(index) {
+            Some(position) => self.committed.get(position),
+            None => self.uncommitted.get(index.0),
         }
     }
 
-    /// In slot order.
-    pub(super) fn entries_from(&self, slot: Slot) -> impl Iterator<Item = &Entry> {
-        let before = slot.previous().0.saturating_sub(self.base.slot.0);
-        let before = usize::try_from(before).unwrap_or(usize::MAX).min(self.chosen.len());
-        let chosen = self.chosen.range(before..);
-        chosen.chain(self.open.since(slot.0).map(|(_, entry)| entry))
+    /// Iterates in order over the entries in memory, starting at `index`.
+    pub(super) fn entries_from(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
+        let before = index.previous().0.saturating_sub(self.base.slot.0);
+        let before = usize::try_from(before).unwrap_or(usize::MAX).min(self.committed.len());
+        let committed = self.committed.range(before..);
+        committed.chain(self.uncommitted.since(index.0).map(|(_, entry)| entry))
     }
 
-    /// What is proposed and not yet chosen: entries, bytes.
+    /// Returns the number and total size in bytes of the uncommitted entries.
     pub(super) fn window(&self) -> (u64, u64) {
-        (self.last().0.saturating_sub(self.commit.0), self.bytes_open)
+        (self.last().0.saturating_sub(self.commit.0), self.uncommitted_bytes)
     }
 
     pub(super) fn put(&mut self, entry: Entry) {
-        assert!(self.base.slot < entry.slot, "the slot is in the snapshot already");
+        assert!(self.base.slot < entry.slot, "the index is already in the snapshot");
         if entry.slot <= self.commit {
             let same = self.entry(entry.slot).is_some_and(|old| old.payload == entry.payload);
-            assert!(same, "a chosen value is being replaced at slot {}", entry.slot.0);
+            assert!(same, "committed value replaced at index {}", entry.slot.0);
         }
-        let slot = entry.slot;
+        let index = entry.slot;
         let bytes = bytes_of(&entry.payload);
-        // An older ballot's change never came to be.
-        self.configurations.retain(|(other, _)| *other != slot);
+        // Drop any configuration change that an older ballot proposed at this index.
+        self.configurations.retain(|(other, _)| *other != index);
         if let Payload::Configuration(configuration) = &entry.payload {
-            let at = self.configurations_up_to(slot);
-            self.configurations.insert(at, (slot, configuration.clone()));
+            let at = self.configurations_up_to(index);
+            self.configurations.insert(at, (index, configuration.clone()));
         }
-        if let Some(place) = self.place(slot) {
-            self.chosen[place] = entry; // The same payload in a later ballot.
+        if let Some(position) = self.position(index) {
+            self.committed[position] = entry; // The same payload, in a later ballot.
             return;
         }
-        let replaced = self.open.insert(slot.0, entry).map_or(0, |old| bytes_of(&old.payload));
-        assert!(replaced <= self.bytes_open, "bytes were counted twice, or not at all");
-        self.bytes_open = self.bytes_open + bytes - replaced;
+        let replaced =
+            self.uncommitted.insert(index.0, entry).map_or(0, |old| bytes_of(&old.payload));
+        assert!(replaced <= self.uncommitted_bytes, "the uncommitted byte count is inconsistent");
+        self.uncommitted_bytes = self.uncommitted_bytes + bytes - replaced;
     }
 
-    /// The slots up to here are chosen. Says whether that is news.
-    pub(super) fn commit_to(&mut self, slot: Slot) -> bool {
-        if slot <= self.commit {
+    /// Advances the commit index to `index`. Returns false if it was already at or past `index`.
+    pub(super) fn commit_to(&mut self, index: LogIndex) -> bool {
+        if index <= self.commit {
             return false;
         }
-        while self.commit < slot {
+        while self.commit < index {
             self.commit = self.commit.next();
-            let Some(entry) = self.open.remove(self.commit.0) else {
-                unreachable!("chosen, but not in the log: slot {}", self.commit.0);
+            let Some(entry) = self.uncommitted.remove(self.commit.0) else {
+                unreachable!("committed entry {} is missing from the log", self.commit.0);
             };
             let bytes = bytes_of(&entry.payload);
-            self.bytes_open -= bytes;
-            self.bytes_chosen += bytes;
-            self.chosen.push_back(entry);
+            self.uncommitted_bytes -= bytes;
+            self.committed_bytes += bytes;
+            self.committed.push_back(entry);
         }
         true
     }
 
-    /// The driver has applied everything up to here: forget what is older than the limits allow.
-    pub(super) fn applied(&mut self, slot: Slot, limits: &Limits) {
-        assert!(slot <= self.commit, "applied before it was chosen");
-        self.applied = self.applied.max(slot);
+    /// Records that the driver has applied all entries up to `index`, and evicts applied entries
+    /// that exceed the retention limits.
+    pub(super) fn applied(&mut self, index: LogIndex, limits: &Limits) {
+        assert!(index <= self.commit, "the applied index is past the commit index");
+        self.applied = self.applied.max(index);
         while self.base.slot < self.applied {
             let count = self.commit.0 - self.base.slot.0;
             let in_bounds = count <= limits.retained_count_max
-                && self.bytes_chosen <= limits.retained_bytes_max;
+                && self.committed_bytes <= limits.retained_bytes_max;
             if in_bounds {
                 break;
             }
-            self.forget_first();
+            self.evict_first();
         }
     }
 
-    /// A snapshot took the place of everything up to its mark.
+    /// Replaces the log up to `mark` with a snapshot.
     ///
-    /// Entries above the mark stay: this replica may have vouched for them, and a promise is a promise.
+    /// Later entries are kept, because this replica may have acknowledged them.
     pub(super) fn install(&mut self, mark: SnapshotMark) {
-        assert!(self.commit < mark.slot, "an older snapshot would undo what is applied");
-        self.chosen.clear();
+        assert!(self.commit < mark.slot, "the snapshot is not newer than the commit index");
+        self.committed.clear();
         let kept =
             if planted(Bug::SnapshotDropsNewer) { self.last().max(mark.slot) } else { mark.slot };
-        self.open.forget_below(kept.next().0);
-        self.configurations.retain(|(slot, _)| mark.slot < *slot);
-        self.bytes_chosen = 0;
-        self.bytes_open = self.open.values().map(|entry| bytes_of(&entry.payload)).sum();
+        self.uncommitted.remove_below(kept.next().0);
+        self.configurations.retain(|(index, _)| mark.slot < *index);
+        self.committed_bytes = 0;
+        self.uncommitted_bytes =
+            self.uncommitted.values().map(|entry| bytes_of(&entry.payload)).sum();
         self.commit = mark.slot;
         self.applied = mark.slot;
         self.base = mark;
-        assert!(self.base.slot <= self.last(), "the log ends before its own base");
+        assert!(self.base.slot <= self.last(), "the log ends before its base");
     }
 
-    /// The newest configuration in the log, chosen or not.
+    /// Returns the latest configuration in the log, committed or not.
     pub(super) fn configuration(&self) -> &Configuration {
         self.configurations.last().map_or(&self.base.configuration, |(_, last)| last)
     }
 
-    /// The configuration as of a slot; `None` if the log no longer reaches back to it.
-    pub(super) fn configuration_at(&self, slot: Slot) -> Option<&Configuration> {
-        if slot < self.base.slot {
+    /// Returns the configuration as of `index`, or `None` if `index` is before `base`.
+    pub(super) fn configuration_at(&self, index: LogIndex) -> Option<&Configuration> {
+        if index < self.base.slot {
             return None;
         }
-        let at = self.configurations[..self.configurations_up_to(slot)].last();
+        let at = self.configurations[..self.configurations_up_to(index)].last();
         Some(at.map_or(&self.base.configuration, |(_, configuration)| configuration))
     }
 
-    /// The chosen configuration, then every later one that is not chosen yet, with its slot.
+    /// Returns the committed configuration, paired with the commit index, and then every
+    /// uncommitted one with its index.
     ///
-    /// Whoever needs a quorum needs one in each of these.
-    pub(super) fn in_force(&self) -> impl Iterator<Item = (Slot, &Configuration)> {
-        let (chosen, open) = self.configurations.split_at(self.configurations_up_to(self.commit));
-        let chosen = chosen.last().map_or(&self.base.configuration, |(_, last)| last);
-        let open = open.iter().map(|(slot, configuration)| (*slot, configuration));
-        core::iter::once((self.commit, chosen)).chain(open)
+    /// A decision needs a quorum in each of them.
+    pub(super) fn active_configurations(&self) -> impl Iterator<Item = (LogIndex, &Configuration)> {
+        let (committed, uncommitted) =
+            self.configurations.split_at(self.configurations_up_to(self.commit));
+        let committed = committed.last().map_or(&self.base.configuration, |(_, last)| last);
+        let uncommitted = uncommitted.iter().map(|(index, configuration)| (*index, configuration));
+        core::iter::once((self.commit, committed)).chain(uncommitted)
     }
 
-    /// Every voter of every configuration in force; some more than once.
+    /// Returns the voters of all active configurations, possibly with duplicates.
     pub(super) fn voters(&self) -> impl Iterator<Item = ReplicaId> {
-        self.in_force().flat_map(|(_, configuration)| &configuration.voters).copied()
+        self.active_configurations().flat_map(|(_, configuration)| &configuration.voters).copied()
     }
 
-    /// Whether this one is among them.
+    /// Returns true if `replica` is a voter in any active configuration.
     pub(super) fn has_voter(&self, replica: ReplicaId) -> bool {
-        self.in_force().any(|(_, configuration)| configuration.contains(replica))
+        self.active_configurations().any(|(_, configuration)| configuration.contains(replica))
     }
 
-    /// Whether no change of voters is under way.
-    pub(super) fn is_settled(&self) -> bool {
-        self.configurations.last().is_none_or(|(slot, _)| *slot <= self.commit)
+    /// Returns true if no configuration change is in progress.
+    pub(super) fn is_configuration_committed(&self) -> bool {
+        self.configurations.last().is_none_or(|(index, _)| *index <= self.commit)
     }
 
-    /// How many of `configurations` are not behind this slot.
-    fn configurations_up_to(&self, slot: Slot) -> usize {
-        self.configurations.iter().take_while(|(other, _)| *other <= slot).count()
+    /// Returns the number of `configurations` at or before `index`.
+    fn configurations_up_to(&self, index: LogIndex) -> usize {
+        self.configurations.iter().take_while(|(other, _)| *other <= index).count()
     }
 
-    /// Where in `chosen` the entry of a slot is.
-    fn place(&self, slot: Slot) -> Option<usize> {
-        if slot <= self.base.slot || self.commit < slot {
+    /// Returns the position in `committed` of the entry at `index`.
+    fn position(&self, index: LogIndex) -> Option<usize> {
+        if index <= self.base.slot || self.commit < index {
             return None;
         }
-        usize::try_from(slot.0 - self.base.slot.0 - 1).ok()
+        usize::try_from(index.0 - self.base.slot.0 - 1).ok()
     }
 
-    fn forget_first(&mut self) {
-        let slot = self.base.slot.next();
-        assert!(slot <= self.applied, "the driver has yet to read this entry");
-        let entry = self.chosen.pop_front().expect("slots up to commit have no holes");
-        assert!(entry.slot == slot, "slots up to commit have no holes");
-        self.bytes_chosen -= bytes_of(&entry.payload);
-        self.base.slot = slot;
-        if self.configurations_up_to(slot) != 0 {
+    fn evict_first(&mut self) {
+        let index = self.base.slot.next();
+        assert!(index <= self.applied, "cannot evict an unapplied entry");
+        let entry = self.committed.pop_front().expect("committed entries have no gaps");
+        assert!(entry.slot == index, "committed entries have no gaps");
+        self.committed_bytes -= bytes_of(&entry.payload);
+        self.base.slot = index;
+        if self.configurations_up_to(index) != 0 {
             self.base.configuration = self.configurations.remove(0).1;
         }
     }

@@ -1,64 +1,68 @@
-//! A leader's view of one peer: what to send it next, and what it has vouched for.
+//! The leader's replication state for one peer: what to send next and what the peer has
+//! acknowledged.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::log::{Log, bytes_of};
 use super::timing::Limits;
-use crate::consensus::{Ballot, Effect, Message, Micros, Payload, ReplicaId, Slot};
+use crate::consensus::{Ballot, Effect, LogIndex, Message, Micros, Payload, ReplicaId};
 
-/// What may be sent to a peer now.
+/// The replication mode of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Flow {
-    /// Entries, one `Accept` behind the other.
+    /// Entries are sent in pipelined `Accept` messages.
     Stream,
-    /// Nothing: what it lacks is being read back from the log, or the state itself is on its way.
+    /// Replication is paused while the driver fetches entries from disk or sends a snapshot.
     CatchUp,
-    /// Nothing: its next answer says where it stands.
+    /// Replication is paused until a heartbeat reply reports the peer's match index.
     Probe,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
     pub(super) flow: Flow,
-    /// The next slot to send.
-    pub(super) next: Slot,
-    /// Everything up to here is on its disk, in this ballot or chosen.
-    pub(super) vouched: Slot,
-    /// The newest round it has answered, and when that round started.
+    /// The next index to send.
+    pub(super) next: LogIndex,
+    /// All entries up to here are on the peer's disk, and either were accepted in this ballot or
+    /// are committed.
+    pub(super) acked: LogIndex,
+    /// The latest heartbeat round that the peer answered. `round_started` is its start time.
     pub(super) round: u64,
     pub(super) round_started: Option<Micros>,
-    /// When it was last heard.
-    pub(super) heard_at: Micros,
-    /// What was in flight: the last slot and the bytes of each `Accept`.
-    sent: VecDeque<(Slot, u64)>,
+    /// The time of the peer's latest message.
+    pub(super) last_contact: Micros,
+    /// The last index and the size in bytes of each `Accept` in flight.
+    sent: VecDeque<(LogIndex, u64)>,
     sent_bytes: u64,
-    /// `have` and `vouched` as of the last answered round: no progress since then means loss.
-    have_then: Option<Slot>,
-    vouched_then: Option<Slot>,
-    /// Where, and in which round, sending last started over: the Gaps of one burst cause one resend.
-    rewound: Option<(Slot, u64)>,
+    /// The match index and acknowledged index at the previous heartbeat reply. No progress since
+    /// then means that a message was lost.
+    previous_matched: Option<LogIndex>,
+    previous_acked: Option<LogIndex>,
+    /// The match index and heartbeat round of the last rewind, so that a burst of `Gap` messages
+    /// causes only one resend.
+    rewound: Option<(LogIndex, u64)>,
 }
 
 impl Progress {
-    pub(super) fn new(next: Slot, now: Micros) -> Progress {
-        assert!(Slot(0) < next, "the first slot is 1");
+    pub(super) fn new(next: LogIndex, now: Micros) -> Progress {
+        assert!(LogIndex(0) < next, "the first log index is 1");
         Progress {
             flow: Flow::Stream,
             next,
-            vouched: Slot(0),
+            acked: LogIndex(0),
             round: 0,
             round_started: None,
-            heard_at: now,
+            last_contact: now,
             sent: VecDeque::new(),
             sent_bytes: 0,
-            have_then: None,
-            vouched_then: None,
+            previous_matched: None,
+            previous_acked: None,
             rewound: None,
         }
     }
 
-    /// Sends what the window allows.
+    /// Sends as many entries as the pipeline limit allows.
     pub(super) fn stream(
         &mut self,
         to: ReplicaId,
@@ -69,7 +73,7 @@ impl Progress {
     ) {
         while self.flow == Flow::Stream && self.next <= log.last() {
             if limits.pipeline_bytes_max <= self.sent_bytes {
-                return; // Its next vouch makes room.
+                return; // The next ack frees space in the pipeline.
             }
             if self.next <= log.base() {
                 self.flow = Flow::CatchUp;
@@ -80,16 +84,17 @@ impl Progress {
         }
     }
 
-    /// What to send of entries that were read back from the log. Nothing, if the peer has said meanwhile that
-    /// it lacks more, or less: it is asked for anew then.
-    pub(super) fn accept_recalled(
+    /// Builds an `Accept` from entries that were fetched from disk. Returns `None` if the peer's
+    /// position changed during the fetch. The caller's next `stream` then requests a new fetch if
+    /// needed.
+    pub(super) fn accept_fetched(
         &mut self,
         ballot: Ballot,
-        after: Slot,
+        after: LogIndex,
         payloads: Vec<Payload>,
         log: &Log,
     ) -> Option<Message> {
-        assert!(!payloads.is_empty(), "the driver has read nothing, and says that it has");
+        assert!(!payloads.is_empty(), "the log fetch returned no entries");
         if self.flow != Flow::CatchUp {
             return None;
         }
@@ -97,13 +102,13 @@ impl Progress {
         if after.next() != self.next {
             return None;
         }
-        self.next = Slot(self.next.0 + payloads.len() as u64);
-        self.note_sent(payloads.iter().map(bytes_of).sum());
+        self.next = LogIndex(self.next.0 + payloads.len() as u64);
+        self.record_sent(payloads.iter().map(bytes_of).sum());
         Some(Message::Accept { ballot, after, payloads, commit: log.commit() })
     }
 
-    /// An `Accept` without payloads: its answer repeats a vouch that was lost.
-    pub(super) fn ask_for_vouch(
+    /// Sends an empty `Accept`, which makes the peer repeat a lost ack.
+    pub(super) fn request_ack(
         &self,
         to: ReplicaId,
         ballot: Ballot,
@@ -115,61 +120,61 @@ impl Progress {
         effects.push(Effect::Send { to, message, after: None });
     }
 
-    pub(super) fn vouch(&mut self, upto: Slot) {
-        self.vouched = self.vouched.max(upto); // Answers may arrive out of order.
+    pub(super) fn record_ack(&mut self, upto: LogIndex) {
+        self.acked = self.acked.max(upto); // Acks may arrive out of order.
         self.next = self.next.max(upto.next());
-        while self.sent.front().is_some_and(|&(slot, _)| slot <= self.vouched) {
-            let (_, bytes) = self.sent.pop_front().expect("looked at it just now");
+        while self.sent.front().is_some_and(|&(index, _)| index <= self.acked) {
+            let (_, bytes) = self.sent.pop_front().expect("checked above");
             self.sent_bytes -= bytes;
         }
-        assert!(upto < self.next, "what it has need not be sent");
+        assert!(upto < self.next, "the next index must be past the acknowledged index");
     }
 
-    /// It has only this much: start over behind it, once per round and place.
+    /// Restarts replication after `matched`, at most once per match index and heartbeat round.
     ///
-    /// That may be less than it has vouched for: after a restart it has the entries, but no longer knows
-    /// whose they are.
-    pub(super) fn rewind(&mut self, have: Slot, round: u64) {
-        let behind = have.next() < self.next;
-        let fresh = self.rewound.is_none_or(|rewound| rewound != (have, round));
+    /// `matched` may be lower than the acknowledged index. A restarted peer still has the entries
+    /// but no longer knows that they match this leader's log.
+    pub(super) fn rewind(&mut self, matched: LogIndex, round: u64) {
+        let behind = matched.next() < self.next;
+        let fresh = self.rewound.is_none_or(|rewound| rewound != (matched, round));
         if behind && fresh {
-            self.next = have.next();
-            self.rewound = Some((have, round));
+            self.next = matched.next();
+            self.rewound = Some((matched, round));
             self.sent.clear();
             self.sent_bytes = 0;
         }
     }
 
-    /// Notes what an answer to a heartbeat says. What got lost on the way there is sent again; whether its
-    /// vouch got lost on the way back is for the caller.
-    pub(super) fn has_lost_vouch(&mut self, have: Slot, round: u64) -> bool {
-        let (have_then, vouched_then) = (self.have_then, self.vouched_then);
-        self.have_then = Some(have);
-        self.vouched_then = Some(self.vouched);
+    /// Processes the match index from a heartbeat reply, and rewinds if an `Accept` was lost.
+    /// Returns true if an ack was lost, in which case the caller must request it again.
+    pub(super) fn detect_lost_ack(&mut self, matched: LogIndex, round: u64) -> bool {
+        let (previous_matched, previous_acked) = (self.previous_matched, self.previous_acked);
+        self.previous_matched = Some(matched);
+        self.previous_acked = Some(self.acked);
         if self.flow == Flow::Probe {
             self.flow = Flow::Stream;
-            self.next = have.next();
+            self.next = matched.next();
             return false;
         }
         if self.flow == Flow::CatchUp {
             return false;
         }
-        if have.next() < self.next && Some(have) == have_then {
-            self.rewind(have, round);
+        if matched.next() < self.next && Some(matched) == previous_matched {
+            self.rewind(matched, round);
             return false;
         }
-        // What is sent again may be what it has vouched for already, in another life.
-        let unvouched = self.vouched.next() < self.next || !self.sent.is_empty();
-        unvouched && self.next <= have.next() && Some(self.vouched) == vouched_then
+        // Resent entries may be ones that the peer acknowledged before it restarted.
+        let has_unacked = self.acked.next() < self.next || !self.sent.is_empty();
+        has_unacked && self.next <= matched.next() && Some(self.acked) == previous_acked
     }
 
     fn next_accept(&mut self, ballot: Ballot, log: &Log, limits: &Limits) -> Message {
-        assert!(log.base() < self.next, "the entry is gone from memory");
+        assert!(log.base() < self.next, "the entry was evicted");
         assert!(self.next <= log.last(), "there is nothing to send");
         let after = self.next.previous();
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         for entry in log.entries_from(self.next) {
-            assert!(entry.slot == self.next, "a leader's log has no holes");
+            assert!(entry.slot == self.next, "gap in the leader's log");
             let size = bytes_of(&entry.payload);
             let full = limits.accept_count_max <= payloads.len() as u64
                 || limits.accept_bytes_max < bytes + size;
@@ -180,12 +185,12 @@ impl Progress {
             bytes += size;
             self.next = self.next.next();
         }
-        self.note_sent(bytes);
+        self.record_sent(bytes);
         Message::Accept { ballot, after, payloads, commit: log.commit() }
     }
 
-    /// An `Accept` of so many bytes, with all up to `next`, is on its way.
-    fn note_sent(&mut self, bytes: u64) {
+    /// Records an `Accept` of `bytes` bytes, ending just before `next`, as in flight.
+    fn record_sent(&mut self, bytes: u64) {
         self.sent.push_back((self.next.previous(), bytes));
         self.sent_bytes += bytes;
     }

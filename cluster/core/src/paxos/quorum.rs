@@ -1,25 +1,26 @@
-//! Counting votes.
+//! Quorum calculations.
 //!
-//! A change of voters is in force as soon as it is in a replica's log; until it is chosen, every
-//! quorum must be one in the old configuration *and* in the new one. A value left over from a deposed
-//! leader may come back under a later ballot, changes of voters included; two such changes need not
-//! share a voter, but each of their quorums meets every quorum of the configuration they came from.
+//! A configuration change takes effect as soon as it is in a replica's log. Until it is committed,
+//! a decision needs a quorum of both the old *and* the new configuration. This matters because a
+//! deposed leader's entries, including configuration changes, can be re-proposed in a later ballot.
+//! The quorums of two such changes need not intersect each other, but each intersects every quorum
+//! of the configuration that they were derived from.
 
 use alloc::collections::BTreeSet;
 
 use super::leader::Leadership;
 use super::log::Log;
 use crate::bugs::{Bug, planted};
-use crate::consensus::{Configuration, ReplicaId, Slot};
+use crate::consensus::{Configuration, LogIndex, ReplicaId};
 
-/// The highest value that a majority of the voters has reached.
+/// Returns the highest value that a majority of the voters has reached.
 pub(super) fn reached<T: Ord + Copy>(
     configuration: &Configuration,
     value: impl Fn(ReplicaId) -> T,
 ) -> T {
     let (voters, needed) = (&configuration.voters[..], majority(configuration));
     match *voters {
-        // As most shards have it: each is asked once.
+        // Fast path for the usual three voters: the median, with one call to `value` each.
         [first, second, third] if needed == 2 => {
             let (first, second) = (value(first), value(second));
             value(third).clamp(first.min(second), first.max(second))
@@ -28,38 +29,40 @@ pub(super) fn reached<T: Ord + Copy>(
     }
 }
 
-/// The same in every configuration in force.
+/// Returns the highest value that a majority has reached in every active configuration.
 pub(super) fn reached_in_all<T: Ord + Copy>(log: &Log, value: impl Fn(ReplicaId) -> T) -> T {
-    let lowest = counted(log).map(|(_, configuration)| reached(configuration, &value)).min();
-    lowest.expect("some configuration is in force")
+    let lowest =
+        required_configurations(log).map(|(_, configuration)| reached(configuration, &value)).min();
+    lowest.expect("at least one configuration is active")
 }
 
-/// Whether those who agreed are a quorum.
+/// Returns true if `agreed` contains a majority of the voters.
 pub(super) fn agreed(configuration: &Configuration, agreed: &BTreeSet<ReplicaId>) -> bool {
     reached(configuration, |voter| agreed.contains(&voter))
 }
 
-/// Up to where slots are chosen, given up to where each replica has vouched. The leader is `id`.
+/// Returns the highest index that a quorum has durably acknowledged. `id` is the leader's id.
 ///
-/// A slot before a change of voters needs a quorum of the old configuration only.
-pub(super) fn chosen(log: &Log, leadership: &Leadership, id: ReplicaId) -> Slot {
-    let mut chosen = Slot(u64::MAX);
-    for (slot, configuration) in counted(log) {
-        let here = if planted(Bug::AcksFromNonVoters) {
-            reached_by(majority(configuration), leadership.vouched(id).map(|(_, slot)| slot))
+/// An entry before a configuration change needs a quorum of the old configuration only.
+pub(super) fn committed(log: &Log, leadership: &Leadership, id: ReplicaId) -> LogIndex {
+    let mut committed = LogIndex(u64::MAX);
+    for (index, configuration) in required_configurations(log) {
+        let acked_by_quorum = if planted(Bug::AcksFromNonVoters) {
+            reached_by(majority(configuration), leadership.acked(id).map(|(_, index)| index))
         } else {
-            reached(configuration, |voter| leadership.vouched_by(id, voter))
+            reached(configuration, |voter| leadership.acked_by(id, voter))
         };
-        chosen = chosen.min(here.max(slot.previous()));
+        committed = committed.min(acked_by_quorum.max(index.previous()));
     }
-    assert!(chosen < Slot(u64::MAX), "some configuration is in force");
-    chosen
+    assert!(committed < LogIndex(u64::MAX), "at least one configuration is active");
+    committed
 }
 
-/// Whose quorums are needed, each from which slot on.
-fn counted(log: &Log) -> impl Iterator<Item = (Slot, &Configuration)> {
-    let skipped = if planted(Bug::JointQuorumSkipped) { log.in_force().count() - 1 } else { 0 };
-    log.in_force().skip(skipped)
+/// Returns each configuration whose quorum is required, with the first index that it applies to.
+fn required_configurations(log: &Log) -> impl Iterator<Item = (LogIndex, &Configuration)> {
+    let skipped =
+        if planted(Bug::JointQuorumSkipped) { log.active_configurations().count() - 1 } else { 0 };
+    log.active_configurations().skip(skipped)
 }
 
 fn majority(configuration: &Configuration) -> usize {
@@ -67,13 +70,15 @@ fn majority(configuration: &Configuration) -> usize {
     if planted(Bug::CommitWithMinority) { (majority - 1).max(1) } else { majority }
 }
 
-/// The highest of these values that so many of them reach. This is asked for every message, so it allocates nothing,
-/// and counts only for a value above the best so far: mostly they are all the same.
+/// Returns the highest value that at least `needed` of `values` reach.
+///
+/// This runs for every message, so it does not allocate. It counts only for a value above the best
+/// so far, since the values are usually equal.
 fn reached_by<T: Ord + Copy>(needed: usize, values: impl Iterator<Item = T> + Clone) -> T {
     let reaches =
         |least: T| values.clone().filter(|value| least <= *value).nth(needed - 1).is_some();
     let better = |best: Option<T>, value| {
         if best < Some(value) && reaches(value) { Some(value) } else { best }
     };
-    values.clone().fold(None, better).expect("there are as many answers as voters")
+    values.clone().fold(None, better).expect("there is one value per voter")
 }

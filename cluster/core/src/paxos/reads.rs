@@ -1,14 +1,14 @@
-//! Linearizable reads: by lease at once, else by read-index, one confirmation for all that wait.
-//! (Ongaro 2014, §6.4.)
+//! Linearizable reads. With a valid lease a read is ready immediately. Otherwise it uses ReadIndex,
+//! where one heartbeat round confirms all waiting reads (Ongaro 2014, §6.4).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::{Paxos, State, quorum};
 use crate::bugs::{Bug, planted};
-use crate::consensus::{Effect, Micros, ReadBasis, ReadId, Refusal, Slot};
+use crate::consensus::{Effect, LogIndex, Micros, ReadBasis, ReadId, Refusal};
 
-/// Reads that wait, oldest first.
+/// Reads that are waiting for confirmation, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Reads {
     waiting: VecDeque<Waiting>,
@@ -17,10 +17,11 @@ pub(super) struct Reads {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Waiting {
     read: ReadId,
-    /// The first round of heartbeats that starts after the read arrived.
+    /// The first heartbeat round that starts after the read arrived.
     round: u64,
-    /// Everything that was chosen when the read arrived.
-    index: Slot,
+    /// The read index: the commit index when the read arrived, and at least that of the leader's
+    /// no-op.
+    index: LogIndex,
 }
 
 impl Reads {
@@ -29,8 +30,8 @@ impl Reads {
         effects.extend(reads.map(|waiting| Effect::ReadRefused(waiting.read, refusal)));
     }
 
-    /// Whether somebody waits for a round that has not started.
-    fn want_round_after(&self, round: u64) -> bool {
+    /// Returns true if a read is waiting for a round later than `round`.
+    fn need_round_after(&self, round: u64) -> bool {
         self.waiting.back().is_some_and(|newest| round < newest.round)
     }
 }
@@ -50,38 +51,40 @@ impl Paxos {
         }
         let next_round =
             if planted(Bug::ReadIndexUsesOldRound) { confirmed } else { leadership.round + 1 };
-        let index = index.max(leadership.opening);
+        let index = index.max(leadership.noop_index);
         let index = if planted(Bug::ReadBeforeOwnCommit) { self.log.commit() } else { index };
         leadership.reads.waiting.push_back(Waiting { read, round: next_round, index });
         self.serve_reads(now, effects);
     }
 
-    /// Starts the round that reads wait for, unless one is under way; answers what is confirmed.
+    /// Starts the heartbeat round that reads are waiting for, unless one is in flight, and releases
+    /// the confirmed reads.
     pub(super) fn serve_reads(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         let State::Leader(leadership) = &self.state else { return };
         if leadership.reads.waiting.is_empty() {
             return;
         }
-        let idle = self.confirmed_round();
-        assert!(idle <= leadership.round, "a round was confirmed before it started");
-        if idle == leadership.round && leadership.reads.want_round_after(leadership.round) {
+        let last_confirmed = self.confirmed_round();
+        assert!(last_confirmed <= leadership.round, "a round was confirmed before it started");
+        if last_confirmed == leadership.round && leadership.reads.need_round_after(leadership.round)
+        {
             self.start_round(now, effects);
         }
         let confirmed = self.confirmed_round();
         let commit = self.log.commit();
         let State::Leader(leadership) = &mut self.state else { return };
-        let ready = leadership.opening <= commit || planted(Bug::ReadBeforeOwnCommit);
+        let ready = leadership.noop_index <= commit || planted(Bug::ReadBeforeOwnCommit);
         while let Some(oldest) = leadership.reads.waiting.front() {
             if !ready || confirmed < oldest.round {
                 break;
             }
-            assert!(oldest.index <= commit, "the read would wait for a slot that is not chosen");
+            assert!(oldest.index <= commit, "the read index is not committed");
             effects.push(Effect::ReadReady(oldest.read, oldest.index, ReadBasis::Quorum));
             leadership.reads.waiting.pop_front();
         }
     }
 
-    /// The newest round of heartbeats that a quorum has answered.
+    /// Returns the latest heartbeat round that a quorum has answered.
     fn confirmed_round(&self) -> u64 {
         let State::Leader(leadership) = &self.state else { return 0 };
         quorum::reached_in_all(&self.log, |voter| leadership.round_answered_by(self.id, voter).0)

@@ -1,19 +1,20 @@
-//! How long, and how much: every number of the consensus core that an operator may turn.
+//! The configurable timeouts and limits of the consensus algorithm.
 
 use crate::consensus::Micros;
 
-/// Durations. `problem` says which of their relations is broken, `Paxos::new` insists on none.
+/// Timeouts and the clock drift bound. `problem` validates them, and `Paxos::new` panics if they
+/// are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Timing {
-    /// A leader's rounds of heartbeats start this often, at least.
+    /// The longest interval between a leader's heartbeat rounds.
     pub heartbeat: Micros,
-    /// A follower waits at least this long for its leader.
+    /// The lower bound of the randomized election timeout.
     pub election_min: Micros,
-    /// It waits less than this; each replica, each time, draws its own.
+    /// The exclusive upper bound of the election timeout. A replica picks a new timeout each time.
     pub election_max: Micros,
-    /// A follower that answered a heartbeat elects nobody else for this long.
+    /// How long a follower refuses to elect another leader after it answers a heartbeat.
     pub lease: Micros,
-    /// No clock is faster or slower than true time by more than this many parts in a million.
+    /// The maximum rate error of any clock relative to true time, in parts per million.
     pub drift_ppm: u32,
 }
 
@@ -34,7 +35,8 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The first broken relation, in words for whoever configured it.
+    /// Returns an error message for the first violated constraint, or `None` if the values are
+    /// valid.
     pub const fn problem(&self) -> Option<&'static str> {
         if self.heartbeat.0 == 0 {
             return Some("heartbeat must be longer than zero");
@@ -54,45 +56,47 @@ impl Timing {
         None
     }
 
-    /// The next moment at which the clock shows a multiple of a heartbeat. All groups of a node share its
-    /// clock, so the heartbeats of those that it leads leave together, one frame for each peer.
+    /// Returns the next multiple of the heartbeat interval after `now`. All groups on a node share
+    /// one clock, so their heartbeats are sent together, in one frame per peer.
     pub fn next_heartbeat(&self, now: Micros) -> Micros {
         Micros((now.0 / self.heartbeat.0 + 1) * self.heartbeat.0)
     }
 
-    /// How long a leader may trust a granted lease, on its own clock, from when it *asked*.
+    /// Returns how long the leader may rely on a lease, measured on its own clock from when it
+    /// *sent* the heartbeat.
     ///
-    /// The follower's promise lasts `lease` on a clock that may run fast by `drift`, so at least
-    /// lease / (1 + drift) of true time; the leader's clock may run slow by as much. (1 - d) / (1 + d)
-    /// is at least 1 - 2d.
+    /// The follower's promise lasts `lease` on a clock that may run fast by the drift d, so it
+    /// lasts at least lease / (1 + d) in true time. The leader's clock may run slow by d, and (1 -
+    /// d) / (1 + d) is at least 1 - 2d.
     pub(super) fn lease_usable(&self) -> Micros {
-        assert!(self.problem().is_none(), "the constructor has checked this");
-        let doubt = (self.lease.0 * 2 * u64::from(self.drift_ppm)).div_ceil(1_000_000);
-        Micros(self.lease.0.saturating_sub(doubt))
+        assert!(self.problem().is_none(), "validated by `Paxos::new`");
+        let drift_margin = (self.lease.0 * 2 * u64::from(self.drift_ppm)).div_ceil(1_000_000);
+        Micros(self.lease.0.saturating_sub(drift_margin))
     }
 }
 
-/// What one replica may keep in memory and in flight. Each bound admits at least one entry, whatever
-/// its size; the driver bounds the size of a proposal.
+/// Limits on what one replica keeps in memory and in flight. Each limit admits at least one entry
+/// of any size; the driver limits the size of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Limits {
-    /// Proposed and not yet chosen; beyond it `Refusal::Busy`.
+    /// Maximum number of uncommitted entries. Further proposals get `Refusal::Busy`.
     pub window_count_max: u64,
-    /// The same, in bytes.
+    /// Maximum total size of uncommitted entries, in bytes.
     pub window_bytes_max: u64,
-    /// Payloads of one `Accept`.
+    /// Maximum number of payloads in one `Accept`.
     pub accept_count_max: u64,
-    /// The same, in bytes.
+    /// Maximum size of one `Accept`, in bytes.
     pub accept_bytes_max: u64,
-    /// Sent to one follower and not yet vouched for, in bytes.
+    /// Maximum number of unacknowledged bytes in flight to one follower.
     pub pipeline_bytes_max: u64,
-    /// Applied entries kept for followers that are behind; who needs older ones gets a snapshot.
+    /// Maximum number of applied entries kept in memory for lagging followers. Older entries
+    /// require a log fetch or a snapshot.
     pub retained_count_max: u64,
-    /// The same, in bytes.
+    /// Maximum total size of those entries, in bytes.
     pub retained_bytes_max: u64,
-    /// Reads that wait for one confirmation.
+    /// Maximum number of reads waiting for confirmation.
     pub reads_waiting_max: u64,
-    /// A newcomer becomes a voter once it is no more than so many slots behind what is chosen.
+    /// A learner can become a voter once it is at most this many entries behind the commit index.
     pub learner_lag_max: u64,
 }
 

@@ -1,18 +1,18 @@
-//! Handing leadership over on purpose, in about one round trip.
+//! Leadership transfer, which takes about one round trip.
 //!
-//! The leader lets go of its lease *before* it asks anybody to take over, and for the rest of its
-//! ballot: the request may arrive at any time.
+//! **Invariant.** The leader releases its lease *before* it sends `TakeOver`, and for the rest of
+//! its ballot, because the message may arrive arbitrarily late.
 
 use alloc::vec::Vec;
 
 use super::{Paxos, State};
 use crate::consensus::{Ballot, Effect, Message, Micros, ReplicaId};
 
-/// A hand-over under way.
+/// A leadership transfer in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Transfer {
     pub(super) to: ReplicaId,
-    /// After that the leader takes proposals again.
+    /// The time at which the leader abandons the transfer.
     pub(super) until: Micros,
 }
 
@@ -35,36 +35,45 @@ impl Paxos {
         self.send_take_over_if_ready(effects);
     }
 
-    /// The target must have everything, so that nothing is left for it to fetch.
+    /// Sends `TakeOver` once the target has acknowledged the whole log and has nothing left to
+    /// fetch.
     pub(super) fn send_take_over_if_ready(&mut self, effects: &mut Vec<Effect>) {
         let State::Leader(leadership) = &self.state else { return };
         let Some(transfer) = &leadership.transfer else { return };
-        assert!(leadership.lease_released, "the lease goes first");
+        assert!(leadership.lease_released, "the lease must be released before a transfer");
         let progress = leadership.peers.get(&transfer.to);
-        if progress.is_some_and(|progress| self.log.last() <= progress.vouched) {
+        if progress.is_some_and(|progress| self.log.last() <= progress.acked) {
             let message = Message::TakeOver { ballot: self.promised };
             effects.push(Effect::Send { to: transfer.to, message, after: None });
         }
     }
 
-    /// Steps down in favour of the best successor, at once; does nothing if there is none.
-    pub(super) fn hand_over(&mut self, now: Micros, effects: &mut Vec<Effect>) -> bool {
+    /// Sends `TakeOver` to the best successor and steps down immediately. Returns false and does
+    /// nothing if there is no successor.
+    pub(super) fn step_down_for_successor(
+        &mut self,
+        now: Micros,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
         let Some(to) = self.best_successor(now) else { return false };
-        assert!(to != self.id, "a leader is not its own successor");
+        assert!(to != self.id, "the leader cannot be its own successor");
         let message = Message::TakeOver { ballot: self.promised };
         effects.push(Effect::Send { to, message, after: None });
-        self.follow(now, None, effects);
+        self.become_follower(now, None, effects);
         true
     }
 
-    /// The others wait for entries that only a leader can tell them to be chosen, and this one cannot read them
-    /// any more. They have them on their own disks, a quorum even without this replica's: whoever of them leads
-    /// finds them in the others' promises, and proposes them again. As long as anything else can be chosen
-    /// nobody waits: who is up to date has them, too, and tells.
+    /// Handles corruption of entries that the followers need from this leader.
+    ///
+    /// If the leader's no-op is not committed, the followers are blocked: only a leader can tell
+    /// them that those entries are committed, and this one cannot resend them. A quorum of
+    /// followers has them on disk, so the leader steps down and its successor recovers them in
+    /// phase 1. If the no-op is committed, an up-to-date replica can supply the entries and no
+    /// action is needed.
     pub(super) fn on_unreadable(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         let State::Leader(leadership) = &self.state else { return };
-        if self.log.commit() < leadership.opening {
-            let _nobody_else = self.hand_over(now, effects);
+        if self.log.commit() < leadership.noop_index {
+            let _stepped_down = self.step_down_for_successor(now, effects);
         }
     }
 
@@ -77,26 +86,27 @@ impl Paxos {
     ) {
         let from_leader = ballot == self.promised && ballot.replica == from;
         let follows = matches!(self.state, State::Follower { .. });
-        if from_leader && follows && self.is_voter() && self.may_stand(now) {
-            // Exactly the next round: by that voters know whose lease was let go.
+        if from_leader && follows && self.is_voter() && self.can_campaign(now) {
+            // Use exactly the next round, which tells the voters whose lease was released.
             let next = Ballot { round: ballot.round + 1, replica: self.id };
-            self.stand(now, next, true, effects);
+            self.become_candidate(now, next, true, effects);
         }
     }
 
-    /// The voter that has most, of those heard lately. Of equals each group has its own favourite: else all shards of a
-    /// node that stops would go to the same one.
+    /// Returns the voter with the highest acknowledged index among those that replied recently.
+    /// Ties are broken differently in each group, so that the shards of a stopping node do not all
+    /// move to the same peer.
     fn best_successor(&self, now: Micros) -> Option<ReplicaId> {
         let State::Leader(leadership) = &self.state else { return None };
         let configuration = self.log.configuration();
-        let lately = |heard_at| now.since(heard_at) <= self.timing.election_min;
-        let able = leadership
-            .peers
-            .iter()
-            .filter(|&(&peer, progress)| configuration.contains(peer) && lately(progress.heard_at));
-        able.max_by_key(|&(&peer, progress)| {
-            (progress.vouched, core::cmp::Reverse(peer.0 ^ self.seed ^ self.id.0))
-        })
-        .map(|(&peer, _)| peer)
+        let is_recent = |last_contact| now.since(last_contact) <= self.timing.election_min;
+        let eligible = leadership.peers.iter().filter(|&(&peer, progress)| {
+            configuration.contains(peer) && is_recent(progress.last_contact)
+        });
+        eligible
+            .max_by_key(|&(&peer, progress)| {
+                (progress.acked, core::cmp::Reverse(peer.0 ^ self.seed ^ self.id.0))
+            })
+            .map(|(&peer, _)| peer)
     }
 }

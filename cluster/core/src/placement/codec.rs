@@ -1,32 +1,33 @@
-//! Maps and their changes as bytes: in the map's log, in its snapshots, between peers.
+//! The binary encoding of maps and commands, used in the map's log, in snapshots and between peers.
 //!
-//! Integers are little-endian.
+//! Integers are little-endian. A number after a field name is its size in bytes, except that
+//! "tag N" is one byte with the value N.
 //!
 //! | map | bytes |
 //! | --- | --- |
-//! | version, 1, or 2 if any names are expected | 1 |
+//! | version: 1, or 2 if there are pending members | 1 |
 //! | epoch | 8 |
-//! | nodes | 2, then each: identity 8, name, peer address, client address |
-//! | shards | 2, then each: voters |
-//! | keyspaces | 1, then each: number 1, name, replication 1, durability 1 |
-//! | version 2: expected | 2, at least one, then names |
+//! | nodes | count 2, then each: id 8, name, peer address, client address |
+//! | shards | count 2, then each: voters |
+//! | keyspaces | count 1, then each: number 1, name, replication 1, durability 1 |
+//! | pending members (version 2) | count 2 (nonzero), then each: name |
 //!
 //! | part | bytes |
 //! | --- | --- |
 //! | name | size 1, then UTF-8 |
-//! | address | 4 or 6 in 1, then 4 or 16 of IP, then port 2 |
-//! | voters | count 1, then identity 8 each |
+//! | address | IP version 1 (value 4 or 6), IP 4 or 16, port 2 |
+//! | voters | count 1, then id 8 each |
 //!
-//! | change | bytes |
+//! | command | bytes |
 //! | --- | --- |
-//! | version, 1 | 1 |
-//! | `ReplaceNode` | 1 in 1, name, old 8, new 8, peer address, client address |
-//! | `SetAddresses` of earlier releases | 2 in 1, node 8, peer address, client address |
-//! | `SetVoters` | 3 in 1, epoch 8, shards 2, then each: shard 2, voters |
-//! | `Expect` | 4 in 1, epoch 8, name |
-//! | `Admit` | 5 in 1, epoch 8, name, identity 8, peer address, client address |
-//! | `Remove` | 6 in 1, epoch 8, name |
-//! | `SetAddresses` | 7 in 1, epoch 8, node 8, peer address, client address |
+//! | version: 1 | 1 |
+//! | `ReplaceNode` | tag 1, name, old 8, new 8, peer address, client address |
+//! | `SetAddresses` of earlier releases | tag 2, node 8, peer address, client address |
+//! | `SetVoters` | tag 3, epoch 8, count 2, then each: shard 2, voters |
+//! | `Expect` | tag 4, epoch 8, name |
+//! | `Admit` | tag 5, epoch 8, name, id 8, peer address, client address |
+//! | `Remove` | tag 6, epoch 8, name |
+//! | `SetAddresses` | tag 7, epoch 8, node 8, peer address, client address |
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -49,7 +50,7 @@ const REMOVE: u8 = 6;
 const SET_ADDRESSES_AT: u8 = 7;
 
 impl PlacementMap {
-    /// The map as bytes.
+    /// Encodes the map.
     pub fn encode(&self) -> Vec<u8> {
         let version = if self.expected.is_empty() { VERSION } else { VERSION_WITH_EXPECTED };
         let mut out = Vec::from([version]);
@@ -85,8 +86,8 @@ impl PlacementMap {
         out
     }
 
-    /// The map in these bytes, all of them; whatever they are, this neither panics nor takes more
-    /// memory than a map may.
+    /// Decodes a map that occupies all of `bytes`. Invalid input returns an error; it never causes
+    /// a panic or an unbounded allocation.
     pub fn decode(bytes: &[u8]) -> Result<PlacementMap, MapError> {
         let mut reader = Reader { bytes, offset: 0 };
         let version = reader.version(VERSION_WITH_EXPECTED)?;
@@ -118,12 +119,12 @@ impl PlacementMap {
             }
         }
         reader.end()?;
-        PlacementMap { epoch, nodes, shards, keyspaces, expected }.checked()
+        PlacementMap { epoch, nodes, shards, keyspaces, expected }.validated()
     }
 }
 
 impl MapCommand {
-    /// The change as bytes.
+    /// Encodes the command.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::from([VERSION]);
         match self {
@@ -148,7 +149,7 @@ impl MapCommand {
                 put_address(&mut out, *client_address);
             }
             MapCommand::SetVoters { at_epoch, shards } => {
-                let count = u16::try_from(shards.len()).unwrap_or(u16::MAX); // As with names.
+                let count = u16::try_from(shards.len()).unwrap_or(u16::MAX); // Clamped like names.
                 out.push(SET_VOTERS);
                 out.extend(at_epoch.to_le_bytes());
                 out.extend(count.to_le_bytes());
@@ -179,7 +180,7 @@ impl MapCommand {
         out
     }
 
-    /// The change in these bytes, all of them.
+    /// Decodes a command that occupies all of `bytes`.
     pub fn decode(bytes: &[u8]) -> Result<MapCommand, MapError> {
         let mut reader = Reader { bytes, offset: 0 };
         reader.version(VERSION)?;
@@ -232,7 +233,7 @@ impl MapCommand {
 }
 
 fn put_name(out: &mut Vec<u8>, name: &str) {
-    let size = u8::try_from(name.len()).unwrap_or(u8::MAX); // Whoever takes it checks it.
+    let size = u8::try_from(name.len()).unwrap_or(u8::MAX); // The receiver validates the length.
     out.push(size);
     out.extend(&name.as_bytes()[..usize::from(size)]);
 }
@@ -253,7 +254,7 @@ fn put_address(out: &mut Vec<u8>, address: SocketAddr) {
 
 fn put_voters(out: &mut Vec<u8>, voters: &Configuration) {
     let count = voters.voters.len().min(usize::from(u8::MAX));
-    out.push(count as u8); // Whoever takes it checks it.
+    out.push(count as u8); // The receiver validates the count.
     for voter in &voters.voters[..count] {
         out.extend(voter.0.to_le_bytes());
     }
@@ -284,19 +285,19 @@ impl Reader<'_> {
         Ok(u64::from_le_bytes(self.take(what)?))
     }
 
-    /// Of which 0 means something else.
+    /// Reads a nonzero epoch. 0 is reserved for commands that have no epoch.
     fn epoch(&mut self) -> Result<u64, MapError> {
         let epoch = self.u64("an epoch")?;
         if epoch == 0 { Err(self.expected("an epoch from 1 on")) } else { Ok(epoch) }
     }
 
-    /// A version that this release reads: `highest`, or an older one.
+    /// Reads a format version and checks that it is between `VERSION` and `highest`.
     fn version(&mut self, highest: u8) -> Result<u8, MapError> {
         let expected =
             if highest == VERSION { "format version 1" } else { "format version 1 or 2" };
         let version = self.u8(expected)?;
-        let is_read = (VERSION..=highest).contains(&version);
-        if is_read { Ok(version) } else { Err(self.expected(expected)) }
+        let is_supported = (VERSION..=highest).contains(&version);
+        if is_supported { Ok(version) } else { Err(self.expected(expected)) }
     }
 
     fn name(&mut self) -> Result<String, MapError> {
@@ -319,7 +320,7 @@ impl Reader<'_> {
 
     fn voters(&mut self) -> Result<Configuration, MapError> {
         let count = usize::from(self.u8("the number of voters")?);
-        super::within("voters of a shard", count, VOTER_COUNT_MAX)?;
+        super::check_count("voters of a shard", count, VOTER_COUNT_MAX)?;
         let mut voters = Vec::with_capacity(count);
         for _ in 0..count {
             voters.push(ReplicaId(self.u64("a voter")?));

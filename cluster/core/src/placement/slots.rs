@@ -1,10 +1,10 @@
-//! From a key to its hash slot, as Redis Cluster does it.
+//! Maps keys to hash slots, compatibly with Redis Cluster.
 
-/// Hash slots of a cluster.
+/// The number of hash slots in a cluster.
 pub const SLOT_COUNT: u16 = 16_384;
 
-/// The hash slot of a key: CRC16 of what is between the first `{` and the next `}`, if that is
-/// anything, else of the whole key.
+/// Returns the hash slot of a key. If the key has a non-empty hash tag (the bytes between the first
+/// `{` and the next `}`), only the tag is hashed.
 pub fn slot(key: &[u8]) -> u16 {
     crc16(tag(key)) % SLOT_COUNT
 }
@@ -18,11 +18,11 @@ fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC-16/XMODEM: polynomial 0x1021, from zero, not reflected. Four bytes at a time: they do not wait
-/// for each other.
+/// CRC-16/XMODEM: polynomial 0x1021, initial value 0, not reflected. Processes four bytes per step
+/// with independent table lookups (slicing-by-4).
 fn crc16(bytes: &[u8]) -> u16 {
-    let (fours, rest) = bytes.as_chunks::<4>();
-    let crc = fours.iter().fold(0_u16, |crc, &[first, second, third, fourth]| {
+    let (chunks, rest) = bytes.as_chunks::<4>();
+    let crc = chunks.iter().fold(0_u16, |crc, &[first, second, third, fourth]| {
         let [high, low] = [(crc >> 8) as u8, crc as u8];
         CRC16[3][usize::from(high ^ first)]
             ^ CRC16[2][usize::from(low ^ second)]
@@ -35,21 +35,21 @@ fn crc16(bytes: &[u8]) -> u16 {
     })
 }
 
-/// What a byte does to the sum, with none to three more bytes behind it.
+/// `CRC16[n][byte]` is the CRC of `byte` followed by `n` zero bytes.
 static CRC16: [[u16; 256]; 4] = {
     let mut tables = [[0; 256]; 4];
     let mut index = 0;
     while index < 256 {
         let mut crc = (index as u16) << 8;
-        let mut behind = 0;
-        while behind < 4 {
+        let mut zeros = 0;
+        while zeros < 4 {
             let mut bit = 0;
             while bit < 8 {
                 crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
                 bit += 1;
             }
-            tables[behind][index] = crc;
-            behind += 1;
+            tables[zeros][index] = crc;
+            zeros += 1;
         }
         index += 1;
     }

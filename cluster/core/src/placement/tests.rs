@@ -28,9 +28,9 @@ fn keys_hash_as_in_redis_cluster() {
     }
 }
 
-/// The sum as the specification has it, bit by bit, at every length up to three rounds of four bytes.
+/// Compares with a bitwise CRC for all key lengths up to three four-byte chunks.
 #[test]
-fn a_key_of_any_length_has_the_slot_of_the_specification() {
+fn slot_matches_bitwise_crc_for_all_key_lengths() {
     let key: Vec<u8> = (0..13_u8).map(|index| index.wrapping_mul(97) | 0x80).collect();
     for size in 0..key.len() {
         let crc = key[..size].iter().fold(0_u16, |crc, &byte| {
@@ -58,7 +58,7 @@ fn every_slot_is_in_exactly_one_shard() {
 }
 
 #[test]
-fn up_to_three_nodes_all_vote_and_of_more_the_shares_are_even() {
+fn initial_map_spreads_replicas_evenly() {
     for count in 1..=3 {
         let map = PlacementMap::initial(nodes(count), 64).unwrap();
         assert!(map.shards().iter().all(|shard| shard.voters.voters.len() == count as usize));
@@ -73,7 +73,7 @@ fn up_to_three_nodes_all_vote_and_of_more_the_shares_are_even() {
 }
 
 #[test]
-fn a_node_that_lost_its_disk_takes_its_old_place() {
+fn replaced_node_keeps_its_shards() {
     let mut map = PlacementMap::initial(nodes(5), 64).unwrap();
     let before: Vec<bool> = voting(&map, ReplicaId(2));
     let command = MapCommand::ReplaceNode {
@@ -93,14 +93,14 @@ fn a_node_that_lost_its_disk_takes_its_old_place() {
     assert_eq!(voting(&map, ReplicaId(77)), before);
     assert_eq!(voting(&map, ReplicaId(3)), others);
 
-    // Twice is once too often: the old replica is not there any more.
+    // Repeating the command fails, because the old id is gone.
     let error = map.apply(&command).unwrap_err();
     assert_eq!(error.to_string(), "no node `node-2` with identity 0000000000000002 is in the map");
     assert_eq!(map.epoch(), 2);
 }
 
 #[test]
-fn a_refused_change_changes_nothing() {
+fn rejected_command_leaves_map_unchanged() {
     let map = PlacementMap::initial(nodes(3), 4).unwrap();
     let voters =
         |ids: &[u64]| Configuration { voters: ids.iter().map(|&id| ReplicaId(id)).collect() };
@@ -148,7 +148,7 @@ fn a_refused_change_changes_nothing() {
 }
 
 #[test]
-fn voters_and_addresses_change_one_epoch_at_a_time() {
+fn each_command_increments_epoch() {
     let mut map = PlacementMap::initial(nodes(5), 4).unwrap();
     let voters = Configuration::new(vec![ReplicaId(5), ReplicaId(1)]);
     map.apply(&set(3, voters.clone())).unwrap();
@@ -164,17 +164,17 @@ fn voters_and_addresses_change_one_epoch_at_a_time() {
     assert_eq!(
         again,
         Err(MapError::StaleEpoch { at: 2, now: 3 }),
-        "a map that has it stays as it is"
+        "a repeated command is rejected"
     );
     assert_eq!(map.epoch(), 3);
     assert_eq!(map.shards()[3].voters, voters);
     let node = map.node(ReplicaId(5)).unwrap();
     assert_eq!((node.peer_address, node.client_address), (peer_address, client_address));
-    map.apply(&moved(0)).expect("a log of an earlier release names no epoch");
+    map.apply(&moved(0)).expect("commands from earlier releases have no epoch");
 }
 
 #[test]
-fn maps_and_changes_survive_their_bytes() {
+fn maps_and_commands_round_trip() {
     for (node_count, shard_count) in [(1, 1), (3, 64), (7, 16_384)] {
         let map = PlacementMap::initial(nodes(node_count), shard_count).unwrap();
         assert_eq!(PlacementMap::decode(&map.encode()), Ok(map));
@@ -186,13 +186,12 @@ fn maps_and_changes_survive_their_bytes() {
     }
 }
 
-/// Goal: no bytes can make the decoder panic, or believe in a map that is not sound.
-/// Method: cut a good map off at every byte, and flip every bit of it; what still decodes must encode
-/// to the very bytes it came from, and must take a change.
+/// Truncates a valid map at every byte and flips every bit. The decoder must not panic, and any map
+/// that it accepts must re-encode to the same bytes and accept a command.
 #[test]
-fn hostile_bytes_are_refused_or_are_a_map() {
-    hostile_bytes_of(&PlacementMap::initial(nodes(3), 5).unwrap().encode());
-    hostile_bytes_of(&expecting().encode());
+fn corrupt_encoding_is_rejected_or_decodes_to_valid_map() {
+    check_corruptions(&PlacementMap::initial(nodes(3), 5).unwrap().encode());
+    check_corruptions(&expecting().encode());
     for command in commands() {
         let good = command.encode();
         for size in 0..good.len() {
@@ -201,7 +200,7 @@ fn hostile_bytes_are_refused_or_are_a_map() {
     }
 }
 
-fn hostile_bytes_of(good: &[u8]) {
+fn check_corruptions(good: &[u8]) {
     for size in 0..good.len() {
         let error = PlacementMap::decode(&good[..size]).unwrap_err();
         assert!(matches!(error, MapError::Malformed { .. }), "{size}: {error}");
@@ -224,7 +223,7 @@ fn hostile_bytes_of(good: &[u8]) {
 }
 
 #[test]
-fn a_node_is_expected_then_admitted_and_goes_when_it_has_no_votes() {
+fn node_is_expected_admitted_and_removed_without_replicas() {
     let mut map = PlacementMap::initial(nodes(3), 4).unwrap();
     let refused = map.apply(&admit(1, "node-4", 4)).unwrap_err();
     assert_eq!(refused.to_string(), "no node `node-4` is expected");
@@ -244,11 +243,11 @@ fn a_node_is_expected_then_admitted_and_goes_when_it_has_no_votes() {
     assert_eq!(map.apply(&remove(4, "node-4")), Err(MapError::UnknownName("node-4".to_string())));
     map.apply(&expect(4, "node-4")).unwrap();
     map.apply(&remove(5, "node-4")).unwrap();
-    assert!(map.expected().is_empty(), "an operator thought better of it");
+    assert!(map.expected().is_empty(), "a pending member can be removed");
 }
 
 #[test]
-fn what_only_one_node_has_is_not_begun_anew() {
+fn node_with_only_replica_cannot_be_replaced() {
     let mut map = PlacementMap::initial(nodes(1), 4).unwrap();
     map.apply(&expect(1, "node-2")).unwrap();
     map.apply(&admit(2, "node-2", 2)).unwrap();
@@ -265,7 +264,7 @@ fn what_only_one_node_has_is_not_begun_anew() {
 }
 
 #[test]
-fn a_name_is_expected_once_and_not_while_it_is_there() {
+fn invalid_membership_commands_are_rejected() {
     let mut map = expecting();
     let before = map.clone();
     for (command, error) in [
@@ -285,9 +284,8 @@ fn a_name_is_expected_once_and_not_while_it_is_there() {
     }
 }
 
-/// Goal: nodes are found by their identity, whoever came first; names that are expected are in order.
 #[test]
-fn nodes_and_names_are_in_order() {
+fn nodes_and_pending_members_stay_sorted() {
     let mut map = PlacementMap::initial(nodes(3).into_iter().rev().collect(), 4).unwrap();
     let names = ["node-9", "node-7", "node-8"];
     for (epoch, name) in (1..).zip(names) {
@@ -305,7 +303,7 @@ fn nodes_and_names_are_in_order() {
 }
 
 #[test]
-fn a_map_has_limits() {
+fn map_limits_are_enforced() {
     let error = PlacementMap::initial(Vec::new(), 64).unwrap_err();
     assert_eq!(error.to_string(), "the map would have 0 nodes; it takes 1 to 1024");
     let error = PlacementMap::initial(nodes(3), 0).unwrap_err();
@@ -324,17 +322,16 @@ fn a_map_has_limits() {
         PlacementMap::initial(node, 1).is_ok()
     };
     assert_eq!([64, 65].map(named), [true, false]);
-    // Who is expected has a place already.
+    // Pending members count towards the node limit.
     let mut map = PlacementMap::initial(nodes(1_023), 1).unwrap();
     map.apply(&expect(1, "node-1024")).unwrap();
     let error = map.apply(&expect(2, "node-1025")).unwrap_err();
     assert_eq!(error, MapError::Count { what: "nodes", count: 1_023, max: 1_022 });
 }
 
-/// Goal: what is checked of a map is checked of one that comes as bytes. Method: a sound one, with other bytes
-/// in place of some.
+/// Patches the encoding of a valid map to violate each invariant.
 #[test]
-fn bytes_of_an_unsound_map_are_refused() {
+fn decoding_validates_the_map() {
     let bytes = expecting().encode();
     let with = |old: &[u8], new: &[u8]| {
         let at = bytes.windows(old.len()).rposition(|window| window == old).unwrap();
@@ -361,7 +358,7 @@ fn bytes_of_an_unsound_map_are_refused() {
     assert_eq!(error.to_string(), "not a placement map: expected format version 1 at byte 1");
 }
 
-/// For the first map.
+/// Returns a `SetVoters` command for epoch 1.
 fn set(shard: u16, voters: Configuration) -> MapCommand {
     MapCommand::SetVoters { at_epoch: 1, shards: vec![(shard, voters)] }
 }
@@ -384,7 +381,7 @@ fn remove(at_epoch: u64, name: &str) -> MapCommand {
     MapCommand::Remove { at_epoch, name: name.to_string() }
 }
 
-/// A map that waits for a node, at epoch 2.
+/// Returns a map at epoch 2 with one pending member.
 fn expecting() -> PlacementMap {
     let mut map = PlacementMap::initial(nodes(3), 5).unwrap();
     map.apply(&expect(1, "node-9")).unwrap();

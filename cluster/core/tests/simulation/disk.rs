@@ -1,9 +1,9 @@
-//! A disk that keeps what it has reported, and of the rest some prefix.
+//! A simulated disk. A crash keeps all completed writes and a prefix of the pending ones.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use evenkeel_core::consensus::{
-    Configuration, Entry, HardState, Payload, Recovered, Slot, SnapshotMark, Token,
+    Configuration, Entry, HardState, LogIndex, Payload, Recovered, SnapshotMark, Token,
 };
 
 pub(crate) struct Disk {
@@ -11,15 +11,15 @@ pub(crate) struct Disk {
     fresh: bool,
     hard_state: HardState,
     snapshot: SnapshotMark,
-    entries: BTreeMap<Slot, Entry>,
-    commit: Slot,
+    entries: BTreeMap<LogIndex, Entry>,
+    commit: LogIndex,
 }
 
 pub(crate) struct Write {
     token: Token,
     hard_state: Option<HardState>,
     entries: Vec<Entry>,
-    commit: Slot,
+    commit: LogIndex,
 }
 
 impl Disk {
@@ -28,9 +28,9 @@ impl Disk {
             queue: VecDeque::new(),
             fresh: true,
             hard_state: HardState::default(),
-            snapshot: SnapshotMark { slot: Slot(0), configuration },
+            snapshot: SnapshotMark { slot: LogIndex(0), configuration },
             entries: BTreeMap::new(),
-            commit: Slot(0),
+            commit: LogIndex(0),
         }
     }
 
@@ -39,7 +39,7 @@ impl Disk {
         token: Token,
         hard_state: Option<HardState>,
         entries: Vec<Entry>,
-        commit: Slot,
+        commit: LogIndex,
     ) {
         self.queue.push_back(Write { token, hard_state, entries, commit });
     }
@@ -47,7 +47,10 @@ impl Disk {
     pub(crate) fn flush_oldest(&mut self) -> Token {
         let write = self.queue.pop_front().expect("one flush per write");
         if let Some(hard_state) = write.hard_state {
-            assert!(self.hard_state.promised <= hard_state.promised, "a promise was taken back");
+            assert!(
+                self.hard_state.promised <= hard_state.promised,
+                "the promised ballot decreased"
+            );
             self.hard_state = hard_state;
         }
         for entry in write.entries {
@@ -59,7 +62,8 @@ impl Disk {
         write.token
     }
 
-    /// Power fails; of the writes in flight the first few may have made it. That there was a replica is known.
+    /// Simulates a power loss in which the first `survives` pending writes reach the disk. The
+    /// replica's next start is a restart even if nothing was written.
     pub(crate) fn crash(&mut self, survives: usize) {
         self.fresh = false;
         for _ in 0..survives {
@@ -74,12 +78,12 @@ impl Disk {
         self.commit = self.commit.max(mark.slot);
     }
 
-    /// Lets the store take over what is known chosen here.
+    /// Moves the committed entries into the snapshot.
     pub(crate) fn compact(&mut self) {
         while self.snapshot.slot < self.commit {
-            let slot = self.snapshot.slot.next();
-            let Some(entry) = self.entries.remove(&slot) else { return };
-            self.snapshot.slot = slot;
+            let index = self.snapshot.slot.next();
+            let Some(entry) = self.entries.remove(&index) else { return };
+            self.snapshot.slot = index;
             if let Payload::Configuration(configuration) = entry.payload {
                 self.snapshot.configuration = configuration;
             }
@@ -87,7 +91,7 @@ impl Disk {
     }
 
     pub(crate) fn recovered(&self) -> Option<Recovered> {
-        assert!(self.queue.is_empty(), "it restarts with nothing in flight");
+        assert!(self.queue.is_empty(), "writes are pending at restart");
         let recovered = Recovered {
             hard_state: self.hard_state.clone(),
             snapshot: self.snapshot.clone(),

@@ -1,13 +1,14 @@
-//! A small world for the core alone: replicas, disks that forget, links that lose, repeat and reorder,
-//! clocks that drift within their bound. Time is a number; one seed is one history.
+//! A small deterministic simulation of the consensus core alone. Disks lose unflushed writes, links
+//! drop, duplicate and reorder messages, and clocks drift within their bound. Time is virtual, and
+//! the seed determines the whole run.
 //!
-//! The oracle looks at everything at once, which no replica can:
-//! - one leader per ballot and per round;
-//! - a slot that anyone has committed holds the same value for everyone, for ever;
-//! - at one true instant at most one replica holds a lease, and it has seen every commit;
-//! - a read is served no earlier than what was committed when it arrived;
-//! - nobody takes proposals after being voted out;
-//! - once the weather clears, the cluster serves.
+//! The oracle sees all replicas at once and checks these properties:
+//! - Each ballot and each round has at most one leader.
+//! - A committed index holds the same value on every replica, permanently.
+//! - At any instant at most one replica holds a lease, and it has seen every commit.
+//! - A read reflects everything that was committed when it arrived.
+//! - A removed replica accepts no proposals.
+//! - The cluster becomes available again after the faults stop.
 
 mod disk;
 mod oracle;
@@ -16,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Configuration, Consensus, Effect, Input, Message, Micros, Payload, ProposalId, ReadId,
-    ReplicaId, Role, Slot, SnapshotMark, Token,
+    Configuration, Consensus, Effect, Input, LogIndex, Message, Micros, Payload, ProposalId,
+    ReadId, ReplicaId, Role, SnapshotMark, Token,
 };
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::{Limits, Timing};
@@ -29,7 +30,7 @@ const MILLISECOND: u64 = 1_000;
 const FAULTS_END: u64 = 4_000 * MILLISECOND;
 const HEALED_END: u64 = 9_000 * MILLISECOND;
 
-/// The clocks of this world are much worse than real ones, so that a forgotten bound shows.
+/// The drift is far larger than that of real clocks, so that code which ignores the bound fails.
 const TIMING: Timing = Timing {
     heartbeat: Micros(40_000),
     election_min: Micros(250_000),
@@ -38,7 +39,7 @@ const TIMING: Timing = Timing {
     drift_ppm: 40_000,
 };
 
-/// Small ones, so that snapshots, windows and batches all happen.
+/// Small limits, so that snapshots, full windows and batching all occur.
 const LIMITS: Limits = Limits {
     window_count_max: 20,
     window_bytes_max: 4_000,
@@ -51,18 +52,18 @@ const LIMITS: Limits = Limits {
     learner_lag_max: 2,
 };
 
-/// Lives one seed. Panics, with the seed and the claim, if a promise was broken.
-pub(crate) fn live(seed: u64) -> Statistics {
+/// Runs the simulation for one seed. Panics with the seed and the violated property on failure.
+pub(crate) fn run_seed(seed: u64) -> Statistics {
     let mut world = World::new(seed);
     world.run_until(FAULTS_END);
     world.heal();
     world.run_until(HEALED_END);
-    world.check_service();
+    world.check_liveness();
     world.oracle.statistics
 }
 
-/// Proof that something happened.
-#[allow(dead_code, reason = "the hunt for planted bugs does not look")]
+/// Event counts, used to check that the runs exercised each feature.
+#[allow(dead_code, reason = "unused by the planted-bug test")]
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Statistics {
     pub(crate) commits: u64,
@@ -70,13 +71,13 @@ pub(crate) struct Statistics {
     pub(crate) lease_reads: u64,
     pub(crate) quorum_reads: u64,
     pub(crate) snapshots: u64,
-    pub(crate) recalls: u64,
+    pub(crate) log_fetches: u64,
     pub(crate) crashes: u64,
     pub(crate) reconfigurations: u64,
     pub(crate) transfers: u64,
 }
 
-#[allow(dead_code, reason = "the hunt for planted bugs does not look")]
+#[allow(dead_code, reason = "unused by the planted-bug test")]
 impl Statistics {
     pub(crate) fn add(&mut self, other: Statistics) {
         self.commits += other.commits;
@@ -84,7 +85,7 @@ impl Statistics {
         self.lease_reads += other.lease_reads;
         self.quorum_reads += other.quorum_reads;
         self.snapshots += other.snapshots;
-        self.recalls += other.recalls;
+        self.log_fetches += other.log_fetches;
         self.crashes += other.crashes;
         self.reconfigurations += other.reconfigurations;
         self.transfers += other.transfers;
@@ -111,8 +112,8 @@ impl Random {
     }
 }
 
-/// How bad it is, drawn once per seed: some seeds lose messages, some crash, some do everything.
-struct Weather {
+/// Fault rates, drawn once per seed. Some seeds lose messages, some crash nodes and some do both.
+struct FaultProfile {
     loss_permille: u64,
     repeat_permille: u64,
     latency_max: u64,
@@ -120,16 +121,16 @@ struct Weather {
     tail_max: u64,
     flush_max: u64,
     crash_permille: u64,
-    cut_permille: u64,
+    partition_permille: u64,
     change_permille: u64,
     transfer_permille: u64,
     reads_permille: u64,
 }
 
-impl Weather {
-    fn draw(random: &mut Random) -> Weather {
+impl FaultProfile {
+    fn draw(random: &mut Random) -> FaultProfile {
         let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
-        Weather {
+        FaultProfile {
             loss_permille: pick(&[0, 10, 100, 250]),
             repeat_permille: pick(&[0, 20, 200]),
             latency_max: pick(&[500, 3_000, 30_000]),
@@ -137,7 +138,7 @@ impl Weather {
             tail_max: pick(&[100_000, 400_000, 1_500_000]),
             flush_max: pick(&[300, 3_000, 60_000, 300_000]),
             crash_permille: pick(&[0, 10, 60, 150]),
-            cut_permille: pick(&[0, 20, 100, 200]),
+            partition_permille: pick(&[0, 20, 100, 200]),
             change_permille: pick(&[0, 0, 60]),
             transfer_permille: pick(&[0, 0, 80]),
             reads_permille: pick(&[100, 500]),
@@ -147,25 +148,46 @@ impl Weather {
 
 #[derive(Debug)]
 enum Event {
-    Deliver { from: ReplicaId, to: ReplicaId, message: Message },
-    Flushed { node: ReplicaId, life: u64 },
-    Tick { node: ReplicaId },
+    Deliver {
+        from: ReplicaId,
+        to: ReplicaId,
+        message: Message,
+    },
+    Flushed {
+        node: ReplicaId,
+        process_run: u64,
+    },
+    Tick {
+        node: ReplicaId,
+    },
     Client,
     Fault,
-    SnapshotArrives { from: ReplicaId, to: ReplicaId, mark: SnapshotMark },
-    Recalled { from: ReplicaId, life: u64, to: ReplicaId, after: Slot, payloads: Vec<Payload> },
-    Restart { node: ReplicaId },
+    SnapshotArrives {
+        from: ReplicaId,
+        to: ReplicaId,
+        mark: SnapshotMark,
+    },
+    LogFetched {
+        from: ReplicaId,
+        process_run: u64,
+        to: ReplicaId,
+        after: LogIndex,
+        payloads: Vec<Payload>,
+    },
+    Restart {
+        node: ReplicaId,
+    },
 }
 
 struct Node {
-    /// `None` while it is down.
+    /// `None` while the node is down.
     paxos: Option<Paxos>,
-    life: u64,
+    process_run: u64,
     disk: Disk,
-    /// Vouching messages that wait for the disk.
+    /// Promises and acks that are waiting for a flush.
     held: Vec<(Token, ReplicaId, Message)>,
     durable: Token,
-    applied: Slot,
+    applied: LogIndex,
     clock_offset: u64,
     clock_ppm: i64,
 }
@@ -179,14 +201,14 @@ impl Node {
 
 struct World {
     random: Random,
-    weather: Weather,
+    faults: FaultProfile,
     now: u64,
     sequence: u64,
     events: BTreeMap<(u64, u64), Event>,
     nodes: BTreeMap<ReplicaId, Node>,
     voters: Configuration,
-    cut: BTreeSet<(ReplicaId, ReplicaId)>,
-    /// Links with a delay of their own, one way.
+    partitioned: BTreeSet<(ReplicaId, ReplicaId)>,
+    /// Extra one-way delay per link.
     slow: BTreeMap<(ReplicaId, ReplicaId), u64>,
     next_id: u64,
     seed: u64,
@@ -197,19 +219,19 @@ struct World {
 impl World {
     fn new(seed: u64) -> World {
         let mut random = Random(seed.wrapping_mul(0x1234_5678_9abc_def1));
-        let weather = Weather::draw(&mut random);
+        let faults = FaultProfile::draw(&mut random);
         let node_count = 3 + random.below(3);
         let voter_count = if random.permille(700) { node_count } else { 3 };
         let voters = Configuration::new((1..=voter_count).map(ReplicaId).collect());
         let mut world = World {
             random,
-            weather,
+            faults,
             now: 0,
             sequence: 0,
             events: BTreeMap::new(),
             nodes: BTreeMap::new(),
             voters,
-            cut: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             slow: BTreeMap::new(),
             next_id: 0,
             seed,
@@ -220,11 +242,11 @@ impl World {
         for id in (1..=node_count).map(ReplicaId) {
             let node = Node {
                 paxos: None,
-                life: 0,
+                process_run: 0,
                 disk: Disk::new(world.voters.clone()),
                 held: Vec::new(),
                 durable: Token(0),
-                applied: Slot(0),
+                applied: LogIndex(0),
                 clock_offset: world.random.below(1_000_000_000),
                 clock_ppm: [-drift, 0, drift][world.random.below(3) as usize],
             };
@@ -242,13 +264,13 @@ impl World {
         while self.events.first_key_value().is_some_and(|(&(at, _), _)| at < end) {
             let ((at, _), event) = self.events.pop_first().unwrap();
             self.now = at;
-            self.happen(event);
+            self.handle(event);
             self.oracle.check_leases(&self.nodes, self.now);
         }
         self.now = end;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Tick { node } => {
                 self.step(node, Input::Tick);
@@ -258,7 +280,7 @@ impl World {
             Event::Deliver { from, to, message } => {
                 self.step(to, Input::Receive { from, message });
             }
-            Event::Flushed { node, life } => self.flushed(node, life),
+            Event::Flushed { node, process_run } => self.flushed(node, process_run),
             Event::Client => {
                 self.client();
                 let pause = 1 + self.random.below(20 * MILLISECOND);
@@ -270,9 +292,9 @@ impl World {
                 self.after(25 * MILLISECOND, Event::Fault);
             }
             Event::Restart { node } => self.start(node),
-            Event::Recalled { from, life, to, after, payloads } => {
-                if self.nodes[&from].life == life {
-                    self.oracle.statistics.recalls += 1;
+            Event::LogFetched { from, process_run, to, after, payloads } => {
+                if self.nodes[&from].process_run == process_run {
+                    self.oracle.statistics.log_fetches += 1;
                     self.step(from, Input::Recalled { to, after, payloads });
                 }
             }
@@ -280,7 +302,8 @@ impl World {
                 let receiver = self.nodes.get_mut(&to).unwrap();
                 if receiver.paxos.is_some() && receiver.applied < mark.slot {
                     self.oracle.statistics.snapshots += 1;
-                    // The driver makes state and mark durable in one step, behind what it writes now.
+                    // The driver makes the snapshot and its mark durable atomically, after its
+                    // current writes.
                     receiver.disk.install(&mark);
                     receiver.applied = mark.slot;
                     self.step(to, Input::SnapshotInstalled(mark));
@@ -290,7 +313,8 @@ impl World {
         }
     }
 
-    /// As the driver does: until something is due, and no longer than to the clock's next heartbeat.
+    /// Returns the delay until the next tick. Like the real driver, it waits until `due_at` or the
+    /// next heartbeat, whichever is earlier.
     fn until_next_tick(&self, id: ReplicaId) -> u64 {
         let node = &self.nodes[&id];
         let clock = node.clock(self.now);
@@ -300,7 +324,7 @@ impl World {
         (next.since(clock).0 * 1_000_000).div_ceil(rate)
     }
 
-    /// Who is not ticked before something is due must not miss anything.
+    /// Checks that a tick before `due_at` has no effect, so that the driver may skip it.
     fn check_early_tick(&self, id: ReplicaId) {
         let node = &self.nodes[&id];
         let clock = node.clock(self.now);
@@ -310,14 +334,14 @@ impl World {
         let (mut ticked, mut effects) = (paxos.clone(), Vec::new());
         ticked.step(clock, Input::Tick, &mut effects);
         let nothing = effects.is_empty() && ticked == *paxos;
-        assert!(nothing, "seed {}: {id:?} had something to do before it was due", self.seed);
+        assert!(nothing, "seed {}: {id:?} acted on a tick before `due_at`", self.seed);
     }
 
     fn client(&mut self) {
         let id = ReplicaId(1 + self.random.below(self.nodes.len() as u64));
         self.check_early_tick(id);
         let kind = self.random.below(1_000);
-        if kind < self.weather.reads_permille {
+        if kind < self.faults.reads_permille {
             self.next_id += 1;
             let read = ReadId(self.next_id);
             self.oracle.read_arrives(read);
@@ -332,10 +356,10 @@ impl World {
             let proposals = proposals.collect();
             self.step(id, Input::Propose(proposals));
         }
-        if self.random.permille(self.weather.transfer_permille) && !self.healed {
+        if self.random.permille(self.faults.transfer_permille) && !self.healed {
             self.step(id, Input::Transfer(None));
         }
-        if self.random.permille(self.weather.change_permille) && !self.healed {
+        if self.random.permille(self.faults.change_permille) && !self.healed {
             self.change_voters(id);
         }
     }
@@ -357,20 +381,21 @@ impl World {
     fn fault(&mut self) {
         let id = ReplicaId(1 + self.random.below(self.nodes.len() as u64));
         let other = ReplicaId(1 + self.random.below(self.nodes.len() as u64));
-        if self.random.permille(self.weather.crash_permille) {
+        if self.random.permille(self.faults.crash_permille) {
             self.crash(id);
         }
-        if self.random.permille(self.weather.cut_permille) {
+        if self.random.permille(self.faults.partition_permille) {
             match self.random.below(6) {
-                0 => drop(self.cut.insert((id, other))), // One way only.
-                1 => self.cut.extend([(id, other), (other, id)]),
+                0 => drop(self.partitioned.insert((id, other))), // One way only.
+                1 => self.partitioned.extend([(id, other), (other, id)]),
                 2 => {
                     let others: Vec<ReplicaId> = self.nodes.keys().copied().collect();
-                    self.cut.extend(others.iter().flat_map(|&node| [(id, node), (node, id)]));
+                    self.partitioned
+                        .extend(others.iter().flat_map(|&node| [(id, node), (node, id)]));
                 }
                 3 => drop(self.slow.insert((id, other), self.random.below(300 * MILLISECOND))),
                 _ => {
-                    self.cut.clear();
+                    self.partitioned.clear();
                     self.slow.clear();
                 }
             }
@@ -383,7 +408,7 @@ impl World {
             return;
         }
         self.oracle.statistics.crashes += 1;
-        node.life += 1;
+        node.process_run += 1;
         node.held.clear();
         let survives = self.random.below(1 + node.disk.queue.len() as u64);
         node.disk.crash(survives as usize);
@@ -412,15 +437,15 @@ impl World {
         self.apply(id, commit);
     }
 
-    /// Everybody back, every link whole, every disk prompt; and enough voters.
+    /// Stops all faults, restarts all nodes and makes links and disks fast.
     fn heal(&mut self) {
         self.healed = true;
-        self.cut.clear();
+        self.partitioned.clear();
         self.slow.clear();
-        self.weather.loss_permille = 0;
-        self.weather.tail_permille = 0;
-        self.weather.latency_max = 1_000;
-        self.weather.flush_max = 1_000;
+        self.faults.loss_permille = 0;
+        self.faults.tail_permille = 0;
+        self.faults.latency_max = 1_000;
+        self.faults.flush_max = 1_000;
         let down: Vec<ReplicaId> =
             self.nodes.iter().filter(|(_, node)| node.paxos.is_none()).map(|(&id, _)| id).collect();
         for id in down {
@@ -429,14 +454,14 @@ impl World {
         }
     }
 
-    /// Goal: when the weather has been good for a while, there is a leader, it serves reads, and every
-    /// voter has everything.
-    fn check_service(&mut self) {
+    /// Checks liveness after the faults have stopped: there is exactly one leader, and a new
+    /// proposal is committed on every voter.
+    fn check_liveness(&mut self) {
         let leading = |node: &Node| node.paxos.as_ref().unwrap().status().role == Role::Leader;
         let leaders: Vec<ReplicaId> =
             self.nodes.iter().filter(|(_, node)| leading(node)).map(|(&id, _)| id).collect();
         let [leader] = leaders[..] else {
-            panic!("seed {}: no one leader after the storm:\n{}", self.seed, self.describe());
+            panic!("seed {}: no single leader after healing:\n{}", self.seed, self.describe());
         };
         let lead = self.nodes[&leader].paxos.as_ref().unwrap();
         let before = lead.status().commit;
@@ -453,7 +478,7 @@ impl World {
         }
     }
 
-    /// One line per replica.
+    /// Formats the status of each replica, one per line.
     fn describe(&self) -> String {
         let line = |(id, node): (&ReplicaId, &Node)| match &node.paxos {
             Some(paxos) => format!("{}: {:?}\n", id.0, paxos.status()),
@@ -468,12 +493,12 @@ impl World {
         let Some(paxos) = &mut node.paxos else { return };
         let mut effects = Vec::new();
         let sleeps_until = match input {
-            Input::Tick => clock.plus(Micros(1)), // It decides anew.
+            Input::Tick => clock.plus(Micros(1)), // The driver reschedules after a tick.
             _ => paxos.due_at().min(TIMING.next_heartbeat(clock)),
         };
         paxos.step(clock, input, &mut effects);
-        let is_awake = sleeps_until <= paxos.due_at();
-        assert!(is_awake, "seed {}: {id:?} has something to do and sleeps", self.seed);
+        let is_on_time = sleeps_until <= paxos.due_at();
+        assert!(is_on_time, "seed {}: {id:?} became due before the driver's next tick", self.seed);
         self.oracle.check_leader(id, paxos);
         for effect in effects {
             self.execute(id, effect);
@@ -483,11 +508,11 @@ impl World {
     fn execute(&mut self, id: ReplicaId, effect: Effect) {
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
-                let flush = 1 + self.random.below(self.weather.flush_max);
+                let flush = 1 + self.random.below(self.faults.flush_max);
                 let node = self.nodes.get_mut(&id).unwrap();
                 node.disk.write(token, hard_state, entries, commit);
-                let life = node.life;
-                self.after(flush, Event::Flushed { node: id, life });
+                let process_run = node.process_run;
+                self.after(flush, Event::Flushed { node: id, process_run });
             }
             Effect::Send { to, message, after } => {
                 let node = self.nodes.get_mut(&id).unwrap();
@@ -496,8 +521,10 @@ impl World {
                     Some(_) | None => self.send(id, to, message),
                 }
             }
-            Effect::Commit(slot) => self.apply(id, slot),
-            Effect::ReadReady(read, slot, basis) => self.oracle.read_served(id, read, slot, basis),
+            Effect::Commit(index) => self.apply(id, index),
+            Effect::ReadReady(read, index, basis) => {
+                self.oracle.read_served(id, read, index, basis)
+            }
             Effect::CatchUp { to, first } => self.catch_up(id, to, first),
             Effect::Proposed(..) => {
                 self.oracle.check_proposed(id, self.nodes[&id].paxos.as_ref().unwrap());
@@ -506,46 +533,48 @@ impl World {
         }
     }
 
-    /// By some of what it lacks, if the log still has that, or by the state itself.
-    fn catch_up(&mut self, id: ReplicaId, to: ReplicaId, first: Slot) {
+    /// Serves `Effect::CatchUp`, at random either with a log fetch of a few entries or with a
+    /// snapshot.
+    fn catch_up(&mut self, id: ReplicaId, to: ReplicaId, first: LogIndex) {
         let (has_log, count) = (self.random.permille(600), 1 + self.random.below(5));
-        let takes = 1 + self.random.below(100 * MILLISECOND);
+        let delay = 1 + self.random.below(100 * MILLISECOND);
         let node = &self.nodes[&id];
-        let (slot, life) = (node.applied, node.life);
+        let (index, process_run) = (node.applied, node.process_run);
         if has_log {
-            let last = slot.min(Slot(first.0 + count - 1));
-            let payloads = self.oracle.chosen(first, last);
+            let last = index.min(LogIndex(first.0 + count - 1));
+            let payloads = self.oracle.committed_payloads(first, last);
             let after = first.previous();
-            return self.after(takes, Event::Recalled { from: id, life, to, after, payloads });
+            return self
+                .after(delay, Event::LogFetched { from: id, process_run, to, after, payloads });
         }
         let paxos = node.paxos.as_ref().unwrap();
-        let configuration = paxos.configuration_at(slot).unwrap().clone();
-        let mark = SnapshotMark { slot, configuration };
-        self.after(takes, Event::SnapshotArrives { from: id, to, mark });
+        let configuration = paxos.configuration_at(index).unwrap().clone();
+        let mark = SnapshotMark { slot: index, configuration };
+        self.after(delay, Event::SnapshotArrives { from: id, to, mark });
     }
 
-    fn apply(&mut self, id: ReplicaId, upto: Slot) {
+    fn apply(&mut self, id: ReplicaId, upto: LogIndex) {
         let node = self.nodes.get_mut(&id).unwrap();
         let paxos = node.paxos.as_ref().unwrap();
         while node.applied < upto {
-            let slot = node.applied.next();
-            let entry = paxos.entry(slot).expect("committed entries are readable until applied");
-            self.oracle.committed(id, slot, &entry.payload);
+            let index = node.applied.next();
+            let entry = paxos.entry(index).expect("committed entries are readable until applied");
+            self.oracle.committed(id, index, &entry.payload);
             if matches!(entry.payload, Payload::Configuration(_)) {
                 self.oracle.statistics.reconfigurations += 1;
             }
-            node.applied = slot;
+            node.applied = index;
         }
-        // The driver reports in its own time; here, at once or not at all.
+        // The real driver reports at arbitrary times. Here it reports immediately or not at all.
         if self.random.permille(500) {
             let applied = self.nodes[&id].applied;
             self.step(id, Input::Applied(applied));
         }
     }
 
-    fn flushed(&mut self, id: ReplicaId, life: u64) {
+    fn flushed(&mut self, id: ReplicaId, process_run: u64) {
         let node = self.nodes.get_mut(&id).unwrap();
-        if node.life != life {
+        if node.process_run != process_run {
             return;
         }
         let token = node.disk.flush_oldest();
@@ -564,15 +593,15 @@ impl World {
         if matches!(message, Message::TakeOver { .. }) {
             self.oracle.statistics.transfers += 1;
         }
-        let copies = 1 + u64::from(self.random.permille(self.weather.repeat_permille));
+        let copies = 1 + u64::from(self.random.permille(self.faults.repeat_permille));
         for _ in 0..copies {
-            let lost = self.random.permille(self.weather.loss_permille);
-            if lost || self.cut.contains(&(from, to)) {
+            let lost = self.random.permille(self.faults.loss_permille);
+            if lost || self.partitioned.contains(&(from, to)) {
                 continue;
             }
-            let mut latency = 1 + self.random.below(self.weather.latency_max);
-            if self.random.permille(self.weather.tail_permille) {
-                latency += self.random.below(self.weather.tail_max);
+            let mut latency = 1 + self.random.below(self.faults.latency_max);
+            if self.random.permille(self.faults.tail_permille) {
+                latency += self.random.below(self.faults.tail_max);
             }
             latency += self.slow.get(&(from, to)).copied().unwrap_or_default();
             let message = message.clone();

@@ -1,9 +1,9 @@
-//! Sees everything at once; panics at the first broken promise.
+//! Checks the safety properties across all replicas and panics on the first violation.
 
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::{
-    Ballot, Consensus, Payload, ReadBasis, ReadId, ReplicaId, Role, Slot,
+    Ballot, Consensus, LogIndex, Payload, ReadBasis, ReadId, ReplicaId, Role,
 };
 use evenkeel_core::paxos::Paxos;
 
@@ -12,8 +12,8 @@ use super::{Node, Statistics};
 pub(crate) struct Oracle {
     seed: u64,
     leaders: BTreeMap<u64, (Ballot, ReplicaId)>,
-    chosen: BTreeMap<Slot, Payload>,
-    reads: BTreeMap<ReadId, Slot>,
+    committed: BTreeMap<LogIndex, Payload>,
+    reads: BTreeMap<ReadId, LogIndex>,
     pub(crate) statistics: Statistics,
 }
 
@@ -22,7 +22,7 @@ impl Oracle {
         Oracle {
             seed,
             leaders: BTreeMap::new(),
-            chosen: BTreeMap::new(),
+            committed: BTreeMap::new(),
             reads: BTreeMap::new(),
             statistics: Statistics::default(),
         }
@@ -46,23 +46,26 @@ impl Oracle {
     pub(crate) fn check_proposed(&self, id: ReplicaId, paxos: &Paxos) {
         let status = paxos.status();
         let settled = paxos.configuration_at(status.commit) == Some(&status.configuration);
-        let voted_out = settled && !status.configuration.contains(id);
-        assert!(!voted_out, "seed {}: {id:?} takes proposals after it was voted out", self.seed);
+        let is_removed = settled && !status.configuration.contains(id);
+        assert!(!is_removed, "seed {}: {id:?} accepted a proposal after its removal", self.seed);
     }
 
-    pub(crate) fn committed(&mut self, id: ReplicaId, slot: Slot, payload: &Payload) {
+    pub(crate) fn committed(&mut self, id: ReplicaId, index: LogIndex, payload: &Payload) {
         let seed = self.seed;
-        let chosen = self.chosen.entry(slot).or_insert_with(|| {
+        let committed = self.committed.entry(index).or_insert_with(|| {
             self.statistics.commits += 1;
             payload.clone()
         });
-        let same = chosen == payload;
-        assert!(same, "seed {seed}: {id:?} has {payload:?} at {slot:?}, chosen was {chosen:?}");
+        let same = committed == payload;
+        assert!(
+            same,
+            "seed {seed}: {id:?} has {payload:?} at {index:?}, but committed was {committed:?}"
+        );
     }
 
-    /// What the log of anybody has who has applied these slots.
-    pub(crate) fn chosen(&self, first: Slot, last: Slot) -> Vec<Payload> {
-        self.chosen.range(first..=last).map(|(_, payload)| payload.clone()).collect()
+    /// Returns the committed payloads from `first` to `last` inclusive.
+    pub(crate) fn committed_payloads(&self, first: LogIndex, last: LogIndex) -> Vec<Payload> {
+        self.committed.range(first..=last).map(|(_, payload)| payload.clone()).collect()
     }
 
     pub(crate) fn read_arrives(&mut self, read: ReadId) {
@@ -73,7 +76,7 @@ impl Oracle {
         &mut self,
         id: ReplicaId,
         read: ReadId,
-        slot: Slot,
+        index: LogIndex,
         basis: ReadBasis,
     ) {
         let seed = self.seed;
@@ -81,11 +84,14 @@ impl Oracle {
             ReadBasis::Lease => self.statistics.lease_reads += 1,
             ReadBasis::Quorum => self.statistics.quorum_reads += 1,
         }
-        let needed = self.reads.remove(&read).expect("answered once");
-        assert!(needed <= slot, "seed {seed}: {id:?} serves {slot:?}, chosen was {needed:?}");
+        let needed = self.reads.remove(&read).expect("each read is answered once");
+        assert!(
+            needed <= index,
+            "seed {seed}: {id:?} serves {index:?}, but committed was {needed:?}"
+        );
     }
 
-    /// At this very instant whoever holds a lease answers from what it has.
+    /// Checks that at most one replica holds a lease at `now`, and that it has seen every commit.
     pub(crate) fn check_leases(&self, nodes: &BTreeMap<ReplicaId, Node>, now: u64) {
         let seed = self.seed;
         let running = nodes.iter().filter_map(|(&id, node)| Some((id, node, node.paxos.as_ref()?)));
@@ -93,11 +99,14 @@ impl Oracle {
         let Some((id, _, paxos)) = holders.next() else { return };
         let second = holders.next().map(|(id, ..)| id);
         assert!(second.is_none(), "seed {seed}: {id:?} and {second:?} both hold a lease");
-        let (has, chosen) = (paxos.status().commit, self.last());
-        assert!(chosen <= has, "seed {seed}: {id:?} holds a lease at {has:?} of {chosen:?}");
+        let (commit, committed) = (paxos.status().commit, self.last());
+        assert!(
+            committed <= commit,
+            "seed {seed}: {id:?} holds a lease at {commit:?} of {committed:?}"
+        );
     }
 
-    fn last(&self) -> Slot {
-        self.chosen.last_key_value().map_or(Slot(0), |(&slot, _)| slot)
+    fn last(&self) -> LogIndex {
+        self.committed.last_key_value().map_or(LogIndex(0), |(&index, _)| index)
     }
 }

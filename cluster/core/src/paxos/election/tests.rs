@@ -5,14 +5,14 @@ use super::*;
 use crate::consensus::{Configuration, Consensus, Input};
 use crate::paxos::timing::Timing;
 
-/// Goal: a candidate that has failed waits longer for the next answers, which may be long themselves.
-/// Method: another voter lets it stand, twice, and promises nothing.
+/// The other voter grants two pre-votes but never promises. The second attempt must wait longer,
+/// because promises may be large and slow to arrive.
 #[test]
-fn a_second_try_has_more_time() {
+fn second_election_attempt_has_longer_timeout() {
     let (id, other, timing) = (ReplicaId(1), ReplicaId(2), Timing::default());
     let configuration = Configuration::new(vec![id, other]);
     let mut replica = Paxos::new(id, configuration, timing, 7, None, Micros(0));
-    let mut stand = || {
+    let mut run_election = || {
         loop {
             let (now, mut effects) = (replica.due_at(), Vec::new());
             replica.step(now, Input::Tick, &mut effects);
@@ -24,9 +24,9 @@ fn a_second_try_has_more_time() {
             }
         }
     };
-    let (first, second) = (stand(), stand());
+    let (first, second) = (run_election(), run_election());
     assert!(first < timing.election_max);
-    let more = Micros(PATIENCE * timing.election_max.0);
+    let more = Micros(RETRY_EXTRA_TIMEOUTS * timing.election_max.0);
     assert!(more.plus(timing.election_min) <= second, "{second:?}");
     assert!(second < more.plus(timing.election_max), "{second:?}");
 }

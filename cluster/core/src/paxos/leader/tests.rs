@@ -1,18 +1,18 @@
 use super::*;
 
-/// Goal: a leader hands over when its own disk is slow, and not because nothing is written any more.
+/// An idle shard must not be mistaken for a slow disk.
 #[test]
-fn a_leader_lags_while_its_disk_lacks_what_is_chosen() {
-    let (commit, opening) = (Slot(4), Slot(5));
+fn leader_disk_lags_only_while_it_lacks_committed_entries() {
+    let (commit, noop_index) = (LogIndex(4), LogIndex(5));
     let mut leadership =
-        Leadership::new(commit, opening, BTreeSet::from([ReplicaId(2)]), Micros(0), Micros(10));
-    let mut lags = |own: u64, now: u64| {
-        leadership.own_vouched = Slot(own);
-        leadership.lags(Micros(now), Slot(7), Micros(100))
+        Leadership::new(commit, noop_index, BTreeSet::from([ReplicaId(2)]), Micros(0), Micros(10));
+    let mut own_disk_lags = |own: u64, now: u64| {
+        leadership.own_acked = LogIndex(own);
+        leadership.own_disk_lags(Micros(now), LogIndex(7), Micros(100))
     };
-    assert!(!lags(5, 0));
-    assert!(!lags(6, 100), "it may take just so long");
-    assert!(lags(6, 101));
-    assert!(!lags(7, 102));
-    assert!(!lags(7, 1_000), "it has everything");
+    assert!(!own_disk_lags(5, 0));
+    assert!(!own_disk_lags(6, 100), "exactly at the timeout");
+    assert!(own_disk_lags(6, 101));
+    assert!(!own_disk_lags(7, 102));
+    assert!(!own_disk_lags(7, 1_000), "the disk has all committed entries");
 }

@@ -10,20 +10,20 @@ fn voters(ids: &[u64]) -> Configuration {
     Configuration::new(ids.iter().copied().map(ReplicaId).collect())
 }
 
-/// With a payload of so many bytes.
-fn entry(slot: u64, round: u64, size: usize) -> Entry {
+/// Returns an entry with a payload of `size` bytes.
+fn entry(index: u64, round: u64, size: usize) -> Entry {
     let payload = Payload::Application(Bytes::from(vec![0; size]));
-    Entry { slot: Slot(slot), ballot: Ballot { round, replica: ReplicaId(1) }, payload }
+    Entry { slot: LogIndex(index), ballot: Ballot { round, replica: ReplicaId(1) }, payload }
 }
 
-fn change(slot: u64, ids: &[u64]) -> Entry {
-    Entry { payload: Payload::Configuration(voters(ids)), ..entry(slot, 1, 0) }
+fn change(index: u64, ids: &[u64]) -> Entry {
+    Entry { payload: Payload::Configuration(voters(ids)), ..entry(index, 1, 0) }
 }
 
 fn recovered(base: u64, entries: Vec<Entry>, commit: u64) -> Log {
-    let snapshot = SnapshotMark { slot: Slot(base), configuration: voters(&[1, 2, 3]) };
+    let snapshot = SnapshotMark { slot: LogIndex(base), configuration: voters(&[1, 2, 3]) };
     let hard_state = HardState::default();
-    Log::new(Recovered { hard_state, snapshot, entries, commit: Slot(commit) })
+    Log::new(Recovered { hard_state, snapshot, entries, commit: LogIndex(commit) })
 }
 
 fn retain(retained_count_max: u64, retained_bytes_max: u64) -> Limits {
@@ -31,97 +31,101 @@ fn retain(retained_count_max: u64, retained_bytes_max: u64) -> Limits {
 }
 
 #[test]
-fn voters_are_counted_once() {
+fn configuration_deduplicates_voters() {
     assert_eq!(voters(&[2, 1, 2]).voters, [ReplicaId(1), ReplicaId(2)]);
 }
 
 #[test]
-fn what_is_known_chosen_ends_where_the_disk_lost_an_entry() {
-    let log = recovered(2, [1, 2, 3, 5].map(|slot| entry(slot, 1, 0)).to_vec(), 5);
-    assert_eq!((log.base(), log.commit(), log.last()), (Slot(2), Slot(3), Slot(5)));
-    let slots: Vec<u64> = log.entries_from(Slot(1)).map(|entry| entry.slot.0).collect();
-    assert_eq!(slots, [3, 5]);
-    let known = [2, 3, 4, 5].map(|slot| log.entry(Slot(slot)).is_some());
+fn recovered_commit_index_stops_at_first_gap() {
+    let log = recovered(2, [1, 2, 3, 5].map(|index| entry(index, 1, 0)).to_vec(), 5);
+    assert_eq!((log.base(), log.commit(), log.last()), (LogIndex(2), LogIndex(3), LogIndex(5)));
+    let indexes: Vec<u64> = log.entries_from(LogIndex(1)).map(|entry| entry.slot.0).collect();
+    assert_eq!(indexes, [3, 5]);
+    let known = [2, 3, 4, 5].map(|index| log.entry(LogIndex(index)).is_some());
     assert_eq!(known, [false, true, false, true]);
 }
 
-/// Goal: the bytes in flight and those that are retained are those of what is there. Method: entries come,
-/// are replaced, chosen, and forgotten.
+/// Checks the uncommitted and retained byte counts while entries are added, replaced, committed and
+/// evicted.
 #[test]
-fn bytes_are_counted_once() {
+fn byte_counts_match_stored_entries() {
     let mut log = recovered(0, Vec::new(), 0);
     log.put(entry(1, 1, 10));
     log.put(entry(2, 1, 20));
     log.put(entry(2, 2, 5));
     assert_eq!(log.window(), (2, 74 + 69));
-    log.commit_to(Slot(1));
+    log.commit_to(LogIndex(1));
     assert_eq!(log.window(), (1, 69));
-    log.applied(Slot(1), &retain(9, 74));
-    assert_eq!(log.base(), Slot(0), "just so much may stay");
-    log.commit_to(Slot(2));
-    log.applied(Slot(2), &retain(9, 74));
+    log.applied(LogIndex(1), &retain(9, 74));
+    assert_eq!(log.base(), LogIndex(0), "exactly at the retention limit");
+    log.commit_to(LogIndex(2));
+    log.applied(LogIndex(2), &retain(9, 74));
     log.put(entry(3, 2, 0));
-    log.commit_to(Slot(3));
-    log.applied(Slot(3), &retain(9, 69 + 64));
-    assert_eq!(log.base(), Slot(1));
-    log.applied(Slot(3), &retain(9, 69 + 63));
-    assert_eq!(log.base(), Slot(2), "what was forgotten counts no more");
+    log.commit_to(LogIndex(3));
+    log.applied(LogIndex(3), &retain(9, 69 + 64));
+    assert_eq!(log.base(), LogIndex(1));
+    log.applied(LogIndex(3), &retain(9, 69 + 63));
+    assert_eq!(log.base(), LogIndex(2), "evicted entries are not counted");
 }
 
 #[test]
-fn what_is_not_applied_is_not_forgotten() {
-    let mut log = recovered(0, (1..=4).map(|slot| entry(slot, 1, 0)).collect(), 4);
-    log.applied(Slot(2), &retain(9, 999));
-    log.applied(Slot(1), &retain(0, 0)); // Old news.
-    assert_eq!(log.base(), Slot(2));
+fn unapplied_entries_are_not_evicted() {
+    let mut log = recovered(0, (1..=4).map(|index| entry(index, 1, 0)).collect(), 4);
+    log.applied(LogIndex(2), &retain(9, 999));
+    log.applied(LogIndex(1), &retain(0, 0)); // A stale report.
+    assert_eq!(log.base(), LogIndex(2));
 }
 
 #[test]
-fn a_change_of_voters_that_never_came_to_be_is_forgotten() {
+fn overwritten_configuration_change_is_dropped() {
     let mut log = recovered(0, vec![change(1, &[1, 2])], 0);
-    assert_eq!((log.configuration(), log.is_settled()), (&voters(&[1, 2]), false));
+    assert_eq!((log.configuration(), log.is_configuration_committed()), (&voters(&[1, 2]), false));
     log.put(entry(1, 2, 0));
-    assert_eq!((log.configuration(), log.is_settled()), (&voters(&[1, 2, 3]), true));
+    assert_eq!(
+        (log.configuration(), log.is_configuration_committed()),
+        (&voters(&[1, 2, 3]), true)
+    );
 }
 
 #[test]
-fn voters_are_known_as_far_back_as_entries() {
+fn configuration_is_available_back_to_log_base() {
     let mut log = recovered(0, vec![entry(1, 1, 0), change(2, &[1, 2]), entry(3, 1, 0)], 3);
-    assert_eq!(log.configuration_at(Slot(1)), Some(&voters(&[1, 2, 3])));
-    log.applied(Slot(3), &retain(1, 999));
-    let known = [1, 2, 3].map(|slot| log.configuration_at(Slot(slot)).cloned());
+    assert_eq!(log.configuration_at(LogIndex(1)), Some(&voters(&[1, 2, 3])));
+    log.applied(LogIndex(3), &retain(1, 999));
+    let known = [1, 2, 3].map(|index| log.configuration_at(LogIndex(index)).cloned());
     assert_eq!(known, [None, Some(voters(&[1, 2])), Some(voters(&[1, 2]))]);
 }
 
-/// Goal: a snapshot takes the place of what is older, and of nothing else. Method: one that has none of the
-/// changes of voters that were accepted here for its slots.
+/// Installs a snapshot whose configuration does not include the changes that this replica accepted
+/// at the covered indexes.
 #[test]
-fn a_snapshot_takes_the_place_of_what_is_older() {
-    let ghosts = [change(2, &[1, 2]), change(3, &[2])];
-    let mut log = recovered(0, [vec![entry(1, 1, 9)], ghosts.to_vec()].concat(), 1);
+fn snapshot_replaces_only_the_entries_it_covers() {
+    let superseded = [change(2, &[1, 2]), change(3, &[2])];
+    let mut log = recovered(0, [vec![entry(1, 1, 9)], superseded.to_vec()].concat(), 1);
     log.put(change(4, &[1]));
     log.put(entry(5, 1, 9));
-    log.install(SnapshotMark { slot: Slot(3), configuration: voters(&[1, 2, 3]) });
-    assert_eq!((log.base(), log.commit(), log.last()), (Slot(3), Slot(3), Slot(5)));
+    log.install(SnapshotMark { slot: LogIndex(3), configuration: voters(&[1, 2, 3]) });
+    assert_eq!((log.base(), log.commit(), log.last()), (LogIndex(3), LogIndex(3), LogIndex(5)));
     assert_eq!(log.window(), (2, 64 + 8 + 64 + 9));
-    let in_force: Vec<_> = log.in_force().map(|(slot, voters)| (slot.0, voters.clone())).collect();
-    assert_eq!(in_force, [(3, voters(&[1, 2, 3])), (4, voters(&[1]))]);
-    log.commit_to(Slot(5));
-    log.applied(Slot(4), &retain(9, 64 + 8 + 64 + 9));
-    assert_eq!(log.base(), Slot(3), "of what was before, nothing counts");
-    log.applied(Slot(3), &retain(0, 0));
-    assert_eq!(log.base(), Slot(4));
+    let active_configurations: Vec<_> =
+        log.active_configurations().map(|(index, voters)| (index.0, voters.clone())).collect();
+    assert_eq!(active_configurations, [(3, voters(&[1, 2, 3])), (4, voters(&[1]))]);
+    log.commit_to(LogIndex(5));
+    log.applied(LogIndex(4), &retain(9, 64 + 8 + 64 + 9));
+    assert_eq!(log.base(), LogIndex(3), "entries before the snapshot are not counted");
+    log.applied(LogIndex(3), &retain(0, 0));
+    assert_eq!(log.base(), LogIndex(4));
 }
 
 #[test]
-fn a_chosen_value_may_be_accepted_in_a_later_ballot() {
+fn committed_value_can_be_accepted_in_later_ballot() {
     let mut log = recovered(0, vec![entry(1, 1, 3)], 1);
     log.put(entry(1, 2, 3));
-    assert_eq!(log.entry(Slot(1)), Some(&entry(1, 2, 3)));
+    assert_eq!(log.entry(LogIndex(1)), Some(&entry(1, 2, 3)));
 }
 
 #[test]
-#[should_panic(expected = "a chosen value is being replaced at slot 1")]
-fn a_chosen_value_is_not_replaced() {
+#[should_panic(expected = "committed value replaced at index 1")]
+fn replacing_committed_value_panics() {
     recovered(0, vec![entry(1, 1, 3)], 1).put(entry(1, 2, 4));
 }

@@ -1,35 +1,35 @@
 use super::*;
 
-/// A peer that was sent slot 10, which is on its way, and has all before it.
+/// Returns a peer that has acknowledged index 9 and has entry 10 in flight.
 fn peer() -> Progress {
-    let mut peer = Progress::new(Slot(10), Micros(0));
+    let mut peer = Progress::new(LogIndex(10), Micros(0));
     peer.flow = Flow::Stream;
-    peer.vouch(Slot(9));
-    peer.next = Slot(11);
-    peer.note_sent(5);
+    peer.record_ack(LogIndex(9));
+    peer.next = LogIndex(11);
+    peer.record_sent(5);
     peer
 }
 
-/// Goal: what is on its way is sent again only if it was lost.
 #[test]
-fn a_peer_that_has_everything_is_sent_nothing_again() {
+fn rewind_resends_only_missing_entries() {
     let mut peer = peer();
-    peer.rewind(Slot(10), 1);
-    assert_eq!((peer.next, peer.sent_bytes), (Slot(11), 5));
-    peer.rewind(Slot(9), 1);
-    assert_eq!((peer.next, peer.sent_bytes), (Slot(10), 0));
+    peer.rewind(LogIndex(10), 1);
+    assert_eq!((peer.next, peer.sent_bytes), (LogIndex(11), 5));
+    peer.rewind(LogIndex(9), 1);
+    assert_eq!((peer.next, peer.sent_bytes), (LogIndex(10), 0));
 }
 
-/// Goal: an answer that got lost is asked for again. Method: a peer says twice that it has what it never vouched for.
+/// The peer twice reports a match index that it has not acknowledged.
 #[test]
-fn a_lost_vouch_is_noticed_by_the_second_answer() {
-    let noticed = |mut peer: Progress| [1, 2].map(|round| peer.has_lost_vouch(Slot(10), round));
-    assert_eq!(noticed(peer()), [false, true]);
-    let forgotten = Progress { sent: VecDeque::new(), ..peer() };
-    assert_eq!(noticed(forgotten), [false, true], "nothing is on its way any more");
-    let repeated = Progress { vouched: Slot(10), ..peer() };
-    assert_eq!(noticed(repeated), [false, true], "it vouched in another life");
-    let mut whole = peer();
-    whole.vouch(Slot(10));
-    assert_eq!(noticed(whole), [false, false]);
+fn lost_ack_is_detected_on_second_heartbeat_reply() {
+    let detected =
+        |mut peer: Progress| [1, 2].map(|round| peer.detect_lost_ack(LogIndex(10), round));
+    assert_eq!(detected(peer()), [false, true]);
+    let none_in_flight = Progress { sent: VecDeque::new(), ..peer() };
+    assert_eq!(detected(none_in_flight), [false, true], "nothing is in flight");
+    let repeated = Progress { acked: LogIndex(10), ..peer() };
+    assert_eq!(detected(repeated), [false, true], "acknowledged before a restart");
+    let mut fully_acked = peer();
+    fully_acked.record_ack(LogIndex(10));
+    assert_eq!(detected(fully_acked), [false, false]);
 }

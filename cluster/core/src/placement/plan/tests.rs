@@ -19,23 +19,22 @@ fn apply(map: &PlacementMap, plan: &Plan) -> PlacementMap {
     changed
 }
 
-fn votes(map: &PlacementMap) -> Vec<usize> {
-    Votes::of(map).0.into_values().collect()
+fn replica_counts(map: &PlacementMap) -> Vec<usize> {
+    ReplicaCounts::of(map).0.into_values().collect()
 }
 
-/// How many voters of all shards are new.
+/// Returns the number of replicas that are in `after` but not in `before`.
 fn moved(before: &PlacementMap, after: &PlacementMap) -> usize {
     let pairs = before.shards().iter().zip(after.shards());
-    let news = pairs.flat_map(|(before, after)| {
+    let added = pairs.flat_map(|(before, after)| {
         after.voters.voters.iter().filter(|voter| !before.voters.contains(**voter))
     });
-    news.count()
+    added.count()
 }
 
-/// Goal: a drained node has no vote left, every shard as many voters as before, and the others share
-/// evenly. Method: clusters of four to nine nodes, every node drained once.
+/// Drains each node of clusters with four to nine nodes. Every shard must keep three voters.
 #[test]
-fn a_drained_node_has_no_vote_and_the_others_share_its_votes() {
+fn drain_spreads_replicas_evenly_over_other_nodes() {
     for count in 4..=9 {
         let before = map(count, 256);
         for node in before.nodes() {
@@ -45,8 +44,9 @@ fn a_drained_node_has_no_vote_and_the_others_share_its_votes() {
             assert!(after.shards().iter().all(|shard| shard.voters.voters.len() == 3));
             assert!(after.shards().iter().all(|shard| !shard.voters.contains(node.replica)));
             assert_eq!(moved(&before, &after), plan.votes_moved);
-            assert_eq!(plan.votes_moved, plan.lower_bound, "moved is what had to be");
-            let shares = votes(&after).into_iter().filter(|votes| *votes > 0);
+            assert_eq!(plan.votes_moved, plan.lower_bound, "the plan is minimal");
+            let shares =
+                replica_counts(&after).into_iter().filter(|replica_counts| *replica_counts > 0);
             let (least, most) = (shares.clone().min().unwrap(), shares.max().unwrap());
             let even = 256.0 * 3.0 / (count - 1) as f64;
             assert!(most as f64 <= even * 1.1 && even * 0.9 <= least as f64, "{least} to {most}");
@@ -55,12 +55,12 @@ fn a_drained_node_has_no_vote_and_the_others_share_its_votes() {
 }
 
 #[test]
-fn what_has_nowhere_to_go_is_said_and_stays() {
+fn drain_reports_shards_without_destination_as_stuck() {
     let before = map(3, 4);
     let plan = drain(&before, ReplicaId(2), |_| true).unwrap();
     assert_eq!(plan, Plan { stuck: vec![0, 1, 2, 3], ..Plan::default() });
     assert_eq!(plan.command(&before), None);
-    // A node that cannot be reached takes no vote.
+    // An unreachable node receives no replicas.
     let before = map(4, 16);
     let plan = drain(&before, ReplicaId(2), |other| other != ReplicaId(4)).unwrap();
     let after = apply(&before, &plan);
@@ -70,15 +70,14 @@ fn what_has_nowhere_to_go_is_said_and_stays() {
             .all(|shard| !before.shards()[usize::from(*shard)].voters.contains(ReplicaId(4)))
     );
     assert!(!plan.stuck.is_empty());
-    let of_four = |map: &PlacementMap| votes(map)[3];
+    let of_four = |map: &PlacementMap| replica_counts(map)[3];
     assert_eq!(of_four(&before), of_four(&after));
     assert_eq!(drain(&before, ReplicaId(9), |_| true), Err(MapError::UnknownNode(ReplicaId(9))));
 }
 
-/// Goal: balance is even, moves no more than it must, and a second time nothing. Method: drain a node,
-/// then balance; also without a node.
+/// Balances after a drain. A second balance must be empty, and an excluded node must stay drained.
 #[test]
-fn balance_is_even_and_moves_no_more_than_it_must() {
+fn balance_is_even_and_minimal() {
     for count in 4..=9 {
         let drained = {
             let before = map(count, 100);
@@ -86,45 +85,55 @@ fn balance_is_even_and_moves_no_more_than_it_must() {
         };
         let plan = balance(&drained, &[]);
         let after = apply(&drained, &plan);
-        let (least, most) =
-            (*votes(&after).iter().min().unwrap(), *votes(&after).iter().max().unwrap());
+        let (least, most) = (
+            *replica_counts(&after).iter().min().unwrap(),
+            *replica_counts(&after).iter().max().unwrap(),
+        );
         assert!(most <= least + 1, "{least} to {most}");
         assert!(after.shards().iter().all(|shard| shard.voters.voters.len() == 3));
         assert_eq!(plan.votes_moved, plan.lower_bound, "{count} nodes");
         assert!(moved(&drained, &after) <= plan.votes_moved);
         assert_eq!(balance(&after, &[]), Plan::default());
         let without = balance(&drained, &[ReplicaId(1)]);
-        assert_eq!(votes(&apply(&drained, &without))[0], 0, "it stays drained");
+        assert_eq!(
+            replica_counts(&apply(&drained, &without))[0],
+            0,
+            "the excluded node stays drained"
+        );
     }
     assert_eq!(balance(&map(1, 4), &[]), Plan::default());
     assert_eq!(balance(&map(3, 4), &[ReplicaId(1), ReplicaId(2), ReplicaId(3)]), Plan::default());
 }
 
 #[test]
-fn a_shard_moves_to_the_nodes_that_are_named() {
+fn move_shard_sets_requested_voters() {
     let before = map(5, 4);
     let wanted = [ReplicaId(5), ReplicaId(1), ReplicaId(3)];
     let plan = move_shard(&before, 2, &wanted).unwrap();
     let after = apply(&before, &plan);
     assert_eq!(after.shards()[2].voters, Configuration::new(wanted.to_vec()));
     assert_eq!(plan.votes_moved, moved(&before, &after));
-    assert_eq!(move_shard(&after, 2, &wanted).unwrap(), Plan::default(), "it is there already");
+    assert_eq!(
+        move_shard(&after, 2, &wanted).unwrap(),
+        Plan::default(),
+        "the shard already has these voters"
+    );
 }
 
 #[test]
-fn what_has_to_move_at_least_is_what_is_too_much_or_too_little() {
+fn lower_bound_is_larger_of_surplus_and_deficit() {
     let mut map = map(4, 5);
     let voters = [[1, 2, 3], [1, 2, 3], [1, 2, 4], [1, 2, 4], [1, 3, 4]];
     let voters = voters.map(|ids| Configuration::new(ids.map(ReplicaId).to_vec()));
     let shards = (0..).zip(voters).collect();
     map.apply(&MapCommand::SetVoters { at_epoch: 1, shards }).unwrap();
-    assert_eq!(votes(&map), [5, 4, 3, 3]);
+    assert_eq!(replica_counts(&map), [5, 4, 3, 3]);
     let plan = balance(&map, &[]);
     assert_eq!((plan.lower_bound, plan.votes_moved), (1, 1));
 }
 
 #[test]
-fn as_many_vote_as_there_are() {
+fn small_cluster_requires_all_nodes_as_voters() {
     let two = map(2, 4);
     let both = [ReplicaId(1), ReplicaId(2)];
     assert_eq!(move_shard(&two, 0, &both), Ok(Plan::default()));
@@ -133,7 +142,7 @@ fn as_many_vote_as_there_are() {
 }
 
 #[test]
-fn a_move_that_makes_no_sense_is_refused_with_a_reason() {
+fn invalid_move_is_rejected_with_reason() {
     let map = map(5, 4);
     let refusal = |shard, ids: &[u64]| {
         let voters: Vec<ReplicaId> = ids.iter().copied().map(ReplicaId).collect();
@@ -147,10 +156,9 @@ fn a_move_that_makes_no_sense_is_refused_with_a_reason() {
     assert_eq!(refusal(0, &[1, 2]), few);
 }
 
-/// Goal: a cluster that has grown keeps as many copies as one that was made so large. Method: one node,
-/// joined by others one after the other, each time balanced.
+/// Grows a cluster from one node to five and balances after each join.
 #[test]
-fn balance_adds_votes_where_there_are_too_few() {
+fn balance_adds_replicas_as_cluster_grows() {
     let mut map = map(1, 64);
     for id in 2..=5_u64 {
         let (name, at_epoch) = (format!("node-{id}"), map.epoch());
@@ -162,27 +170,31 @@ fn balance_adds_votes_where_there_are_too_few() {
         let plan = balance(&map, &[]);
         let after = apply(&map, &plan);
         let without = apply(&map, &balance(&map, &[ReplicaId(id)]));
-        assert_eq!(*votes(&without).last().unwrap(), 0, "who is left out gets none");
+        assert_eq!(
+            *replica_counts(&without).last().unwrap(),
+            0,
+            "the excluded node gets no replicas"
+        );
         let voter_count = VOTER_COUNT_WANTED.min(id as usize);
         assert!(after.shards().iter().all(|shard| shard.voters.voters.len() == voter_count));
-        let votes = votes(&after);
-        let (least, most) = (votes.iter().min().unwrap(), votes.iter().max().unwrap());
-        assert!(most - least <= 1, "{votes:?}");
+        let replica_counts = replica_counts(&after);
+        let (least, most) =
+            (replica_counts.iter().min().unwrap(), replica_counts.iter().max().unwrap());
+        assert!(most - least <= 1, "{replica_counts:?}");
         assert_eq!(moved(&map, &after), plan.votes_moved);
         assert_eq!(plan.votes_moved, plan.lower_bound);
         map = after;
     }
 }
 
-/// Goal: leaders end up even, by no more hand-overs than that takes, and only with those who may lead. Method: three
-/// nodes, who lead so many shards each; then the same with a third node that may not.
+/// Three nodes start with the given leader counts. In the last cases, only some of them may lead.
 #[test]
-fn leaders_are_spread() {
-    let spread = |counts: [usize; 3], able: u64| {
-        let successors: Vec<ReplicaId> = (0..able).map(ReplicaId).collect();
-        let led = |node| Led { leader: ReplicaId(node), successors: successors.clone() };
-        let before: Vec<Led> =
-            (0..3).flat_map(|node| vec![led(node); counts[node as usize]]).collect();
+fn leaders_are_spread_evenly_with_minimal_transfers() {
+    let spread = |counts: [usize; 3], eligible: u64| {
+        let successors: Vec<ReplicaId> = (0..eligible).map(ReplicaId).collect();
+        let led_by = |node| ShardLeader { leader: ReplicaId(node), successors: successors.clone() };
+        let before: Vec<ShardLeader> =
+            (0..3).flat_map(|node| vec![led_by(node); counts[node as usize]]).collect();
         let mut after = before.clone();
         spread_leaders(&mut after);
         let count = |node| after.iter().filter(|shard| shard.leader == ReplicaId(node)).count();
