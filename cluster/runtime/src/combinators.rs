@@ -1,4 +1,5 @@
-//! Waiting for one of two things, and with others. The same code in both worlds: no tie is broken by chance.
+//! Future combinators shared by the production and simulated backends. They never break a tie at
+//! random.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -7,18 +8,18 @@ use std::time::Duration;
 
 use pin_project_lite::pin_project;
 
-use crate::ground::{clock, sleep};
+use crate::backend::{clock, sleep};
 
-/// Which of two futures was ready first.
+/// The output of whichever of two futures was ready first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Either<A, B> {
-    /// The first one; it also wins when both are ready.
+    /// The first future's output. It wins if both are ready.
     Left(A),
-    /// The second one.
+    /// The second future's output.
     Right(B),
 }
 
-/// The time given to `timeout` passed before the future was ready.
+/// The error returned when a `timeout` expires before its future is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -32,8 +33,9 @@ impl std::error::Error for Elapsed {}
 
 /// Waits until one of two futures is ready and drops the other.
 ///
-/// Biased: `first` is polled first every time, so a `first` that is always ready starves `second`.
-/// An unbiased select draws from a generator that no seed reaches.
+/// The choice is biased: `first` is always polled first, so it starves `second` if it is always
+/// ready. An unbiased select would use a random generator that the simulator's seed does not
+/// control.
 pub async fn either<A: Future, B: Future>(first: A, second: B) -> Either<A::Output, B::Output> {
     let mut first = pin!(first);
     let mut second = pin!(second);
@@ -46,21 +48,21 @@ pub async fn either<A: Future, B: Future>(first: A, second: B) -> Either<A::Outp
     .await
 }
 
-/// Waits until this node's monotonic clock shows the next multiple of `period`, which is a microsecond at least.
+/// Waits until this node's monotonic clock reaches the next multiple of `period` (at least one
+/// microsecond).
 ///
-/// For what is done again and again: tasks whose periods divide each other are woken together, and to be woken is most of
-/// what an idle process pays for.
-pub fn next_beat(period: Duration) -> impl Future<Output = ()> {
+/// Use it for periodic tasks. Tasks whose periods divide each other then wake together, and
+/// wake-ups are the main cost of an idle process.
+pub fn next_tick(period: Duration) -> impl Future<Output = ()> {
     let period_us = (period.as_micros() as u64).max(1);
     sleep(Duration::from_micros(period_us - clock::monotonic_us() % period_us))
 }
 
-/// Waits for `future`, at most `duration` on this node's clock.
-///
-/// Its time begins when it is first polled.
+/// Waits for `future` for at most `duration` on this node's clock, counted from the first poll.
 ///
 /// # Errors
-/// `Elapsed`: the future was dropped where it stood. If it is ready at the deadline, it wins.
+/// `Elapsed` if the time runs out, in which case the future is dropped. A future that is ready at
+/// the deadline still succeeds.
 pub fn timeout<F: Future>(
     duration: Duration,
     future: F,
@@ -69,7 +71,8 @@ pub fn timeout<F: Future>(
 }
 
 pin_project! {
-    /// An async function would keep the future twice: as its argument, and as what it waits for.
+    /// Implemented by hand because an async function would store the future twice: as its argument
+    /// and as the awaited value.
     struct Timeout<F, S> {
         #[pin]
         future: F,

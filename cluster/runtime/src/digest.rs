@@ -1,21 +1,23 @@
-//! What the simulator's oracles compare data by.
+//! A fast non-cryptographic hash that the simulator's oracles use to compare data.
 
-/// A digest of `bytes`, and of everything that `state` is a digest of. Two that differ are of different data; two that
-/// are the same, of the same, unless somebody wanted them to look it: multiply and fold, as in wyhash, in two
-/// lanes that do not wait for each other.
+/// Hashes `bytes`, continuing from the earlier digest `state`.
+///
+/// Accidental collisions are unlikely, but deliberate ones are possible. It multiplies and folds as
+/// wyhash does, in two independent lanes.
 pub fn digest(state: u64, bytes: &[u8]) -> u64 {
     const SECRETS: [u64; 2] = [0x9e37_79b9_7f4a_7c15, 0xda94_2042_e4dd_58b5];
     let mix = |lane: u64, left: u64, right: u64| {
         let product = u128::from(left ^ lane ^ SECRETS[0]) * u128::from(right ^ SECRETS[1]);
         lane.rotate_left(23) ^ (product >> 64) as u64 ^ product as u64
     };
-    let add = |[first, second]: [u64; 2], piece: &[u8; 32]| {
-        let (words, _) = piece.as_chunks();
+    let add = |[first, second]: [u64; 2], chunk: &[u8; 32]| {
+        let (words, _) = chunk.as_chunks();
         let [a, b, c, d] = [0, 1, 2, 3].map(|word: usize| u64::from_le_bytes(words[word]));
         [mix(first, a, b), mix(second, c, d)]
     };
     let lanes = bytes.as_chunks().0.iter().fold([state, bytes.len() as u64], add);
-    // The last piece overlaps those before: to fill one up with zeros would take longer than all the rest.
+    // The last chunk overlaps the previous one, because padding with zeros would cost more than the
+    // rest of the hash.
     let [first, second] = match bytes.last_chunk() {
         Some(last) => add(lanes, last),
         None => {
@@ -33,10 +35,9 @@ mod tests {
 
     use super::digest;
 
-    /// Goal: every bit counts, and so do the length and what came before. Method: turn each over; cut and
-    /// lengthen.
+    /// Flips every bit, and truncates and extends the input. All digests must differ.
     #[test]
-    fn no_two_are_taken_for_the_same() {
+    fn digest_depends_on_every_bit_length_and_state() {
         let bytes: Vec<u8> = (0..=80).collect();
         let mut digests = BTreeSet::from([digest(0, &bytes), digest(1, &bytes)]);
         for bit in 0..bytes.len() * 8 {

@@ -1,28 +1,31 @@
-//! The ground: tasks, time, network, clocks, randomness.
+//! The runtime abstraction: tasks, timers, network, clocks and randomness.
 //!
-//! The only production crate that knows whether time is real. In production everything here is
-//! tokio on one thread; built with `--cfg madsim` it is an executor with virtual time, a network and
-//! clocks of our own, inside of madsim (see `simulated`). The same names mean the same things in both.
+//! This is the only production crate that knows whether it runs in a simulation. The production
+//! backend is tokio on a single thread. With `--cfg madsim`, the backend is this crate's own
+//! executor, virtual time, network and clocks, running inside madsim (see `simulated`). Both
+//! backends have the same API and semantics.
 //!
-//! **Invariant.** Whatever a node learns about the outside world that is not a disk, it learns
-//! through this crate. So one seed replays a whole cluster.
+//! **Invariant.** Apart from disk I/O, all of a node's external input passes through this crate, so
+//! a whole cluster can be replayed from one seed.
 
 #[cfg(not(madsim))]
-use crate::production as ground;
+use crate::production as backend;
 #[cfg(madsim)]
-use crate::simulated::ground;
+use crate::simulated::backend;
 
-pub use crate::combinators::{Either, Elapsed, either, next_beat, timeout};
+pub use crate::backend::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
+pub use crate::combinators::{Either, Elapsed, either, next_tick, timeout};
+pub use crate::compat::*;
 pub use crate::digest::digest;
-pub use crate::ground::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
 
 #[cfg(not(madsim))]
 pub use crate::production::block_on;
 
-/// Accepted connections on which nothing was heard for so long are looked after: see `net`.
+/// The idle time after which TCP keepalive probes start on an accepted connection.
 pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);
 
 mod combinators;
+mod compat;
 mod digest;
 #[cfg(not(madsim))]
 mod production;

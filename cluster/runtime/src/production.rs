@@ -1,4 +1,5 @@
-//! The real world: tokio on one thread, the kernel's sockets, clocks and randomness.
+//! The production backend: tokio on a single thread, with the kernel's sockets, clocks and
+//! randomness.
 
 pub use self::random::random_u64;
 pub use self::task::{Task, block_on, spawn, yield_now};

@@ -1,18 +1,24 @@
-//! The world's control panel: what a simulated node stands on, and how the world shakes it.
+//! The simulated backend, and the API through which the simulator controls nodes and injects
+//! faults.
 //!
-//! One run is one host thread (`run`). Its first task is the *supervisor*, the world itself; nodes
-//! are made by `create_node`. True time is nanoseconds since the run began (`now_ns`);
-//! only the supervisor sees it, nodes see their own clocks.
+//! Each run has its own host thread (see `run`). Its first task is the *supervisor*, which drives
+//! the simulation and creates nodes with `create_node`. *True time* is the virtual time since the
+//! start of the run, in nanoseconds (`now_ns`). Only the supervisor uses it; nodes read their own
+//! clocks.
 //!
 //! ```text
-//! streams   separate random streams of the seed      record    every event, hashed; the last ones kept
-//! nodes     create, kill, restart, pause, fail       clocks    offset, drift, jumps, frozen
-//! network   links, partitions, resets, duplicates    timers    one queue of everything that happens later
-//! executor  whose turn it is, and what time          names     what name servers say
+//! clocks    per-node clocks: offset, drift, jumps, freezes
+//! dns       name resolution and its faults
+//! executor  task scheduling and virtual time
+//! network   links, partitions, resets, duplicates
+//! nodes     create, kill, restart, pause, fail
+//! record    the event hash and the most recent events
+//! streams   independent random streams derived from the seed
+//! timers    the queue of future actions
 //! ```
 //!
-//! **Invariant.** Whatever happens is a function of the seed: every choice is drawn from a stream,
-//! every collection that is walked is ordered, and nothing reads the host.
+//! **Invariant.** A run is a function of its seed. Every choice is drawn from a seeded stream,
+//! every iterated collection is ordered, and nothing depends on the host.
 
 pub use self::executor::{NodeId, now_ns, this_node};
 pub use self::nodes::{
@@ -21,12 +27,13 @@ pub use self::nodes::{
 };
 pub use self::run::{Run, run, run_keeping, seed};
 pub use self::timers::{schedule, sleep_true};
+pub use crate::compat::simulated::*;
 
+pub(crate) mod backend;
 pub mod bugs;
 pub mod clocks;
+pub mod dns;
 mod executor;
-pub(crate) mod ground;
-pub mod names;
 pub mod network;
 mod nodes;
 pub mod record;

@@ -1,6 +1,6 @@
-//! The production ground, over real sockets on the loopback.
+//! Tests of the production backend, over real loopback sockets.
 #![cfg(not(madsim))]
-#![expect(clippy::unwrap_used, reason = "in a test an error is a failure, also in a helper")]
+#![expect(clippy::unwrap_used, reason = "tests and their helper functions fail by panicking")]
 
 use std::cell::Cell;
 use std::future::pending;
@@ -17,7 +17,7 @@ use evenkeel_runtime::{
 };
 
 #[test]
-fn bytes_come_back_from_an_echo_and_the_end_of_the_stream_too() {
+fn echo_returns_all_bytes_and_end_of_stream() {
     block_on(async {
         let (address, echo) = start_echo().await;
         let (mut reader, mut writer) = connect(address).await;
@@ -37,25 +37,25 @@ fn bytes_come_back_from_an_echo_and_the_end_of_the_stream_too() {
 }
 
 #[test]
-fn a_read_takes_no_more_than_the_spare_capacity() {
+fn read_is_limited_to_spare_capacity() {
     block_on(async {
         let (address, _echo) = start_echo().await;
         let (mut reader, mut writer) = connect(address).await;
         writer.write_all(&[7; 100]).await.unwrap();
 
         let mut buffer = BytesMut::with_capacity(10);
-        let room = buffer.capacity();
+        let capacity = buffer.capacity();
         let mut count = 0;
-        while count < room {
+        while count < capacity {
             count += reader.read(&mut buffer).await.unwrap();
         }
-        assert_eq!(count, room);
-        assert_eq!(buffer.capacity(), room);
+        assert_eq!(count, capacity);
+        assert_eq!(buffer.capacity(), capacity);
     });
 }
 
 #[test]
-fn an_address_can_be_bound_again_at_once_and_not_twice() {
+fn address_can_be_rebound_only_after_close() {
     block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -69,7 +69,7 @@ fn an_address_can_be_bound_again_at_once_and_not_twice() {
 }
 
 #[test]
-fn nobody_listening_is_refused() {
+fn connect_to_closed_port_is_refused() {
     block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -80,7 +80,7 @@ fn nobody_listening_is_refused() {
 }
 
 #[test]
-fn a_timeout_ends_what_hangs_and_leaves_alone_what_does_not() {
+fn timeout_expires_only_for_pending_future() {
     block_on(async {
         let before_us = clock::monotonic_us();
         assert_eq!(timeout(Duration::from_millis(20), pending::<()>()).await, Err(Elapsed));
@@ -101,7 +101,7 @@ fn either_prefers_the_first() {
 }
 
 #[test]
-fn an_aborted_task_drops_its_future_and_a_dropped_task_runs_on() {
+fn abort_cancels_task_and_drop_detaches_it() {
     block_on(async {
         let witness = Rc::new(());
         let held = Rc::clone(&witness);
@@ -127,7 +127,7 @@ fn an_aborted_task_drops_its_future_and_a_dropped_task_runs_on() {
 }
 
 #[test]
-fn a_panic_in_a_task_reaches_whoever_awaits_it() {
+fn task_panic_propagates_to_awaiter() {
     let result = std::panic::catch_unwind(|| {
         block_on(async { spawn(async { panic!("on purpose") }).await });
     });
@@ -135,20 +135,20 @@ fn a_panic_in_a_task_reaches_whoever_awaits_it() {
 }
 
 #[test]
-fn clocks_and_randomness_are_the_machines() {
+fn clocks_and_randomness_come_from_host() {
     assert!(1_700_000_000_000 < clock::wall_ms());
     assert!(clock::monotonic_us() <= clock::monotonic_us());
     assert_ne!(random_u64(), random_u64());
 }
 
-/// Set in a child process, which is there to end.
+/// Set in the environment of a child process that is expected to exit.
 const CHILD: &str = "EVENKEEL_RUNTIME_TEST_CHILD";
 
 fn is_child() -> bool {
     std::env::var_os(CHILD).is_some()
 }
 
-/// This very test, run again in a process of its own.
+/// Runs the named test again in a child process.
 fn start_child(test: &str) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", test, "--nocapture"]).env(CHILD, "1");
@@ -156,19 +156,19 @@ fn start_child(test: &str) -> Child {
 }
 
 #[test]
-fn a_process_that_fails_ends_with_code_70() {
+fn failed_process_exits_with_code_70() {
     if is_child() {
         process::fail_now("the disk is gone".into());
     }
-    let status = start_child("a_process_that_fails_ends_with_code_70").wait().unwrap();
+    let status = start_child("failed_process_exits_with_code_70").wait().unwrap();
     assert_eq!(status.code(), Some(70));
 }
 
 #[test]
-fn both_polite_signals_are_heard() {
+fn sigterm_and_sigint_are_handled() {
     if is_child() {
         block_on(async {
-            // The handlers are in place once it has been polled.
+            // The signal handlers are installed by the first poll.
             either(process::terminated(), async {
                 println!("ready");
                 pending::<()>().await;
@@ -178,7 +178,7 @@ fn both_polite_signals_are_heard() {
         std::process::exit(42);
     }
     for signal in ["-TERM", "-INT"] {
-        let mut child = start_child("both_polite_signals_are_heard");
+        let mut child = start_child("sigterm_and_sigint_are_handled");
         let output = BufReader::new(child.stdout.take().unwrap());
         assert!(output.lines().any(|line| line.unwrap().contains("ready")));
         let sent = Command::new("kill").args([signal, &child.id().to_string()]).status();

@@ -1,4 +1,4 @@
-//! TCP, with small segments sent at once (`TCP_NODELAY`) on every stream.
+//! TCP sockets. Every stream has `TCP_NODELAY` set.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,38 +10,41 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::KEEPALIVE;
 
-/// Connections that the kernel completes and keeps until they are accepted.
+/// The listen backlog: the number of established connections that may wait for `accept`.
 const BACKLOG_COUNT: i32 = 1024;
 
-/// What `TcpReader::read` makes room for when a buffer has none.
+/// The number of bytes that `TcpReader::read` reserves in a full buffer.
 const READ_SIZE_MIN: usize = 4096;
 
-/// The addresses of a host, by the system's resolver (`getaddrinfo`), which is asked on another thread. May take as
-/// long as that has patience; the thread goes on when this is dropped, so do not ask again meanwhile.
+/// Resolves a host name with `getaddrinfo` on another thread.
+///
+/// This can take as long as the resolver's timeout. Dropping the future does not stop the thread,
+/// so do not start another lookup while one is pending.
 ///
 /// # Errors
-/// The resolver's: there is no such name, or nobody answers.
+/// The name does not exist or no name server responds.
 pub async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok(tokio::net::lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
 }
 
-/// A bound address that accepts connections. Dropping it refuses the ones not yet accepted.
+/// A listening socket. Dropping it resets the connections that were not yet accepted.
 #[derive(Debug)]
 pub struct TcpListener {
     listener: tokio::net::TcpListener,
 }
 
 impl TcpListener {
-    /// Listens on `address`; port 0 lets the kernel choose, see `local_addr`. A restarted process
-    /// may bind while connections of its predecessor linger (`SO_REUSEADDR`).
+    /// Listens on `address`. With port 0 the kernel picks a port; see `local_addr`. `SO_REUSEADDR`
+    /// is set, so a restarted process can bind while old connections linger.
     ///
     /// # Errors
-    /// The kernel's, when the address is taken, not ours or not allowed.
+    /// The address is in use, not local or not permitted.
     pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
         let domain = Domain::for_address(address);
         let socket = Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
-        // What is accepted has it from the listener. A host that vanished holds no connection for ever.
+        // Accepted sockets inherit keepalive, which closes connections to hosts that have
+        // disappeared.
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 4);
         socket.set_tcp_keepalive(&keepalive)?;
         socket.bind(&address.into())?;
@@ -49,26 +52,26 @@ impl TcpListener {
         Ok(TcpListener { listener: tokio::net::TcpListener::from_std(socket.into())? })
     }
 
-    /// Waits for the next connection; returns it with the address it comes from.
+    /// Waits for the next connection and returns it with the peer's address.
     ///
     /// # Errors
-    /// The kernel's. Out of file descriptors is one of them: the listener stays good, and a caller
-    /// that tries again at once spins.
+    /// Any error from the kernel, such as running out of file descriptors. The listener remains
+    /// usable, but retrying without a delay would busy-loop.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, peer) = self.listener.accept().await?;
         Ok((TcpStream::new(stream, peer)?, peer))
     }
 
-    /// The address it is bound to, with the port the kernel chose.
+    /// Returns the bound address, including the port that the kernel picked.
     ///
     /// # Errors
-    /// The kernel's; none is expected.
+    /// Any error from the kernel. None is expected.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 }
 
-/// One connection.
+/// A TCP connection.
 #[derive(Debug)]
 pub struct TcpStream {
     stream: tokio::net::TcpStream,
@@ -76,28 +79,31 @@ pub struct TcpStream {
 }
 
 impl TcpStream {
-    /// Connects to `address`. May take minutes when nobody answers: give it a `timeout`.
+    /// Connects to `address`. This can take minutes if the host does not respond, so wrap it in
+    /// `timeout`.
     ///
     /// # Errors
-    /// `ConnectionRefused` when the host lives and nobody listens; otherwise the kernel's.
+    /// `ConnectionRefused` if the host is up and the port is closed, or any other error from the
+    /// kernel.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         TcpStream::new(tokio::net::TcpStream::connect(address).await?, address)
     }
 
-    /// The other end's address.
+    /// Returns the peer's address.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer
     }
 
-    /// This end's address: where the other end has found this machine, if it was the one to connect.
+    /// Returns the local address. For an accepted connection, this is the address that the peer
+    /// connected to.
     ///
     /// # Errors
-    /// The kernel's; none is expected.
+    /// Any error from the kernel. None is expected.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.stream.local_addr()
     }
 
-    /// Both directions, each to be owned by its own task.
+    /// Splits the stream into a read half and a write half, which different tasks can own.
     pub fn into_split(self) -> (TcpReader, TcpWriter) {
         let (reader, writer) = self.stream.into_split();
         (TcpReader { reader }, TcpWriter { writer })
@@ -109,21 +115,22 @@ impl TcpStream {
     }
 }
 
-/// The receiving direction of a connection.
+/// The read half of a connection.
 #[derive(Debug)]
 pub struct TcpReader {
     reader: OwnedReadHalf,
 }
 
 impl TcpReader {
-    /// Waits for bytes and appends them to `buffer`; returns how many, 0 for the end of the stream.
+    /// Waits for data and appends it to `buffer`. Returns the number of bytes read, or 0 at the end
+    /// of the stream.
     ///
-    /// Reads at most the buffer's spare capacity, so reserve first; a buffer without any gets
-    /// 4 KiB. One system call, also when the buffer is not filled: a short read tells tokio that the
-    /// socket is drained. Safe to drop: nothing read is lost.
+    /// It reads at most the buffer's spare capacity, so reserve space first. A full buffer grows by
+    /// 4 KiB. It makes one system call, because tokio treats a short read as a drained socket. It
+    /// is cancel safe.
     ///
     /// # Errors
-    /// The kernel's, `ConnectionReset` above all. The stream is of no more use.
+    /// Any error from the kernel, usually `ConnectionReset`. The stream is then unusable.
     pub async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         if buffer.len() == buffer.capacity() {
             buffer.reserve(READ_SIZE_MIN);
@@ -132,26 +139,27 @@ impl TcpReader {
     }
 }
 
-/// The sending direction of a connection. Dropping it ends the stream for the other side.
+/// The write half of a connection. Dropping it shuts down the stream in this direction.
 #[derive(Debug)]
 pub struct TcpWriter {
     writer: OwnedWriteHalf,
 }
 
 impl TcpWriter {
-    /// Hands all `bytes` to the kernel; waits while its buffer is full. Says nothing about arrival.
-    /// Not safe to drop: an unknown part may have been written.
+    /// Writes all of `bytes` to the kernel's send buffer, waiting while it is full. Success does
+    /// not mean that the peer received them. It is not cancel safe: an unknown prefix may have been
+    /// written.
     ///
     /// # Errors
-    /// The kernel's. The stream is of no more use.
+    /// Any error from the kernel. The stream is then unusable.
     pub async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.writer.write_all(bytes).await
     }
 
-    /// Ends the stream: the other side reads what was written, then 0.
+    /// Shuts down the write half. The peer reads the remaining data and then the end of the stream.
     ///
     /// # Errors
-    /// The kernel's, when the connection is already gone.
+    /// The connection is already closed.
     pub async fn shutdown(&mut self) -> io::Result<()> {
         self.writer.shutdown().await
     }

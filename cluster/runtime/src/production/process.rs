@@ -1,4 +1,4 @@
-//! The end of this process: asked for, or forced by a broken disk.
+//! Process termination, on a signal or after a fatal error such as a disk failure.
 
 use std::convert::Infallible;
 
@@ -6,36 +6,39 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::combinators::either;
 
-/// `EX_SOFTWARE` of sysexits.h: restart me, I recover from the log.
+/// `EX_SOFTWARE` from sysexits.h. The supervisor should restart the process, which recovers from
+/// its log.
 const EXIT_CODE: i32 = 70;
-/// As for a wrong configuration: do not restart me.
+/// The same code as for an invalid configuration. The supervisor should not restart the process.
 const EXIT_CODE_USAGE: i32 = 2;
 
-/// Ends this process because what it keeps can no longer be trusted. Nothing more is written; the
-/// supervisor restarts it, and it recovers.
-#[expect(clippy::unused_async, reason = "in simulation the node waits here for its end")]
+/// Exits because the process's state can no longer be trusted. Nothing more is written. The
+/// supervisor is expected to restart the process, which then recovers.
+#[expect(clippy::unused_async, reason = "the simulated version waits here to be dropped")]
 pub async fn fail(reason: &str) -> Infallible {
     fail_now(reason.to_owned())
 }
 
-/// `fail`, where nothing can be awaited.
+/// Like `fail`, for synchronous code.
 pub fn fail_now(reason: String) -> ! {
     tracing::error!(%reason, "this process ends now, to recover when it is started again");
     std::process::exit(EXIT_CODE)
 }
 
-/// As `fail_now`, where starting again changes nothing: a person has to do something first.
+/// Like `fail_now`, for errors that a restart cannot fix. An operator must intervene.
 pub fn give_up(reason: String) -> ! {
     tracing::error!(%reason, "this process ends now; starting it again changes nothing");
     std::process::exit(EXIT_CODE_USAGE)
 }
 
-/// Waits until somebody asks this process to end: SIGTERM, or SIGINT from a terminal.
+/// Waits for SIGTERM or SIGINT.
 ///
 /// # Panics
-/// If the kernel refuses a signal handler.
+/// If a signal handler cannot be installed.
 pub async fn terminated() {
-    let mut interrupt = signal(SignalKind::interrupt()).expect("SIGINT can be handled");
-    let mut terminate = signal(SignalKind::terminate()).expect("SIGTERM can be handled");
+    let mut interrupt =
+        signal(SignalKind::interrupt()).expect("failed to install the SIGINT handler");
+    let mut terminate =
+        signal(SignalKind::terminate()).expect("failed to install the SIGTERM handler");
     either(terminate.recv(), interrupt.recv()).await;
 }

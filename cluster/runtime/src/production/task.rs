@@ -1,4 +1,4 @@
-//! Tasks that never leave the thread they were spawned on.
+//! Tasks that stay on the thread that spawned them.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,47 +6,48 @@ use std::task::{Context, Poll};
 
 use tokio::runtime::{Builder, LocalOptions};
 
-/// Runs `future` and everything it spawns on this thread until `future` is done; what it spawned
-/// is then dropped where it stands.
+/// Runs `future` and all tasks that it spawns on this thread until `future` completes. The
+/// remaining tasks are then dropped.
 ///
 /// # Panics
-/// If the operating system refuses an epoll instance, or from inside another `block_on`.
+/// If an epoll instance cannot be created, or if called from inside another `block_on`.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())
-        .expect("a process may open an epoll instance");
+        .expect("failed to create the tokio runtime");
     let output = runtime.block_on(future);
-    runtime.shutdown_background(); // Nobody waits for a name server that does not answer.
+    runtime.shutdown_background(); // Do not wait for a pending DNS lookup.
     output
 }
 
-/// Starts `future` on this thread. It runs until it is done, whether or not its `Task` is kept.
-/// A panic in it ends the process in release builds (`panic = "abort"`); in others it reaches
-/// whoever awaits the task.
+/// Spawns `future` on this thread. It runs to completion even if its `Task` is dropped. A panic in
+/// it aborts the process in release builds (`panic = "abort"`), and otherwise propagates to the
+/// code that awaits the task.
 pub fn spawn<F: Future + 'static>(future: F) -> Task<F::Output> {
     Task { handle: tokio::task::spawn_local(future) }
 }
 
-/// Lets every other task that is ready run once.
+/// Yields so that every other ready task can run once.
 pub async fn yield_now() {
     tokio::task::yield_now().await;
 }
 
-/// A spawned task. Dropping it lets the task run on; awaiting it gives the task's output, or `None`
-/// if it was aborted.
+/// A handle to a spawned task. Dropping it detaches the task. Awaiting it returns the task's
+/// output, or `None` if the task was aborted.
 #[derive(Debug)]
 pub struct Task<T> {
     handle: tokio::task::JoinHandle<T>,
 }
 
 impl<T> Task<T> {
-    /// Drops the task's future at its next turn, unless it has finished by then.
+    /// Cancels the task. Its future is dropped when it is next scheduled, unless it has already
+    /// completed.
     pub fn abort(&self) {
         self.handle.abort();
     }
 
-    /// Whether the task's future is gone: it has returned or was dropped after an `abort`.
+    /// Returns true if the task has completed or was dropped after `abort`.
     pub fn is_finished(&self) -> bool {
         self.handle.is_finished()
     }

@@ -1,9 +1,9 @@
-//! Waiting.
+//! Timers.
 
 use std::time::Duration;
 
-/// Waits at least `duration`; while the machine is suspended the time stands still. tokio's timer wheel has a
-/// granularity of one millisecond.
+/// Waits for at least `duration`, not counting time during which the machine is suspended. tokio's
+/// timers have a granularity of one millisecond.
 pub async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }

@@ -1,20 +1,20 @@
-//! Bugs planted on purpose in the ground that nodes stand on: what the real one would do if it was built
-//! wrongly.
+//! Planted bugs that make the simulated backend behave like an incorrect production backend.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One way in which the ground could be wrong.
+/// A bug that can be planted in the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    /// `clock`: the monotonic clock stands still while the machine is suspended, as Linux' CLOCK_MONOTONIC does.
+    /// `clock`: the monotonic clock stops while the machine is suspended, as `CLOCK_MONOTONIC` does
+    /// on Linux.
     SleepNotCounted,
 }
 
 impl Bug {
-    /// All of them.
+    /// All bugs.
     pub const ALL: &'static [Bug] = &[Bug::SleepNotCounted];
 
-    /// As people type it.
+    /// Returns the name used on command lines and in reports.
     pub fn name(self) -> &'static str {
         match self {
             Bug::SleepNotCounted => "sleep-not-counted",
@@ -23,22 +23,22 @@ impl Bug {
 }
 
 static PLANTED: AtomicBool = AtomicBool::new(false);
-static PASSED: AtomicBool = AtomicBool::new(false);
+static REACHED: AtomicBool = AtomicBool::new(false);
 
-/// Plants one bug in this process, or none.
+/// Plants `bug` for the whole process. `None` removes it.
 pub fn plant(bug: Option<Bug>) {
     PLANTED.store(bug == Some(Bug::SleepNotCounted), Ordering::Relaxed);
 }
 
-/// Whether this bug is planted.
+/// Returns true if `bug` is planted.
 pub(crate) fn planted(bug: Bug) -> bool {
     let Bug::SleepNotCounted = bug;
-    PASSED.store(true, Ordering::Relaxed);
+    REACHED.store(true, Ordering::Relaxed);
     PLANTED.load(Ordering::Relaxed)
 }
 
-/// Whether this process has come to where this bug makes a difference.
+/// Returns true if this process has reached a code site of `bug`.
 pub fn was_passed(bug: Bug) -> bool {
     let Bug::SleepNotCounted = bug;
-    PASSED.load(Ordering::Relaxed)
+    REACHED.load(Ordering::Relaxed)
 }

@@ -1,30 +1,30 @@
-//! Clocks that go wrong, each node its own.
+//! Per-node clocks and their faults.
 //!
-//! A node's host has one oscillator, which drifts; its monotonic clock counts from the start of the
-//! process, its wall clock is the same count plus an offset that may jump. Sleeps follow the
-//! oscillator, but stand still while the machine is suspended. Freezing stops the wall clock only: leases
-//! stand on a bounded drift of the monotonic clock, and a monotonic clock that stops is outside of what any
-//! lease can survive.
+//! Each host has one oscillator, which may drift. The monotonic clock counts its ticks from the
+//! start of the process. The wall clock is the same count plus an offset that may jump. Sleeps
+//! follow the oscillator but stop while the machine is suspended. Freezing affects only the wall
+//! clock, because leases assume a bounded drift of the monotonic clock and cannot tolerate one that
+//! stops.
 
 use super::NodeId;
 use super::record::record;
 use super::world::world;
 
-/// The slowest oscillator allowed, in parts per million: half speed.
+/// The lowest allowed drift, in parts per million: half speed.
 pub const DRIFT_PPM_MIN: i32 = -500_000;
-/// The fastest oscillator allowed, in parts per million: double speed.
+/// The highest allowed drift, in parts per million: double speed.
 pub const DRIFT_PPM_MAX: i32 = 1_000_000;
 
-/// What a node's clocks show.
+/// The values of a node's clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
     /// Microseconds since the process started.
     pub monotonic_us: u64,
-    /// Unix milliseconds.
+    /// Unix time in milliseconds.
     pub wall_ms: u64,
 }
 
-/// What `node`'s clocks show now.
+/// Returns the current values of `node`'s clocks.
 pub fn reading(node: NodeId) -> Reading {
     let world = world();
     let now_ns = world.now_ns();
@@ -36,58 +36,62 @@ pub fn reading(node: NodeId) -> Reading {
     }
 }
 
-/// How often a node's processes have looked at their clocks, over all its lives.
+/// The number of times that a node has read its clocks, summed over all of its process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reads {
-    /// The monotonic clock.
+    /// Reads of the monotonic clock.
     pub monotonic: u64,
-    /// The wall clock.
+    /// Reads of the wall clock.
     pub wall: u64,
 }
 
-/// How often `node` has looked at its clocks so far.
+/// Returns how often `node` has read its clocks.
 pub fn reads(node: NodeId) -> Reads {
     let node = world().node(node);
     Reads { monotonic: node.clock_reads.get(), wall: node.wall_reads.get() }
 }
 
-/// What a perfect wall clock shows now, in Unix milliseconds.
+/// Returns the current Unix time in milliseconds on a perfect clock.
 pub fn true_wall_ms() -> u64 {
     let world = world();
     world.wall_base_ms + world.now_ns() / 1_000_000
 }
 
-/// Lets `node`'s oscillator run `drift_ppm` too fast (or too slow, below 0) from now on. A sleep
-/// under way notices no later than its old deadline.
+/// Sets the drift of `node`'s oscillator. Positive values make it fast and negative values slow. A
+/// pending sleep adjusts no later than at its old deadline.
 ///
 /// # Panics
-/// Outside of `DRIFT_PPM_MIN` to `DRIFT_PPM_MAX`.
+/// If `drift_ppm` is outside `DRIFT_PPM_MIN..=DRIFT_PPM_MAX`.
 pub fn set_drift_ppm(node: NodeId, drift_ppm: i32) {
-    assert!((DRIFT_PPM_MIN..=DRIFT_PPM_MAX).contains(&drift_ppm), "drift of {drift_ppm} ppm");
+    assert!(
+        (DRIFT_PPM_MIN..=DRIFT_PPM_MAX).contains(&drift_ppm),
+        "drift of {drift_ppm} ppm is out of range"
+    );
     record("clock-drift", node, || format!("{drift_ppm} ppm"));
     change(node, |clock, now_ns| clock.set_drift(now_ns, drift_ppm));
 }
 
-/// Sets how far `node`'s wall clock is ahead (or behind, below 0), apart from its drift.
+/// Sets the offset of `node`'s wall clock, in addition to its drift. Positive values put it ahead.
 pub fn set_offset_ms(node: NodeId, offset_ms: i64) {
     record("clock-offset", node, || format!("{offset_ms} ms"));
     change(node, |clock, _| clock.offset_ms = offset_ms);
 }
 
-/// Moves `node`'s wall clock forth, or back if `jump_ms` is below 0. The monotonic clock stays.
+/// Moves `node`'s wall clock forward, or backward if `jump_ms` is negative. The monotonic clock is
+/// unaffected.
 pub fn jump_ms(node: NodeId, jump_ms: i64) {
     record("clock-jump", node, || format!("{jump_ms} ms"));
     change(node, |clock, _| clock.offset_ms += jump_ms);
 }
 
-/// Stops `node`'s wall clock where it is.
+/// Stops `node`'s wall clock at its current value.
 pub fn freeze(node: NodeId) {
     record("clock-freeze", node, || "");
     let wall_base_ms = world().wall_base_ms;
     change(node, |clock, now_ns| clock.frozen_ms = Some(clock.wall_ms(now_ns, wall_base_ms)));
 }
 
-/// Lets a frozen wall clock jump to where it would be.
+/// Unfreezes `node`'s wall clock, which jumps to the value it would have had.
 pub fn thaw(node: NodeId) {
     record("clock-thaw", node, || "");
     change(node, |clock, _| clock.frozen_ms = None);
@@ -100,25 +104,26 @@ fn change(node: NodeId, action: impl FnOnce(&mut Clock, u64)) {
 
 const MILLION: u64 = 1_000_000;
 
-/// The state of one host's clocks. A new one is perfect.
+/// The state of one host's clocks. The default has no drift or offset.
 #[derive(Debug, Default)]
 pub(crate) struct Clock {
     drift_ppm: i32,
-    /// When the drift last changed: true time, and the oscillator's count.
+    /// The true time of the last drift change. `anchor_count_ns` is the oscillator's count at that
+    /// time.
     anchor_true_ns: u64,
     anchor_count_ns: u64,
     /// The oscillator's count when the process started.
     origin_ns: u64,
     offset_ms: i64,
     frozen_ms: Option<u64>,
-    /// Of the count since the process started, so much passed while the machine was suspended.
+    /// The part of the count since process start during which the machine was suspended.
     asleep_ns: u64,
-    /// The count when it was suspended, while it is.
+    /// While the machine is suspended, the count at the start of the suspension.
     suspended_ns: Option<u64>,
 }
 
 impl Clock {
-    /// Nanoseconds since the process started, as its host counts them.
+    /// Returns the nanoseconds since the process started, on the host's oscillator.
     pub(crate) fn monotonic_ns(&self, now_ns: u64) -> u64 {
         self.count_ns(now_ns) - self.origin_ns
     }
@@ -129,41 +134,42 @@ impl Clock {
         })
     }
 
-    /// The same without the time for which the machine was suspended: as sleeps count.
+    /// Like `monotonic_ns`, but excluding time spent suspended. Sleeps use this clock.
     pub(crate) fn awake_ns(&self, now_ns: u64) -> u64 {
         let count_ns = self.suspended_ns.unwrap_or_else(|| self.count_ns(now_ns));
         count_ns - self.origin_ns - self.asleep_ns
     }
 
-    /// Whether its machine has been suspended, or is, since the process started.
-    pub(crate) fn has_slept(&self) -> bool {
+    /// Returns true if the machine has been suspended at any point since the process started.
+    pub(crate) fn was_suspended(&self) -> bool {
         self.asleep_ns != 0 || self.suspended_ns.is_some()
     }
 
-    /// The true time at which `awake_ns` is so much, if the drift stays and the machine awake.
+    /// Returns the true time at which the clock reaches `awake_ns`, assuming constant drift and no
+    /// suspension.
     pub(crate) fn true_ns(&self, awake_ns: u64) -> u64 {
         let count =
             (awake_ns + self.asleep_ns + self.origin_ns).saturating_sub(self.anchor_count_ns);
         if self.drift_ppm == 0 {
             return self.anchor_true_ns + count;
         }
-        // Whole turns first, so that nothing overflows.
-        let (turns, rest) = (count / self.rate(), count % self.rate());
-        self.anchor_true_ns + turns * MILLION + (rest * MILLION).div_ceil(self.rate())
+        // Divide first to avoid overflow.
+        let (millions, rest) = (count / self.rate(), count % self.rate());
+        self.anchor_true_ns + millions * MILLION + (rest * MILLION).div_ceil(self.rate())
     }
 
-    /// A new process starts counting from zero.
+    /// Resets the monotonic clock to zero for a new process.
     pub(crate) fn restart(&mut self, now_ns: u64) {
         self.origin_ns = self.count_ns(now_ns);
         (self.asleep_ns, self.suspended_ns) = (0, None);
     }
 
-    /// The machine is suspended.
+    /// Marks the machine as suspended.
     pub(crate) fn suspend(&mut self, now_ns: u64) {
         self.suspended_ns = Some(self.count_ns(now_ns));
     }
 
-    /// It wakes up, if it was suspended.
+    /// Ends the suspension, if there is one.
     pub(crate) fn wake(&mut self, now_ns: u64) {
         if let Some(suspended_ns) = self.suspended_ns.take() {
             self.asleep_ns += self.count_ns(now_ns) - suspended_ns;
@@ -178,20 +184,20 @@ impl Clock {
 
     #[inline]
     fn count_ns(&self, now_ns: u64) -> u64 {
-        let passed_ns = now_ns - self.anchor_true_ns;
+        let elapsed_ns = now_ns - self.anchor_true_ns;
         if self.drift_ppm == 0 {
-            return self.anchor_count_ns + passed_ns;
+            return self.anchor_count_ns + elapsed_ns;
         }
-        self.drifted_count_ns(passed_ns)
+        self.drifted_count_ns(elapsed_ns)
     }
 
     #[inline(never)]
-    fn drifted_count_ns(&self, passed_ns: u64) -> u64 {
-        let (turns, rest) = (passed_ns / MILLION, passed_ns % MILLION);
-        self.anchor_count_ns + turns * self.rate() + rest * self.rate() / MILLION
+    fn drifted_count_ns(&self, elapsed_ns: u64) -> u64 {
+        let (millions, rest) = (elapsed_ns / MILLION, elapsed_ns % MILLION);
+        self.anchor_count_ns + millions * self.rate() + rest * self.rate() / MILLION
     }
 
-    /// Counts of the oscillator in a million true nanoseconds.
+    /// Returns the oscillator's count per million true nanoseconds.
     fn rate(&self) -> u64 {
         MILLION.saturating_add_signed(self.drift_ppm.into())
     }

@@ -1,15 +1,15 @@
-//! Who runs next, and when: the tasks of all nodes on one thread, in an order that the seed decides.
+//! The deterministic executor. It runs the tasks of all nodes on one thread, in an order determined
+//! by the seed.
 //!
-//! ```text
-//! wake ─▶ ready ─drawn at random─▶ a turn: polled, or dropped if its process is dead ─▶ 50 to 100 ns pass
-//! time has passed ─▶ the timers that are due happen, between two turns
-//! nothing is ready ─▶ time jumps to the next timer
-//! ```
+//! The main loop works as follows:
+//! 1. Pick a ready task at random and poll it, or drop it if its process is dead.
+//! 2. Advance virtual time by 50 to 100 ns and fire the timers that are due.
+//! 3. If no task is ready, jump to the next timer.
 //!
-//! On a slow processor a turn takes longer: the node's next one has to wait, all others go on.
+//! On a node with a slow CPU each poll takes longer, which delays only that node's other tasks.
 //!
-//! One task of madsim's runs all of this. madsim stays around it for what dependencies ask of the system:
-//! randomness, clocks, the seeds of std's hash maps.
+//! The whole loop runs inside one madsim task. madsim intercepts what dependencies request from the
+//! system: randomness, clocks and the seeds of std's hash maps.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -23,19 +23,20 @@ use std::time::Duration;
 use madsim::time::TimeHandle;
 
 pub(crate) use self::wake::{TaskId, Wakeup};
-use super::streams::{Moments, Purpose};
+use super::streams::{Purpose, WindowedStream};
 use super::timers::{Action, Timers};
 
 mod wake;
 
-/// Time that a turn takes, in nanoseconds: from the first to the second.
-const TURN_NS: (u64, u64) = (50, 100);
-/// Who asks the system for the time finds a coarse clock, as of a kernel with 250 ticks a second; in nanoseconds.
+/// The minimum and maximum virtual time that one poll takes, in nanoseconds.
+const POLL_NS: (u64, u64) = (50, 100);
+/// The granularity of the system clock that dependencies see, in nanoseconds. It matches a kernel
+/// with 250 ticks per second.
 const SYSTEM_TICK_NS: u64 = 4_000_000;
-/// The place of the supervisor's main task, which is the first there is.
+/// The table index of the supervisor's main task, which is created first.
 const MAIN: usize = 0;
 
-/// Names a simulated node.
+/// Identifies a simulated node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(crate) u64);
 
@@ -45,42 +46,43 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// What a task does, whatever it gives back.
+/// The type-erased future of a task.
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
 
 thread_local! {
-    /// Nothing is asked for more often, so it is kept where that takes one instruction.
+    /// The true time. It is the most frequently read value, and a thread-local takes one
+    /// instruction to read.
     static NOW_NS: Cell<u64> = const { Cell::new(0) };
-    /// The same of the node whose turn it is.
+    /// The node whose task is being polled. Thread-local for the same reason.
     static THIS_NODE: Cell<NodeId> = const { Cell::new(NodeId(0)) };
 }
 
-/// True time in nanoseconds since the run began.
+/// Returns the true time, in nanoseconds since the start of the run.
 #[inline]
 pub fn now_ns() -> u64 {
     NOW_NS.get()
 }
 
-/// The node whose turn it is.
+/// Returns the node whose task is being polled.
 #[inline]
 pub fn this_node() -> NodeId {
     THIS_NODE.get()
 }
 
-/// One life of a node, as far as its tasks go.
+/// The tasks and scheduling state of one process run of a node.
 pub(crate) struct Process {
     node: NodeId,
     is_dead: Cell<bool>,
     is_paused: Cell<bool>,
-    /// What each turn takes beside the usual, in nanoseconds.
-    turn_ns: Cell<u64>,
-    /// The last turn is still taking time.
+    /// Extra virtual time per poll, in nanoseconds. Nonzero on a slow CPU.
+    poll_ns: Cell<u64>,
+    /// True while the previous poll still occupies the slow CPU.
     is_busy: Cell<bool>,
-    /// How often a task had to wait for that.
+    /// The number of times that a task had to wait for the CPU.
     delays: Cell<u64>,
-    /// In the order in which they were made; some may be over.
+    /// The process's tasks in creation order. Some may have finished.
     tasks: RefCell<Vec<TaskId>>,
-    /// Those that wanted a turn while it was paused or busy.
+    /// Tasks that were scheduled while the process was paused or busy.
     waiting: RefCell<Vec<TaskId>>,
 }
 
@@ -90,7 +92,7 @@ impl Process {
             node,
             is_dead: Cell::new(false),
             is_paused: Cell::new(false),
-            turn_ns: Cell::new(0),
+            poll_ns: Cell::new(0),
             is_busy: Cell::new(false),
             delays: Cell::new(0),
             tasks: RefCell::default(),
@@ -98,7 +100,7 @@ impl Process {
         })
     }
 
-    /// All its tasks are dropped, each at a turn of its own.
+    /// Marks the process as dead and wakes all of its tasks. Each is dropped when it is scheduled.
     pub(crate) fn end(&self) {
         self.is_dead.set(true);
         self.tasks.take().into_iter().for_each(TaskId::wake);
@@ -113,46 +115,46 @@ impl Process {
         self.waiting.take().into_iter().for_each(TaskId::enqueue);
     }
 
-    pub(crate) fn slow_down(&self, turn_ns: u64) {
-        self.turn_ns.set(turn_ns);
+    pub(crate) fn slow_down(&self, poll_ns: u64) {
+        self.poll_ns.set(poll_ns);
     }
 
     pub(crate) fn delays(&self) -> u64 {
         self.delays.get()
     }
 
-    /// A turn that took its time is over.
-    fn end_turn(&self) {
+    /// Frees the CPU after a slow poll.
+    fn release_cpu(&self) {
         self.is_busy.set(false);
         if !self.is_paused.get() {
             self.waiting.take().into_iter().for_each(TaskId::enqueue);
         }
     }
 
-    fn remember(&self, task: TaskId) {
+    fn register(&self, task: TaskId) {
         let mut tasks = self.tasks.borrow_mut();
         if tasks.len() == tasks.capacity() {
-            tasks.retain(|task| !task.is_over());
+            tasks.retain(|task| !task.is_finished());
         }
         tasks.push(task);
     }
 }
 
 struct Task {
-    /// Not while it has its turn, nor when it is over.
+    /// `None` while the task is being polled and after it has finished.
     work: Option<(Work, Waker)>,
     process: Rc<Process>,
     is_aborted: bool,
 }
 
-/// See the module's text.
+/// The task scheduler. The module documentation describes its main loop.
 pub(crate) struct Executor {
     pub(crate) timers: RefCell<Timers>,
-    /// By place.
+    /// Indexed by `TaskId::index`.
     tasks: RefCell<Vec<Task>>,
-    /// Decides whose turn it is, and how long that takes.
-    random: RefCell<Moments>,
-    /// The place of the task whose turn it is; between two turns it is the supervisor's.
+    /// Picks the next task and the duration of each poll.
+    random: RefCell<WindowedStream>,
+    /// The index of the task being polled. Between polls it is `MAIN`.
     current: Cell<usize>,
 }
 
@@ -162,89 +164,88 @@ impl Executor {
         Executor {
             timers: RefCell::default(),
             tasks: RefCell::new(vec![main]),
-            random: RefCell::new(Moments::new(seed, Purpose::Turns, 0)),
+            random: RefCell::new(WindowedStream::new(seed, Purpose::Scheduler, 0)),
             current: Cell::new(MAIN),
         }
     }
 
-    /// The process whose turn it is.
+    /// Returns the process of the task being polled.
     pub(crate) fn current(&self) -> Rc<Process> {
         Rc::clone(&self.tasks.borrow()[self.current.get()].process)
     }
 
-    /// Adds a task to a process. If that is dead the task never runs.
+    /// Adds a task to `process`. The task never runs if the process is dead.
     pub(crate) fn spawn(&self, process: Rc<Process>, work: Work) -> TaskId {
         let id = TaskId::new();
-        process.remember(id);
+        process.register(id);
         let task = Task { work: Some((work, id.waker())), process, is_aborted: false };
         let mut tasks = self.tasks.borrow_mut();
-        match tasks.get_mut(id.place()) {
-            Some(over) => *over = task,
+        match tasks.get_mut(id.index()) {
+            Some(finished) => *finished = task,
             None => tasks.push(task),
         }
         id
     }
 
-    /// The task is to be dropped at its next turn.
+    /// Marks the task to be dropped when it is next scheduled.
     pub(crate) fn abort(&self, id: TaskId) {
-        if !id.is_over() {
-            self.tasks.borrow_mut()[id.place()].is_aborted = true;
+        if !id.is_finished() {
+            self.tasks.borrow_mut()[id.index()].is_aborted = true;
             id.wake();
         }
     }
 
-    /// Ends a process; what waits for it to be resumed is dropped at once.
+    /// Kills a process. Tasks that were waiting for it to resume are dropped immediately.
     pub(crate) fn kill(&self, process: &Process) {
         for id in process.waiting.take() {
-            let work = self.tasks.borrow_mut()[id.place()].work.take();
-            drop(work.expect("whoever waits for a turn is there"));
+            let work = self.tasks.borrow_mut()[id.index()].work.take();
+            drop(work.expect("a waiting task has its future"));
             id.end();
         }
         process.end();
     }
 
-    /// Runs `main` as the supervisor, and everything that it starts, until `main` has ended and nobody
-    /// else wants a turn at that moment.
+    /// Runs `main` as the supervisor, along with all tasks that it starts, until `main` completes.
     ///
     /// # Panics
-    /// With whoever panics, and when everybody waits for ever.
+    /// If a task panics, or on deadlock: no task is ready and no timer is pending.
     pub(crate) fn run<F: Future>(&self, main: F) -> F::Output {
         let clock = TimeHandle::current();
-        let mut told_ns = clock.elapsed().as_nanos() as u64;
+        let mut system_clock_ns = clock.elapsed().as_nanos() as u64;
         let mut main = Main::new(main);
         loop {
             let choose = |count| self.random.borrow_mut().at(now_ns()).below(count);
-            while let Some(id) = wake::draw(choose) {
-                let took_time = if id.place() == MAIN {
-                    if let Some(output) = main.turn() {
+            while let Some(id) = wake::pick_ready(choose) {
+                let took_time = if id.index() == MAIN {
+                    if let Some(output) = main.poll_task() {
                         return output;
                     }
                     true
                 } else {
-                    self.turn(id)
+                    self.poll_task(id)
                 };
                 if took_time {
-                    let (least, most) = TURN_NS;
+                    let (min_ns, max_ns) = POLL_NS;
                     let now_ns = now_ns();
-                    let took_ns = self.random.borrow_mut().at(now_ns).between(least, most);
-                    self.pass_to(now_ns + took_ns);
+                    let took_ns = self.random.borrow_mut().at(now_ns).between(min_ns, max_ns);
+                    self.advance_to(now_ns + took_ns);
                 }
             }
             let next_ns = self.timers.borrow_mut().next_ns();
-            self.pass_to(next_ns.expect("everybody waits for ever"));
-            if told_ns + SYSTEM_TICK_NS <= now_ns() {
-                clock.advance(Duration::from_nanos(now_ns() - told_ns));
-                told_ns = now_ns();
+            self.advance_to(next_ns.expect("deadlock: no task is ready and no timer is pending"));
+            if system_clock_ns + SYSTEM_TICK_NS <= now_ns() {
+                clock.advance(Duration::from_nanos(now_ns() - system_clock_ns));
+                system_clock_ns = now_ns();
             }
         }
     }
 
-    /// It is later, and whatever is due by now happens, as the supervisor's doing.
+    /// Sets the time to `now_ns` and fires all due timers in the supervisor's context.
     #[inline]
-    fn pass_to(&self, now_ns: u64) {
+    fn advance_to(&self, now_ns: u64) {
         NOW_NS.set(now_ns);
         while let Some(action) = self.pop_due(now_ns) {
-            action.happen();
+            action.fire();
         }
     }
 
@@ -253,62 +254,65 @@ impl Executor {
         self.timers.borrow_mut().pop_due(now_ns)
     }
 
-    /// Whether it took any time.
-    fn turn(&self, id: TaskId) -> bool {
+    /// Polls or drops a task. Returns false if the task had to wait because its process is paused
+    /// or busy.
+    fn poll_task(&self, id: TaskId) -> bool {
         let mut tasks = self.tasks.borrow_mut();
-        let Task { work, process, is_aborted } = &mut tasks[id.place()];
-        let is_condemned = process.is_dead.get() || *is_aborted;
-        if (process.is_paused.get() || process.is_busy.get()) && !is_condemned {
+        let Task { work, process, is_aborted } = &mut tasks[id.index()];
+        let must_drop = process.is_dead.get() || *is_aborted;
+        if (process.is_paused.get() || process.is_busy.get()) && !must_drop {
             process.delays.set(process.delays.get() + u64::from(process.is_busy.get()));
             process.waiting.borrow_mut().push(id);
             return false;
         }
-        self.occupy(process);
-        let _here = Here::enter(self, id, process.node);
-        // Dropped before `_here`, should it panic.
-        let (mut work, waker) = work.take().expect("whoever wants a turn is there");
+        self.occupy_cpu(process);
+        let _guard = CurrentTaskGuard::enter(self, id, process.node);
+        // Declared after `_guard`, so it is dropped first if the poll panics.
+        let (mut work, waker) = work.take().expect("a ready task has its future");
         drop(tasks);
-        id.run(&waker);
-        if is_condemned || work.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+        id.begin_poll(&waker);
+        if must_drop || work.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
             drop(work);
             id.end();
         } else {
-            id.rest();
-            self.tasks.borrow_mut()[id.place()].work = Some((work, waker));
+            id.end_poll();
+            self.tasks.borrow_mut()[id.index()].work = Some((work, waker));
         }
         true
     }
 
-    /// Until this turn is over on a slow processor, nobody else of its process gets one.
-    fn occupy(&self, process: &Rc<Process>) {
-        if process.turn_ns.get() != 0 {
+    /// On a slow CPU, blocks the process's other tasks for the duration of this poll.
+    fn occupy_cpu(&self, process: &Rc<Process>) {
+        if process.poll_ns.get() != 0 {
             process.is_busy.set(true);
-            let end_ns = now_ns() + process.turn_ns.get();
+            let end_ns = now_ns() + process.poll_ns.get();
             let process = Rc::clone(process);
-            self.timers.borrow_mut().add(end_ns, Action::Run(Box::new(move || process.end_turn())));
+            self.timers
+                .borrow_mut()
+                .add(end_ns, Action::Run(Box::new(move || process.release_cpu())));
         }
     }
 }
 
-/// While it exists, it is not the supervisor's main task that has its turn.
-struct Here<'a>(&'a Executor);
+/// Sets the current task and node, and resets them to the supervisor when dropped.
+struct CurrentTaskGuard<'a>(&'a Executor);
 
-impl Here<'_> {
-    fn enter(executor: &Executor, task: TaskId, node: NodeId) -> Here<'_> {
+impl CurrentTaskGuard<'_> {
+    fn enter(executor: &Executor, task: TaskId, node: NodeId) -> CurrentTaskGuard<'_> {
         THIS_NODE.set(node);
-        executor.current.set(task.place());
-        Here(executor)
+        executor.current.set(task.index());
+        CurrentTaskGuard(executor)
     }
 }
 
-impl Drop for Here<'_> {
+impl Drop for CurrentTaskGuard<'_> {
     fn drop(&mut self) {
         THIS_NODE.set(NodeId(0));
         self.0.current.set(MAIN);
     }
 }
 
-/// The supervisor's main task. It may borrow, so it is not kept with the others.
+/// The supervisor's main task. It is stored apart from the other tasks because it may borrow.
 struct Main<F: Future> {
     work: Option<Pin<Box<F>>>,
     id: TaskId,
@@ -318,21 +322,17 @@ struct Main<F: Future> {
 impl<F: Future> Main<F> {
     fn new(main: F) -> Main<F> {
         let id = TaskId::new();
-        assert_eq!(
-            id.place(),
-            MAIN,
-            "a thread holds one world: start the next one in a new thread"
-        );
+        assert_eq!(id.index(), MAIN, "each simulation needs its own thread");
         Main { work: Some(Box::pin(main)), id, waker: id.waker() }
     }
 
-    /// What it has come to, if it has: nobody gets a turn after that.
-    fn turn(&mut self) -> Option<F::Output> {
-        let mut work = self.work.take().expect("it ends once");
-        self.id.run(&self.waker);
+    /// Polls the main task and returns its output if it has completed, which ends the run.
+    fn poll_task(&mut self) -> Option<F::Output> {
+        let mut work = self.work.take().expect("the main task was polled after completion");
+        self.id.begin_poll(&self.waker);
         let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(&self.waker)) else {
             self.work = Some(work);
-            self.id.rest();
+            self.id.end_poll();
             return None;
         };
         Some(output)
@@ -340,7 +340,8 @@ impl<F: Future> Main<F> {
 }
 
 impl<F: Future> Drop for Main<F> {
-    /// Another task's panic has ended the run: nothing may happen any more, destructors included.
+    /// Leaks the future. If another task's panic ended the run, no more code may run, including
+    /// destructors.
     fn drop(&mut self) {
         mem::forget(self.work.take());
     }

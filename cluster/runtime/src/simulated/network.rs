@@ -1,14 +1,17 @@
-//! TCP between simulated nodes: byte streams in memory over links that can be bad in many ways.
+//! Simulated TCP: in-memory byte streams over links with configurable faults.
 //!
-//! A link is directed, from one node to another. What TCP promises holds (order within a stream, no
-//! gaps), what it does not promise is taken away: a loss is a delay, a partition is silence, a peer
-//! that died out of reach is never heard of, a connect to a dark host hangs for two minutes.
-//! Beyond TCP, streams to *framed* ports (`set_framed`) may carry a whole write twice or with a bit
-//! flipped: what peers send must survive a resend, and their checksums must catch the rest.
+//! A link is directed, from one node to another. TCP's guarantees hold: a stream is ordered and has
+//! no gaps. Faults appear as they do in TCP. Packet loss causes delay, a partition causes silence,
+//! the death of an unreachable peer goes unnoticed, and a connect to a powered-off host hangs for
+//! two minutes.
+//!
+//! Connections to *framed* ports (see `set_framed`) also get faults that TCP would prevent: a whole
+//! write may be duplicated or have a bit flipped. This tests that the peer protocol tolerates
+//! resends and that its checksums detect corruption.
 
 use std::collections::BTreeSet;
 
-use self::connection::{Connection, Connections, Shipment, Side};
+use self::connection::{Connection, Connections, Packet, Side};
 use self::listener::Listeners;
 use self::routes::Routes;
 use super::NodeId;
@@ -19,47 +22,48 @@ use super::world::{World, world};
 
 pub(crate) use self::listener::Request;
 pub use self::routes::Link;
-pub use self::tally::Tally;
+pub use self::stats::Stats;
+pub use crate::compat::network::*;
 
 mod connection;
 mod delivery;
-mod endings;
 mod listener;
 mod routes;
 mod socket;
-mod tally;
+mod stats;
+mod teardown;
 
-/// What every link does that has no settings of its own.
+/// Sets the configuration of all links that have none of their own.
 pub fn set_default_link(link: Link) {
     record("link", world().supervisor, || format!("default {link:?}"));
     world().network.borrow_mut().routes.set_default(link);
 }
 
-/// What the link from `from` to `to` does from now on; `None` makes it a default one again.
+/// Sets the configuration of the link from `from` to `to`. `None` restores the default.
 pub fn set_link(from: NodeId, to: NodeId, link: Option<Link>) {
     record("link", from, || format!("to {to} {link:?}"));
     world().network.borrow_mut().routes.set(from, to, link);
 }
 
-/// What the link from `from` to `to` does now.
+/// Returns the current configuration of the link from `from` to `to`.
 pub fn link(from: NodeId, to: NodeId) -> Link {
     world().network.borrow_mut().routes.link(from, to)
 }
 
-/// Lets nothing through from `from` to `to`; the other direction stays as it is. Blocks are counted: it lasts
-/// until each has been ended.
+/// Blocks all traffic from `from` to `to`. The opposite direction is unaffected. Blocks are
+/// counted, so each call needs its own `unblock`.
 pub fn block(from: NodeId, to: NodeId) {
     if world().network.borrow_mut().routes.block(from, to) {
         record("block", from, || format!("to {to}"));
     }
 }
 
-/// Ends one `block`. After the last one, what was held up arrives when TCP next tries.
+/// Undoes one `block`. After the last one, pending data arrives with the next retransmission.
 pub fn unblock(from: NodeId, to: NodeId) {
     let world = world();
     if world.network.borrow_mut().routes.unblock(from, to) {
         record("unblock", from, || format!("to {to}"));
-        world.network.borrow_mut().joined(from, to);
+        world.network.borrow_mut().on_unblocked(from, to);
     }
 }
 
@@ -73,71 +77,71 @@ pub fn partition(left: &[NodeId], right: &[NodeId]) {
     }
 }
 
-/// Ends all blocks of every link. Their settings stay.
+/// Removes all blocks from all links. Link configurations are unchanged.
 pub fn heal() {
     let world = world();
     let blocked = world.network.borrow_mut().routes.unblock_all();
     for (from, to) in blocked {
         record("unblock", from, || format!("to {to}"));
-        world.network.borrow_mut().joined(from, to);
+        world.network.borrow_mut().on_unblocked(from, to);
     }
 }
 
-/// Whether the link from `from` to `to` lets nothing through.
+/// Returns true if the link from `from` to `to` is blocked.
 pub fn is_blocked(from: NodeId, to: NodeId) -> bool {
     world().network.borrow().routes.is_blocked(from, to)
 }
 
-/// Resets every connection between two nodes, at both ends at once, as a broken firewall does.
-/// Returns how many there were.
+/// Resets all connections between two nodes at both ends simultaneously, as a faulty firewall
+/// might. Returns the number of connections.
 pub fn reset(left: NodeId, right: NodeId) -> usize {
     let world = world();
     world.network.borrow_mut().reset_between(world, left, right)
 }
 
-/// Declares that whoever talks over connections to this port writes whole frames, each safe to
-/// arrive twice and with a checksum over every bit.
+/// Declares that each write on a connection to `port` consists of whole frames that are fully
+/// checksummed and safe to receive twice.
 pub fn set_framed(port: u16) {
     record("framed", world().supervisor, || port);
     world().network.borrow_mut().framed_ports.insert(port);
 }
 
-/// What the links' weather has done so far.
-pub fn tally() -> Tally {
-    world().network.borrow().routes.tally
+/// Returns the counts of the link faults that have taken effect so far.
+pub fn stats() -> Stats {
+    world().network.borrow().routes.stats
 }
 
-/// How often something was sent from `from` to `to` and met a block.
-pub fn held_up(from: NodeId, to: NodeId) -> u64 {
-    world().network.borrow().routes.held_up(from, to)
+/// Returns how many sends from `from` to `to` were stopped by a block.
+pub fn blocked_sends(from: NodeId, to: NodeId) -> u64 {
+    world().network.borrow().routes.blocked_sends(from, to)
 }
 
-/// How many writes were sent from `from` to `to`.
+/// Returns the number of writes sent from `from` to `to`.
 pub fn sent(from: NodeId, to: NodeId) -> u64 {
     world().network.borrow().routes.sent(from, to)
 }
 
-/// Connections of which at least one end is open.
+/// Returns the number of connections that have at least one open end.
 pub fn connection_count() -> usize {
     world().network.borrow().connections.all().count()
 }
 
-/// One end of one connection; `side` 0 is the one that connected.
+/// One end of a connection. `side` is 0 for the client and 1 for the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) connection: u64,
     pub(crate) side: usize,
 }
 
-/// All connections and links. Methods take the world for its time, timers and record, which are
-/// borrowed apart from this.
+/// All connections and links. Methods take the `World` for its time, timers and recorder, which are
+/// borrowed separately from this struct.
 pub(crate) struct Network {
     connections: Connections,
     listeners: Listeners,
     routes: Routes,
     framed_ports: BTreeSet<u16>,
-    /// Memory of packets that were read, for the next ones: the processor has it at hand.
-    spares: Vec<Vec<u8>>,
+    /// Buffers of packets that were read. They are reused because they are still in the CPU cache.
+    spare_buffers: Vec<Vec<u8>>,
 }
 
 impl Network {
@@ -147,38 +151,38 @@ impl Network {
             listeners: Listeners::default(),
             routes: Routes::new(seed),
             framed_ports: BTreeSet::new(),
-            spares: Vec::new(),
+            spare_buffers: Vec::new(),
         }
     }
 
     fn open(&mut self, client: NodeId, server: NodeId, port: u16) -> u64 {
         let framed = self.framed_ports.contains(&port);
         let sides = [Side::new(client), Side::new(server)];
-        self.connections.add(Connection { framed, stranded: false, sides })
+        self.connections.add(Connection { framed, has_stale_address: false, sides })
     }
 
-    /// Queues `shipment` on the way from `end` and makes sure that it is seen to.
-    fn ship(&mut self, world: &World, end: End, shipment: Shipment) {
+    /// Queues `packet` for sending from `end` and schedules its delivery.
+    fn enqueue(&mut self, world: &World, end: End, packet: Packet) {
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
         let outbound = &mut connection.sides[end.side].outbound;
-        let arrival_ns = shipment.arrival_ns.max(outbound.arrival_last_ns);
+        let arrival_ns = packet.arrival_ns.max(outbound.arrival_last_ns);
         outbound.arrival_last_ns = arrival_ns;
-        outbound.queue.push_back(Shipment { arrival_ns, ..shipment });
+        outbound.queue.push_back(Packet { arrival_ns, ..packet });
         if !outbound.scheduled {
             outbound.scheduled = true;
             schedule_delivery(world, end, arrival_ns);
         }
     }
 
-    /// Forgets a connection once nothing can come of it any more.
-    fn forget_if_over(&mut self, id: u64) {
-        if self.connections.get(id).is_some_and(Connection::is_over) {
+    /// Removes a connection once both ends are closed and nothing is in flight.
+    fn remove_if_finished(&mut self, id: u64) {
+        if self.connections.get(id).is_some_and(Connection::is_finished) {
             self.connections.remove(id);
         }
     }
 }
 
-/// A queued shipment's time has come. Called by the timers' driver.
+/// Delivers the due packets of one direction. Called when its delivery timer fires.
 pub(crate) fn deliver(connection: u64, side: usize) {
     let world = world();
     world.network.borrow_mut().deliver(world, End { connection, side });
@@ -189,8 +193,8 @@ fn schedule_delivery(world: &World, end: End, at_ns: u64) {
     world.timers().add(at_ns, Action::Deliver { connection, side });
 }
 
-fn wake(slot: &mut Option<Wakeup>) {
-    if let Some(waker) = slot.take() {
+fn wake(waiter: &mut Option<Wakeup>) {
+    if let Some(waker) = waiter.take() {
         waker.wake();
     }
 }

@@ -1,8 +1,8 @@
-//! Simulated nodes: processes on hosts that live, pause, fail and are killed.
+//! Simulated nodes: processes that start, pause, fail and are killed, and their hosts.
 //!
-//! **Invariant.** A killed node does nothing any more, its destructors included. Its tasks are
-//! dropped some time *after* the kill, so everything a node owns outside of its memory carries the
-//! incarnation it was made by, and looks at it before it acts.
+//! **Invariant.** A killed node has no further effect, even through its destructors. Its tasks are
+//! dropped some time *after* the kill, so every resource outside its memory records the incarnation
+//! that created it and checks that before acting. An incarnation is one process run of a node.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -14,38 +14,38 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use super::NodeId;
+use super::backend::catch_failure;
 use super::clocks::Clock;
 use super::executor::{Process, Work};
-use super::ground::contained;
 use super::record::record;
 use super::streams::{Purpose, Stream};
 use super::world::{World, world};
 
-/// How a node dies.
+/// The kill mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kill {
-    /// The process ends, its host lives on: peers that can be reached get resets, connects are
+    /// The process dies and the host stays up. Reachable peers get resets, and new connections are
     /// refused.
     Process,
-    /// The host goes dark, as in a power cut: nobody is told, connects hang until it restarts.
+    /// The host loses power. Peers are not notified, and connects hang until it restarts.
     Power,
 }
 
-/// A node gave up through `process::fail`. It is dead by the time anyone can read this.
+/// A call to `process::fail`. The node is already dead when this record becomes visible.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Who.
+    /// The node that failed.
     pub node: NodeId,
-    /// In which of its lives.
+    /// The incarnation in which it failed.
     pub incarnation: u64,
-    /// True time in nanoseconds since the run began.
+    /// The true time of the failure, in nanoseconds since the start of the run.
     pub at_ns: u64,
-    /// As it said.
+    /// The reason that the node gave.
     pub reason: String,
 }
 
-/// Makes a node at `address` and starts its first process, which runs `main`. When `main` returns,
-/// the process has ended of its own will. `main` runs again after each `restart`.
+/// Creates a node at `address` and starts its first process, which runs `main`. The process exits
+/// when `main` returns. Each `restart` runs `main` again.
 ///
 /// # Panics
 /// If another node has this address.
@@ -57,7 +57,7 @@ pub fn create_node<F: Future + 'static>(
     let world = world();
     assert!(world.node_at(address).is_none(), "{address} is another node's address");
     let main = Rc::new(main);
-    // Nothing of `main` runs before the first turn of its process.
+    // `main` is not called until the process's first poll.
     let main = move || -> Work {
         let main = Rc::clone(&main);
         Box::pin(async move {
@@ -69,13 +69,14 @@ pub fn create_node<F: Future + 'static>(
     clock.restart(world.now_ns());
     let node = Node::new(world.seed, id, name, address, clock, Rc::new(main));
     world.nodes.borrow_mut().push(node);
-    node.live(world);
+    node.start(world);
     record("create", id, || format!("{name} at {address}"));
     id
 }
 
-/// Ends a node's process at this very moment; unsynced disks are the caller's to lose. A node that
-/// is already dead goes dark if `how` says so, and else stays as it is.
+/// Kills a node's process immediately. The caller is responsible for discarding unflushed disk
+/// writes. If the node is already dead, `Kill::Power` still powers off its host and `Kill::Process`
+/// has no effect.
 pub fn kill(node: NodeId, how: Kill) {
     record("kill", node, || match how {
         Kill::Process => "process",
@@ -84,10 +85,10 @@ pub fn kill(node: NodeId, how: Kill) {
     end_process(world(), node, how);
 }
 
-/// Starts a dead node again, at the same address unless `set_address` has moved it.
+/// Restarts a dead node, at the same address unless `set_address` has changed it.
 ///
 /// # Panics
-/// If it is running or paused.
+/// If the node is running or paused.
 pub fn restart(id: NodeId) {
     let world = world();
     let node = world.node(id);
@@ -104,11 +105,11 @@ pub fn restart(id: NodeId) {
     node.state.set(State::Running);
     record("restart", id, || format!("incarnation {}", node.incarnation.get()));
     *node.process.borrow_mut() = Process::new(id);
-    node.live(world);
+    node.start(world);
 }
 
-/// Stops a running node as if its host were suspended: its tasks stand still, nothing reaches it,
-/// its clocks go on.
+/// Pauses a running node. Its tasks stop and no packet reaches it, but its clocks and timers keep
+/// running.
 pub fn pause(id: NodeId) {
     if replace_state(id, State::Running, State::Paused) {
         record("pause", id, || "");
@@ -116,7 +117,7 @@ pub fn pause(id: NodeId) {
     }
 }
 
-/// As `pause`, and its sleeps stand still, too: a closed laptop, not a stopped process.
+/// Like `pause`, but the node's timers stop too, as when a machine is suspended.
 pub fn suspend(id: NodeId) {
     if replace_state(id, State::Running, State::Paused) {
         record("suspend", id, || "");
@@ -127,7 +128,7 @@ pub fn suspend(id: NodeId) {
     }
 }
 
-/// Lets a paused or suspended node go on.
+/// Resumes a paused or suspended node.
 pub fn resume(id: NodeId) {
     if replace_state(id, State::Paused, State::Running) {
         record("resume", id, || "");
@@ -138,21 +139,21 @@ pub fn resume(id: NodeId) {
     }
 }
 
-/// From now on, in this life and later ones, each turn of one of the node's tasks takes so long, and the
-/// others wait meanwhile; zero for next to no time, as usual.
-pub fn slow_down(id: NodeId, turn: Duration) {
-    record("turn", id, || format!("{turn:?}"));
+/// Simulates a slow CPU: each poll of one of the node's tasks takes `poll_time`, during which its
+/// other tasks wait. The setting persists across restarts. Zero restores normal speed.
+pub fn slow_down(id: NodeId, poll_time: Duration) {
+    record("turn", id, || format!("{poll_time:?}"));
     let node = world().node(id);
-    node.turn_ns.set(turn.as_nanos() as u64);
-    node.process.borrow().slow_down(node.turn_ns.get());
+    node.poll_ns.set(poll_time.as_nanos() as u64);
+    node.process.borrow().slow_down(node.poll_ns.get());
 }
 
-/// How often a task of this life has had to wait for the end of another one's turn.
+/// Returns how often a task of the current incarnation had to wait for the slow CPU.
 pub fn delays(id: NodeId) -> u64 {
     world().node(id).process.borrow().delays()
 }
 
-/// Asks a node to end, as SIGTERM would: `process::terminated` is ready there from now on.
+/// Asks a node to shut down, like SIGTERM. `process::terminated` becomes ready on that node.
 pub fn terminate(id: NodeId) {
     record("terminate", id, || "");
     let node = world().node(id);
@@ -160,26 +161,26 @@ pub fn terminate(id: NodeId) {
     node.terminate_wakers.take().into_iter().for_each(Waker::wake);
 }
 
-/// Moves a dead node to another address, for its next life. Nobody answers at the old one: what is sent there
-/// over connections of the last life is lost.
+/// Changes the address of a dead node for its next incarnation. The old address stops responding,
+/// and packets on the old connections are lost.
 ///
 /// # Panics
 /// If the node is alive, or another node has this address.
 pub fn set_address(id: NodeId, address: IpAddr) {
     let world = world();
-    assert!(!is_running(id), "node {id} is alive: an address changes between two lives");
+    assert!(!is_running(id), "node {id} must be stopped before its address changes");
     assert!(world.node_at(address).is_none(), "{address} is another node's address");
     record("address", id, || address);
     world.node(id).address.set(address);
-    world.network.borrow_mut().strand(id);
+    world.network.borrow_mut().invalidate_address(id);
 }
 
-/// Every `process::fail` so far, oldest first.
+/// Returns all failures reported through `process::fail`, oldest first.
 pub fn failures() -> Vec<Failure> {
     world().failures.borrow().all.clone()
 }
 
-/// Waits for the next `process::fail` that nobody has waited for yet.
+/// Waits for the next failure that this function has not returned yet.
 pub async fn next_failure() -> Failure {
     poll_fn(|context| {
         let world = world();
@@ -193,30 +194,31 @@ pub async fn next_failure() -> Failure {
     .await
 }
 
-/// Which life the node is in, or was last in, from 1. Rises at the moment of each kill, so that
-/// what a dead process left behind can be told from what its successor does.
+/// Returns the node's incarnation, starting at 1. It increases at the moment of each kill, which
+/// distinguishes the resources of a dead process from those of its successor.
 pub fn incarnation(node: NodeId) -> u64 {
     world().node(node).incarnation.get()
 }
 
-/// Whether the node's process exists; a paused one does.
+/// Returns true if the node's process exists, even if it is paused.
 pub fn is_running(node: NodeId) -> bool {
     matches!(world().node(node).state.get(), State::Running | State::Paused)
 }
 
-/// The name given at its creation.
+/// Returns the name that the node was created with.
 pub fn name(node: NodeId) -> String {
     world().node(node).name.clone()
 }
 
-/// All nodes there have been, by their number: each with its name.
+/// Returns the id and name of every node, in id order.
 pub(crate) fn names() -> Vec<(String, String)> {
     let world = world();
     let nodes = world.nodes.borrow();
     nodes.iter().map(|node| (node.id.to_string(), node.name.clone())).collect()
 }
 
-/// The world itself. It has an address (192.0.2.1) and perfect clocks, and cannot be killed.
+/// Returns the supervisor's node id. The supervisor has the address 192.0.2.1 and perfect clocks,
+/// and cannot be killed.
 pub fn supervisor() -> NodeId {
     world().supervisor
 }
@@ -227,20 +229,21 @@ enum State {
     Paused,
     /// `main` returned.
     Exited,
-    /// The process is dead, the host answers.
+    /// The process is dead, but the host responds.
     Killed,
-    /// Nobody answers.
-    Dark,
+    /// The host does not respond.
+    PoweredOff,
 }
 
-/// What the world knows of one node.
+/// The simulator's state for one node.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) name: String,
     pub(crate) address: Cell<IpAddr>,
     pub(crate) incarnation: Cell<u64>,
     pub(crate) clock: RefCell<Clock>,
-    /// How often its processes have looked at their monotonic clock, and at their wall clock.
+    /// The number of reads of the monotonic clock, over all incarnations. `wall_reads` counts those
+    /// of the wall clock.
     pub(crate) clock_reads: Cell<u64>,
     pub(crate) wall_reads: Cell<u64>,
     pub(crate) random: RefCell<Stream>,
@@ -248,9 +251,9 @@ pub(crate) struct Node {
     state: Cell<State>,
     terminating: Cell<bool>,
     terminate_wakers: RefCell<Vec<Waker>>,
-    /// What a turn takes beside the usual, in nanoseconds.
-    turn_ns: Cell<u64>,
-    /// The tasks of its life.
+    /// Extra virtual time per poll, in nanoseconds.
+    poll_ns: Cell<u64>,
+    /// The current process.
     process: RefCell<Rc<Process>>,
     main: Rc<dyn Fn() -> Work>,
 }
@@ -277,28 +280,28 @@ impl Node {
             state: Cell::new(State::Running),
             terminating: Cell::new(false),
             terminate_wakers: RefCell::default(),
-            turn_ns: Cell::new(0),
+            poll_ns: Cell::new(0),
             process: RefCell::new(Process::new(id)),
             main,
         }))
     }
 
-    /// Its process begins.
-    fn live(&self, world: &World) {
+    /// Starts the node's process.
+    fn start(&self, world: &World) {
         let (process, main) = (Rc::clone(&self.process.borrow()), (self.main)());
-        process.slow_down(self.turn_ns.get());
+        process.slow_down(self.poll_ns.get());
         let own = Rc::clone(&process);
-        let life = async move {
-            contained(main).await;
-            ended();
+        let main_task = async move {
+            catch_failure(main).await;
+            record_exit();
             own.end();
         };
-        world.executor.spawn(process, Box::pin(life));
+        world.executor.spawn(process, Box::pin(main_task));
     }
 
-    /// Whether a packet that gets to this host is answered, be it with a reset.
-    pub(crate) fn host_answers(&self) -> bool {
-        !matches!(self.state.get(), State::Paused | State::Dark)
+    /// Returns true if the host responds to packets, even if only with a reset.
+    pub(crate) fn host_responds(&self) -> bool {
+        !matches!(self.state.get(), State::Paused | State::PoweredOff)
     }
 
     pub(crate) fn poll_terminated(&self, waker: &Waker) -> Poll<()> {
@@ -317,14 +320,14 @@ pub(crate) struct Failures {
     wakers: Vec<Waker>,
 }
 
-/// The payload that `process::fail_now` unwinds with.
+/// The panic payload that `process::fail_now` unwinds with.
 pub(crate) struct ProcessFailed;
 
-/// Kills the running node and tells the supervisor why.
+/// Kills the current node and reports `reason` to the supervisor.
 pub(crate) fn fail(reason: &str) {
     let world = world();
     let node = world.this_node();
-    assert_ne!(node.id, world.supervisor, "the world itself failed: {reason}");
+    assert_ne!(node.id, world.supervisor, "the supervisor failed: {reason}");
     record("fail", node.id, || reason.to_owned());
     let failure = Failure {
         node: node.id,
@@ -339,21 +342,22 @@ pub(crate) fn fail(reason: &str) {
     failures.wakers.drain(..).for_each(Waker::wake);
 }
 
-/// `main` of this node has returned. Its other tasks are dropped next, and their sockets close as any
-/// process's do.
-fn ended() {
+/// Records that the current node's `main` has returned. Its other tasks are dropped next, which
+/// closes their sockets normally.
+fn record_exit() {
     let node = world().this_node();
     record("exit", node.id, || "");
     node.state.set(State::Exited);
 }
 
-/// The order matters: first nothing of the node can act any more, then its tasks are dropped.
+/// Kills a process. Its sockets must be marked dead before its tasks are dropped, so that their
+/// destructors have no effect.
 fn end_process(world: &World, id: NodeId, how: Kill) {
     assert_ne!(id, world.supervisor, "the supervisor cannot be killed");
     let node = world.node(id);
-    let was_dead = matches!(node.state.get(), State::Killed | State::Dark);
+    let was_dead = matches!(node.state.get(), State::Killed | State::PoweredOff);
     if how == Kill::Power {
-        node.state.set(State::Dark);
+        node.state.set(State::PoweredOff);
     } else if !was_dead {
         node.state.set(State::Killed);
     }
@@ -370,11 +374,11 @@ fn end_process(world: &World, id: NodeId, how: Kill) {
 
 fn replace_state(id: NodeId, from: State, to: State) -> bool {
     let node = world().node(id);
-    let fits = node.state.get() == from;
-    if fits {
+    let matches_from = node.state.get() == from;
+    if matches_from {
         node.state.set(to);
     }
-    fits
+    matches_from
 }
 
 fn random_stream(seed: u64, node: NodeId, incarnation: u64) -> Stream {

@@ -1,7 +1,8 @@
-//! What happened: every event goes into a rolling hash, the last ones are kept for people.
+//! The event recorder. Every event is added to a rolling hash, and the most recent ones are kept
+//! for failure reports.
 //!
-//! Two runs of one seed are the same run if and only if their hashes are equal. Nothing here
-//! depends on a logging level, and recording draws no random numbers.
+//! Two runs are identical exactly if their hashes are equal, barring collisions. Recording does not
+//! depend on the log level and draws no random numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
@@ -9,21 +10,23 @@ use std::ptr;
 
 use super::world::world;
 use super::{NodeId, now_ns};
+pub use crate::compat::record::*;
 use crate::digest;
 
-/// Events kept for a failure report, at least. Older ones live on in the hash and the counts.
+/// The minimum number of events kept for a failure report. Older events remain only in the hash and
+/// the counts.
 pub(crate) const EVENT_COUNT_MIN: usize = 1024;
 
-/// One thing that happened.
+/// A recorded event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// True time in nanoseconds since the run began.
+    /// The true time, in nanoseconds since the start of the run.
     pub at_ns: u64,
-    /// The node it happened to; the supervisor if it happened to none.
+    /// The node concerned, or the supervisor if there is none.
     pub node: NodeId,
-    /// What happened, in one word.
+    /// The event kind, a single word.
     pub kind: &'static str,
-    /// The particulars.
+    /// The event's details.
     pub detail: String,
 }
 
@@ -35,46 +38,48 @@ impl fmt::Display for Event {
     }
 }
 
-/// Notes that `kind` happened to `node`. `detail` is part of the hash, so it must not contain
-/// addresses in memory, host time or anything else the seed does not decide.
+/// Records an event of `kind` for `node`. `detail` is hashed, so it must not contain memory
+/// addresses, host time or anything else that the seed does not determine.
 pub fn record<D: fmt::Display>(kind: &'static str, node: NodeId, detail: impl FnOnce() -> D) {
     let detail = detail();
     world().record(kind, node, &detail);
 }
 
-/// The same, of a text that `write` appends to an empty one. It must record nothing itself.
+/// Like `record`, but `write` appends the detail to an empty string. `write` must not record events
+/// itself.
 pub fn record_text(kind: &'static str, node: NodeId, write: impl FnOnce(&mut String)) {
-    world().recorder.borrow_mut().add_text(Place { at_ns: now_ns(), node }, kind, write);
+    world().recorder.borrow_mut().add_text(Origin { at_ns: now_ns(), node }, kind, write);
 }
 
-/// The same for what happens most often.
+/// Like `record`, but cheaper. Use it for frequent events.
 #[inline]
-pub fn record_brief(kind: &'static str, node: NodeId, brief: Brief) {
-    world().record_brief(kind, node, brief);
+pub fn record_compact(kind: &'static str, node: NodeId, compact: CompactDetail) {
+    world().record_compact(kind, node, compact);
 }
 
-/// Particulars that are cheap to take down: most events are forgotten before anybody reads them, so these
-/// are put in words only for whoever does.
+/// An event detail that is cheap to record. Most events are discarded unread, so it is formatted
+/// only on demand.
 #[derive(Clone, Copy)]
-pub struct Brief {
-    /// Part of the hash, like the numbers.
+pub struct CompactDetail {
+    /// A label. It is hashed along with `numbers`.
     pub word: &'static str,
-    /// What they are, `tell` knows.
+    /// The values, which only the format function interprets.
     pub numbers: [u64; 6],
-    /// Puts it in words: the same for all events of one kind and word.
-    pub tell: Tell,
+    /// The format function. It must be the same for all events with the same kind and label.
+    pub tell: FormatFn,
 }
 
-/// See `Brief`.
-pub type Tell = fn(&Brief, &mut fmt::Formatter<'_>) -> fmt::Result;
+/// The function that formats a `CompactDetail`.
+pub type FormatFn = fn(&CompactDetail, &mut fmt::Formatter<'_>) -> fmt::Result;
 
-impl fmt::Display for Brief {
+impl fmt::Display for CompactDetail {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         (self.tell)(self, formatter)
     }
 }
 
-/// 256 bits over every event: equal for two runs if and only if the runs were.
+/// A 256-bit hash of all events. It is equal for identical runs and differs otherwise, barring
+/// collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EventHash([u64; 4]);
 
@@ -84,17 +89,17 @@ impl fmt::Display for EventHash {
     }
 }
 
-/// Of every event so far.
+/// Returns the hash of all events so far.
 pub fn hash() -> EventHash {
     world().recorder.borrow().hash.value()
 }
 
-/// Events so far.
+/// Returns the number of events so far.
 pub fn event_count() -> u64 {
     world().recorder.borrow().event_count
 }
 
-/// How often each kind of event happened so far.
+/// Returns the number of events of each kind so far.
 pub fn counts() -> BTreeMap<&'static str, u64> {
     let world = world();
     let recorder = world.recorder.borrow();
@@ -105,61 +110,67 @@ pub fn counts() -> BTreeMap<&'static str, u64> {
     counts
 }
 
-/// So many of the last events will be kept, or as many as always if that is more. Before the first one.
-pub(crate) fn keep(event_count: usize) {
+/// Sets the number of recent events to keep, with a minimum of `EVENT_COUNT_MIN`. Must be called
+/// before the first event.
+pub(crate) fn set_capacity(event_count: usize) {
     world().recorder.borrow_mut().event_count_max = event_count.max(EVENT_COUNT_MIN);
 }
 
-/// The last events, oldest first; the last 1,024, unless the run was told to keep more.
+/// Returns the most recent events, oldest first: 1,024 of them, unless the run was configured to
+/// keep more.
 pub fn recent() -> Vec<Event> {
     world().recorder.borrow().recent()
 }
 
-/// When and where.
+/// The time and node of an event.
 #[derive(Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct Origin {
     pub(crate) at_ns: u64,
     pub(crate) node: NodeId,
 }
 
-/// An event as it is remembered: one line of the processor's cache.
+/// The stored form of an event. It fits in one cache line.
 #[repr(align(64))]
-struct Kept {
+struct StoredEvent {
     at_ns: u64,
     node: u32,
-    /// Its place among the kinds.
+    /// The index into `Recorder::kinds`.
     kind: u32,
-    /// Of a brief. A text is kept elsewhere: so nobody has to look at an event to forget it.
+    /// The values of a `CompactDetail`. Text is stored separately, so an event can be overwritten
+    /// without being read.
     numbers: [u64; 6],
 }
 
-/// So many guesses are kept at where a kind is: several times as many as there are kinds that happen often.
-const GUESS_COUNT: usize = 128;
+/// The size of the kind lookup cache: several times the number of frequent kinds.
+const KIND_CACHE_SIZE: usize = 128;
 
 pub(crate) struct Recorder {
     hash: RollingHash,
-    /// A ring, once it is full.
-    recent: Vec<Kept>,
+    /// The recent events. It becomes a ring buffer once it is full.
+    recent: Vec<StoredEvent>,
     oldest: usize,
-    /// Of the recent events that have one, and of some before, each with the count of events up to it.
+    /// The text details of the recent events and of some older ones, each with its event's sequence
+    /// number.
     texts: VecDeque<(u64, String)>,
     event_count_max: usize,
     event_count: u64,
-    /// As they stand in the code: a word that stands there twice may be here twice.
+    /// One entry per distinct pair of string addresses, so a literal that occurs twice in the code
+    /// may have two entries.
     kinds: Vec<Kind>,
-    /// Places among them, by the addresses of name and word. Nothing but speed depends on those.
-    guesses: [u32; GUESS_COUNT],
+    /// A cache of indexes into `kinds`, keyed by the addresses of name and label. It affects only
+    /// speed.
+    kind_cache: [u32; KIND_CACHE_SIZE],
 }
 
-/// Events of one name, and with one word.
+/// The events that share a name and a label.
 struct Kind {
     name: &'static str,
-    word: &'static str,
-    /// Of both.
+    label: &'static str,
+    /// The digest of the name and the label.
     digest: u64,
     count: u64,
-    /// Else they have texts.
-    tell: Option<Tell>,
+    /// The format function, or `None` for events with a text detail.
+    format: Option<FormatFn>,
 }
 
 impl Default for Recorder {
@@ -172,66 +183,71 @@ impl Default for Recorder {
             event_count_max: EVENT_COUNT_MIN,
             event_count: 0,
             kinds: Vec::new(),
-            guesses: [0; GUESS_COUNT],
+            kind_cache: [0; KIND_CACHE_SIZE],
         }
     }
 }
 
 impl Recorder {
-    pub(crate) fn add(&mut self, place: Place, kind: &'static str, detail: &dyn fmt::Display) {
-        self.add_text(place, kind, |text| {
-            write!(text, "{detail}").expect("a string takes whatever is written");
+    pub(crate) fn add(&mut self, origin: Origin, kind: &'static str, detail: &dyn fmt::Display) {
+        self.add_text(origin, kind, |text| {
+            write!(text, "{detail}").expect("writing to a string cannot fail");
         });
     }
 
-    fn add_text(&mut self, place: Place, kind: &'static str, write: impl FnOnce(&mut String)) {
-        let forgotten = self.event_count - self.recent.len() as u64;
-        let spare = self.texts.pop_front_if(|(count, _)| *count <= forgotten);
+    fn add_text(&mut self, origin: Origin, kind: &'static str, write: impl FnOnce(&mut String)) {
+        let evicted = self.event_count - self.recent.len() as u64;
+        let spare = self.texts.pop_front_if(|(count, _)| *count <= evicted);
         let (_, mut text) = spare.unwrap_or_default();
         text.clear();
         write(&mut text);
-        self.keep(place, kind, "", None, [digest(0, text.as_bytes()), 0, 0, 0, 0, 0]);
+        self.store(origin, kind, "", None, [digest(0, text.as_bytes()), 0, 0, 0, 0, 0]);
         self.texts.push_back((self.event_count, text));
     }
 
     #[inline]
-    pub(crate) fn add_brief(&mut self, place: Place, kind: &'static str, brief: Brief) {
-        self.keep(place, kind, brief.word, Some(brief.tell), brief.numbers);
+    pub(crate) fn add_compact(
+        &mut self,
+        origin: Origin,
+        kind: &'static str,
+        compact: CompactDetail,
+    ) {
+        self.store(origin, kind, compact.word, Some(compact.tell), compact.numbers);
     }
 
     fn recent(&self) -> Vec<Event> {
         let (newer, older) = self.recent.split_at(self.oldest);
-        let has_text = |kept: &&Kept| self.kinds[kept.kind as usize].tell.is_none();
+        let has_text = |stored: &&StoredEvent| self.kinds[stored.kind as usize].format.is_none();
         let text_count = self.recent.iter().filter(has_text).count();
         let mut texts = self.texts.range(self.texts.len() - text_count..);
-        let tell = |&Kept { at_ns, node, kind, numbers }| {
-            let Kind { name, word, tell, .. } = self.kinds[kind as usize];
-            let detail = match tell {
-                Some(tell) => Brief { word, numbers, tell }.to_string(),
-                None => texts.next().expect("they were counted").1.clone(),
+        let to_event = |&StoredEvent { at_ns, node, kind, numbers }| {
+            let Kind { name, label, format, .. } = self.kinds[kind as usize];
+            let detail = match format {
+                Some(format) => CompactDetail { word: label, numbers, tell: format }.to_string(),
+                None => texts.next().expect("every text event has a text").1.clone(),
             };
             Event { at_ns, node: NodeId(node.into()), kind: name, detail }
         };
-        older.iter().chain(newer).map(tell).collect()
+        older.iter().chain(newer).map(to_event).collect()
     }
 
     #[inline(never)]
-    fn keep(
+    fn store(
         &mut self,
-        Place { at_ns, node }: Place,
+        Origin { at_ns, node }: Origin,
         name: &'static str,
-        word: &'static str,
-        tell: Option<Tell>,
+        label: &'static str,
+        format: Option<FormatFn>,
         numbers: [u64; 6],
     ) {
-        let at = self.kind(name, word, tell);
+        let at = self.kind(name, label, format);
         let kind = &mut self.kinds[at as usize];
         kind.count += 1;
         self.event_count += 1;
         let [a, b, c, d, e, f] = numbers;
         self.hash.add([at_ns, node.0 ^ kind.digest, a, b]);
         self.hash.add([c, d, e, f]);
-        let event = Kept { at_ns, node: node.0 as u32, kind: at, numbers };
+        let event = StoredEvent { at_ns, node: node.0 as u32, kind: at, numbers };
         if self.recent.len() < self.event_count_max {
             self.recent.push(event);
         } else {
@@ -240,34 +256,34 @@ impl Recorder {
         }
     }
 
-    /// Its place among the kinds, from now on if it had none.
+    /// Returns the index of the kind in `kinds`, adding it if it is new.
     #[inline]
-    fn kind(&mut self, name: &'static str, word: &'static str, tell: Option<Tell>) -> u32 {
-        let is_it = |kind: &Kind| {
-            ptr::eq(kind.word, word)
+    fn kind(&mut self, name: &'static str, label: &'static str, format: Option<FormatFn>) -> u32 {
+        let is_match = |kind: &Kind| {
+            ptr::eq(kind.label, label)
                 & ptr::eq(kind.name, name)
-                & (kind.tell.is_some() == tell.is_some())
+                & (kind.format.is_some() == format.is_some())
         };
-        let addresses = (name.as_ptr().addr() ^ word.as_ptr().addr().rotate_left(17)) as u64;
-        let mixed = addresses.wrapping_mul(ODD) >> (u64::BITS - GUESS_COUNT.ilog2());
-        let guess = &mut self.guesses[mixed as usize];
-        if !self.kinds.get(*guess as usize).is_some_and(is_it) {
+        let addresses = (name.as_ptr().addr() ^ label.as_ptr().addr().rotate_left(17)) as u64;
+        let mixed = addresses.wrapping_mul(MULTIPLIER) >> (u64::BITS - KIND_CACHE_SIZE.ilog2());
+        let cached = &mut self.kind_cache[mixed as usize];
+        if !self.kinds.get(*cached as usize).is_some_and(is_match) {
             std::hint::cold_path();
-            *guess = self.kinds.iter().position(is_it).unwrap_or_else(|| {
-                let digest = digest(digest(0, name.as_bytes()), word.as_bytes());
-                self.kinds.push(Kind { name, word, digest, count: 0, tell });
+            *cached = self.kinds.iter().position(is_match).unwrap_or_else(|| {
+                let digest = digest(digest(0, name.as_bytes()), label.as_bytes());
+                self.kinds.push(Kind { name, label, digest, count: 0, format });
                 self.kinds.len() - 1
             }) as u32;
         }
-        *guess
+        *cached
     }
 }
 
-/// A multiplier that spreads bits: the golden ratio.
-const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+/// An odd multiplier derived from the golden ratio.
+const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Four words at a time go into four lanes, which are then mixed by a permutation: of two states that differ, the
-/// same words never make one. Built to notice an accident, not an attacker.
+/// A non-cryptographic hash that absorbs four words at a time into four lanes. Each step is a
+/// permutation of the state, so the same input never maps two different states to the same one.
 #[derive(Clone, Default)]
 struct RollingHash {
     lanes: [u64; 4],
@@ -277,7 +293,7 @@ impl RollingHash {
     #[inline]
     fn add(&mut self, words: [u64; 4]) {
         let [a, b, c, d] = std::array::from_fn(|lane| {
-            let mixed = (self.lanes[lane] ^ !words[lane]).wrapping_mul(ODD);
+            let mixed = (self.lanes[lane] ^ !words[lane]).wrapping_mul(MULTIPLIER);
             mixed ^ (mixed >> 29)
         });
         let (a, c) = (a.wrapping_add(b), c.wrapping_add(d));
@@ -297,31 +313,31 @@ mod tests {
 
     use super::*;
 
-    /// Goal: each of the last events has its own particulars, and older ones take no memory. Method: thousands
-    /// that say their number, as texts at first, and then more and more rarely.
+    /// Records thousands of numbered events with a decreasing share of text details. Each recent
+    /// event must keep its own detail, and older texts must be freed.
     #[test]
-    fn the_last_events_are_told_as_they_were() {
+    fn recent_events_keep_their_details() {
         let mut recorder = Recorder::default();
         for at_ns in 0..9_000 {
-            let place = Place { at_ns, node: NodeId(1) };
-            let tell =
-                |brief: &Brief, to: &mut fmt::Formatter<'_>| write!(to, "{}", brief.numbers[0]);
+            let origin = Origin { at_ns, node: NodeId(1) };
+            let format = |compact: &CompactDetail, to: &mut fmt::Formatter<'_>| {
+                write!(to, "{}", compact.numbers[0])
+            };
             match at_ns % (1 + at_ns / 2_000) {
-                0 => recorder.add(place, "text", &at_ns),
-                _ => recorder.add_brief(
-                    place,
+                0 => recorder.add(origin, "text", &at_ns),
+                _ => recorder.add_compact(
+                    origin,
                     "brief",
-                    Brief { word: "", numbers: [at_ns; 6], tell },
+                    CompactDetail { word: "", numbers: [at_ns; 6], tell: format },
                 ),
             }
         }
-        let told = recorder.recent().into_iter().map(|event| event.detail);
-        assert!(told.eq((9_000 - EVENT_COUNT_MIN..9_000).map(|number| number.to_string())));
+        let details = recorder.recent().into_iter().map(|event| event.detail);
+        assert!(details.eq((9_000 - EVENT_COUNT_MIN..9_000).map(|number| number.to_string())));
         assert!(recorder.texts.len() <= EVENT_COUNT_MIN + 1);
     }
 
-    /// Goal: every bit of an event counts, in every part of the hash. Method: turn each over, in an event that is
-    /// followed by another.
+    /// Flips each bit of an event that is followed by another event.
     #[test]
     fn every_bit_of_an_event_reaches_every_lane() {
         const BIT_COUNT: usize = 8 * 64;
@@ -330,10 +346,10 @@ mod tests {
             let mut words = [0; 8];
             words[bit / 64] = 1 << (bit % 64);
             let [at_ns, node, numbers @ ..] = words;
-            let brief = Brief { word: "word", numbers, tell: |_, _| Ok(()) };
+            let compact = CompactDetail { word: "word", numbers, tell: |_, _| Ok(()) };
             let mut recorder = Recorder::default();
-            recorder.add_brief(Place { at_ns, node: NodeId(node) }, "kind", brief);
-            recorder.add(Place { at_ns: 1, node: NodeId(1) }, "other", &"text");
+            recorder.add_compact(Origin { at_ns, node: NodeId(node) }, "kind", compact);
+            recorder.add(Origin { at_ns: 1, node: NodeId(1) }, "other", &"text");
             lanes.extend(recorder.hash.value().0);
         }
         assert_eq!(lanes.len(), 4 * BIT_COUNT);

@@ -1,4 +1,4 @@
-//! One run of one seed.
+//! Runs one simulation from a seed.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -12,29 +12,29 @@ use super::nodes;
 use super::record::{self, Event, EventHash};
 use super::world::{self, world};
 
-/// What is left of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Run<T> {
-    /// What the supervisor returned, or the payload of the panic that ended the run: the
-    /// supervisor's, a node's, or madsim's when every task waits for ever.
+    /// The supervisor's return value, or the payload of the panic that ended the run. The panic can
+    /// come from the supervisor, a node or a deadlock.
     pub outcome: thread::Result<T>,
-    /// Over every event: equal for every run of the same seed.
+    /// The hash of all events. It is the same for every run of the same seed.
     pub hash: EventHash,
-    /// How often each kind of event happened.
+    /// The number of events of each kind.
     pub counts: BTreeMap<&'static str, u64>,
-    /// The last events, oldest first; as many as were asked for.
+    /// The most recent events, oldest first.
     pub recent: Vec<Event>,
-    /// Each node's number, as events have it, and the name given at its creation.
+    /// The id of each node as it appears in events, and its name.
     pub names: Vec<(String, String)>,
 }
 
-/// The seed of this run, for streams of one's own.
+/// Returns the seed of the current run, from which callers can derive their own streams.
 pub fn seed() -> u64 {
     world().seed
 }
 
-/// Runs `main` as the supervisor of a new world, in a new host thread (std's hash maps are seeded
-/// once a thread), and waits for it.
+/// Runs `main` as the supervisor of a new simulation and waits for it. The run gets a new host
+/// thread, because std seeds its hash maps once per thread.
 pub fn run<F, M>(seed: u64, main: M) -> Run<F::Output>
 where
     M: FnOnce() -> F + Send + 'static,
@@ -44,8 +44,7 @@ where
     run_keeping(seed, record::EVENT_COUNT_MIN, main)
 }
 
-/// `run`, keeping so many of the last events, for whoever wants to look at all of them. It changes
-/// nothing but the memory that it takes.
+/// Like `run`, but keeps the last `event_count` events. This affects only memory use.
 pub fn run_keeping<F, M>(seed: u64, event_count: usize, main: M) -> Run<F::Output>
 where
     M: FnOnce() -> F + Send + 'static,
@@ -55,7 +54,7 @@ where
     let simulation = move || {
         let runtime = Runtime::with_seed_and_config(seed, Config::default());
         let executor = &world::begin(seed).executor;
-        record::keep(event_count);
+        record::set_capacity(event_count);
         let supervisor = async { main().await };
         let outcome =
             catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { executor.run(supervisor) })));
@@ -71,6 +70,6 @@ where
     };
     match thread::Builder::new().name(format!("seed {seed}")).spawn(simulation) {
         Ok(handle) => handle.join().unwrap_or_else(|payload| std::panic::resume_unwind(payload)),
-        Err(error) => panic!("the host refuses a thread for seed {seed}: {error}"),
+        Err(error) => panic!("failed to spawn a thread for seed {seed}: {error}"),
     }
 }

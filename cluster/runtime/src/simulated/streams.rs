@@ -1,38 +1,40 @@
-//! Separate random streams of one seed, so that removing one event does not reshuffle the others.
+//! Independent random streams derived from one seed, so that removing one event does not change the
+//! others.
 //!
-//! SplitMix64 (Steele, Lea, Flood, OOPSLA 2014) spreads seed, purpose and index over the state of a
-//! xoshiro256++ (Blackman, Vigna, 2019). Written out here because a generator from elsewhere could
-//! change its sequence with a release, and with it every seed that was kept.
+//! SplitMix64 (Steele, Lea, Flood, OOPSLA 2014) expands the seed, purpose and index into the state
+//! of a xoshiro256++ generator (Blackman, Vigna, 2019). Both are implemented here because an
+//! external crate could change its output in a new release and invalidate all saved seeds.
 
-/// What a stream is drawn for. The order of calls in one never shifts another.
+/// What a stream is used for. Draws from one stream never affect another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
-    /// Latency, loss, duplication; one stream a directed link.
+    /// Latency, loss and duplication. One stream per directed link.
     Network = 1,
-    /// What disks do; one stream a disk.
+    /// Disk behaviour. One stream per disk.
     Disk = 2,
-    /// How clocks go wrong.
+    /// Clock faults.
     Clocks = 3,
-    /// Which faults happen, and when.
+    /// The choice and timing of faults.
     Faults = 4,
-    /// What clients ask.
+    /// Client requests.
     Workload = 5,
-    /// `random_u64` of a node; one stream an incarnation.
+    /// A node's `random_u64`. One stream per incarnation.
     Node = 6,
-    /// Shape of the world: topology, knobs.
+    /// The topology and configuration of the simulation.
     World = 7,
-    /// Whose turn it is, and how long that takes.
-    Turns = 8,
+    /// The choice of the next task and the duration of each poll.
+    Scheduler = 8,
 }
 
-/// One stream of random numbers.
+/// A stream of random numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stream {
     state: [u64; 4],
 }
 
 impl Stream {
-    /// The stream of `seed` for `purpose`; `index` tells several of the same purpose apart.
+    /// Creates the stream of `seed` for `purpose`. `index` distinguishes streams with the same
+    /// purpose.
     pub fn new(seed: u64, purpose: Purpose, index: u64) -> Stream {
         let mut mixer = seed;
         let mut mixed = split_mix(&mut mixer) ^ purpose as u64;
@@ -40,7 +42,7 @@ impl Stream {
         Stream { state: std::array::from_fn(|_| split_mix(&mut mixed)) }
     }
 
-    /// Any number.
+    /// Returns a uniformly distributed number.
     pub fn next_u64(&mut self) -> u64 {
         let [a, b, c, d] = self.state;
         let result = a.wrapping_add(d).rotate_left(23).wrapping_add(a);
@@ -49,25 +51,26 @@ impl Stream {
         result
     }
 
-    /// A number below `bound`, or 0 if `bound` is 0. (Lemire's multiplication; its bias, below
-    /// 2⁻⁶⁴ × `bound`, is of no consequence here.)
+    /// Returns a number below `bound`, or 0 if `bound` is 0. It uses Lemire's multiplication, whose
+    /// bias of less than 2⁻⁶⁴ × `bound` is negligible here.
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     ///
     /// # Panics
-    /// If `high` is below `low`.
+    /// If `high` is less than `low`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        assert!(low <= high, "an empty range has no numbers: {low} to {high}");
+        assert!(low <= high, "empty range: {low} to {high}");
         match (high - low).checked_add(1) {
             Some(span) => low + self.below(span),
             None => self.next_u64(),
         }
     }
 
-    /// True `parts_per_million` times in a million. 0 and a million draw nothing from the stream.
+    /// Returns true with the given probability. The values 0 and 1,000,000 draw nothing from the
+    /// stream.
     pub fn chance(&mut self, parts_per_million: u32) -> bool {
         match parts_per_million {
             0 => false,
@@ -76,16 +79,16 @@ impl Stream {
         }
     }
 
-    /// One of `choices`.
+    /// Returns a random element of `choices`.
     ///
     /// # Panics
-    /// If there are none.
+    /// If `choices` is empty.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
-        assert!(!choices.is_empty(), "there is nothing to pick from");
+        assert!(!choices.is_empty(), "cannot pick from an empty slice");
         &choices[self.below(choices.len() as u64) as usize]
     }
 
-    /// Puts `items` in a random order (Fisher–Yates).
+    /// Shuffles `items` (Fisher–Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for index in (1..items.len()).rev() {
             items.swap(index, self.below(index as u64 + 1) as usize);
@@ -93,40 +96,42 @@ impl Stream {
     }
 }
 
-/// A stream that begins anew with every moment: what is drawn in one does not depend on how much was drawn before, so
-/// that a world without some event is the same world elsewhere. Shrinking lives on that.
+/// A stream that is reseeded in every window of virtual time.
+///
+/// Draws in one window do not depend on the number of earlier draws, so removing an event leaves
+/// the rest of the run unchanged. Shrinking relies on this.
 #[derive(Debug)]
-pub(crate) struct Moments {
-    /// Stands for seed, purpose and index.
+pub(crate) struct WindowedStream {
+    /// Derived from the seed, purpose and index.
     key: u64,
-    moment: u64,
+    window: u64,
     stream: Stream,
 }
 
-impl Moments {
-    /// How long a moment is, as a power of two of nanoseconds: 66 microseconds.
-    const LENGTH: u32 = 16;
+impl WindowedStream {
+    /// The base-2 logarithm of the window length in nanoseconds. A window is about 66 microseconds.
+    const WINDOW_BITS: u32 = 16;
 
-    pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> Moments {
+    pub(crate) fn new(seed: u64, purpose: Purpose, index: u64) -> WindowedStream {
         let mut stream = Stream::new(seed, purpose, index);
-        Moments { key: stream.next_u64(), moment: 0, stream }
+        WindowedStream { key: stream.next_u64(), window: 0, stream }
     }
 
-    /// The stream of this moment.
+    /// Returns the stream for the window that contains `now_ns`.
     #[inline]
     pub(crate) fn at(&mut self, now_ns: u64) -> &mut Stream {
-        let moment = now_ns >> Moments::LENGTH;
-        if self.moment != moment {
-            self.begin(moment);
+        let window = now_ns >> WindowedStream::WINDOW_BITS;
+        if self.window != window {
+            self.reseed(window);
         }
         &mut self.stream
     }
 
     #[inline(never)]
-    fn begin(&mut self, moment: u64) {
-        self.moment = moment;
-        // Few numbers are drawn in a moment: two that are well mixed are state enough.
-        let first = split_mix(&mut (self.key ^ moment));
+    fn reseed(&mut self, window: u64) {
+        self.window = window;
+        // A window sees few draws, so two well-mixed words are enough state.
+        let first = split_mix(&mut (self.key ^ window));
         let second = split_mix(&mut self.key.wrapping_add(first));
         self.stream.state = [first, second, !first.rotate_left(32), second.rotate_left(32)];
     }

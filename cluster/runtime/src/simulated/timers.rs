@@ -1,4 +1,4 @@
-//! Everything that happens later, in one ordered queue with cancellation. The executor empties it.
+//! The timer queue: all future actions in time order, with cancellation. The executor fires them.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -8,15 +8,15 @@ use super::executor::Wakeup;
 use super::world::{try_world, world};
 use super::{network, now_ns};
 
-/// Runs `action` on the supervisor `after` this moment, in true time. It happens even if the node
-/// that asked is dead by then: compare `incarnation` where that matters.
+/// Runs `action` in the supervisor's context after a delay in true time. It runs even if the
+/// calling node has died by then, so compare `incarnation` where that matters.
 pub fn schedule(after: Duration, action: impl FnOnce() + 'static) {
     let world = world();
     let at_ns = world.now_ns() + after.as_nanos() as u64;
     world.timers().add(at_ns, Action::Run(Box::new(action)));
 }
 
-/// Waits in true time, whatever the node's clock says. For the supervisor.
+/// Sleeps in true time, regardless of the node's clock. Intended for the supervisor.
 pub async fn sleep_true(duration: Duration) {
     let deadline_ns = now_ns() + duration.as_nanos() as u64;
     let mut alarm = Alarm::default();
@@ -39,7 +39,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    pub(crate) fn happen(self) {
+    pub(crate) fn fire(self) {
         match self {
             Action::Wake(wakeup) => wakeup.wake(),
             Action::Deliver { connection, side } => network::deliver(connection, side),
@@ -48,19 +48,19 @@ impl Action {
     }
 }
 
-/// When it is due, in which order it was set among those due then, and where its action is: one number, since the
-/// queue does little else than compare them.
+/// A timer's deadline, sequence number and table index, packed into one integer because the queue
+/// mostly compares them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct TimerId(u128);
 
 impl TimerId {
-    const PLACE_BITS: u32 = 24;
-    /// Of an empty place: later than all.
+    const INDEX_BITS: u32 = 24;
+    /// Marks a free table entry. It sorts after every timer.
     const NONE: TimerId = TimerId(u128::MAX);
 
-    fn new(at_ns: u64, sequence: u64, place: usize) -> TimerId {
-        assert!(place < 1 << TimerId::PLACE_BITS, "a world has few timers at a time");
-        let low = sequence.strict_mul(1 << TimerId::PLACE_BITS) | place as u64;
+    fn new(at_ns: u64, sequence: u64, index: usize) -> TimerId {
+        assert!(index < 1 << TimerId::INDEX_BITS, "too many pending timers");
+        let low = sequence.strict_mul(1 << TimerId::INDEX_BITS) | index as u64;
         TimerId(u128::from(at_ns) << u64::BITS | u128::from(low))
     }
 
@@ -68,23 +68,26 @@ impl TimerId {
         (self.0 >> u64::BITS) as u64
     }
 
-    fn place(self) -> usize {
-        self.0 as usize % (1 << TimerId::PLACE_BITS)
+    fn index(self) -> usize {
+        self.0 as usize % (1 << TimerId::INDEX_BITS)
     }
 }
 
-/// The horizon moves to so far ahead, in nanoseconds: less than heartbeats take.
+/// How far ahead of the current time the horizon is set, in nanoseconds. It is shorter than a
+/// heartbeat interval.
 const HORIZON_NS: u64 = 16_000_000;
 
-/// Only timers before a horizon are kept in order. Most others are time-outs, and cancelled before it gets to them.
+/// The pending timers. Only those before a horizon are kept sorted, because most later ones are
+/// timeouts that are cancelled before the horizon reaches them.
 ///
-/// **Invariant.** The queue has the timers before the horizon, and no others.
+/// **Invariant.** `queue` holds exactly the timers before the horizon.
 #[derive(Default)]
 pub(crate) struct Timers {
-    /// The next one is last. No heap: they are a few dozen, and a new one is mostly due before nearly all of them.
+    /// Sorted with the earliest timer last. A heap would not help: there are a few dozen, and a new
+    /// timer is usually due before almost all of them.
     queue: Vec<TimerId>,
     horizon_ns: u64,
-    /// By place.
+    /// Indexed by `TimerId::index`, as is `actions`.
     ids: Vec<TimerId>,
     actions: Vec<Option<Action>>,
     free: Vec<usize>,
@@ -98,20 +101,20 @@ impl Timers {
 
     #[inline]
     fn insert(&mut self, at_ns: u64, action: Action) -> TimerId {
-        let id = self.enter(at_ns);
-        self.actions[id.place()] = Some(action);
+        let id = self.allocate(at_ns);
+        self.actions[id.index()] = Some(action);
         id
     }
 
-    fn enter(&mut self, at_ns: u64) -> TimerId {
-        let place = self.free.pop().unwrap_or_else(|| {
+    fn allocate(&mut self, at_ns: u64) -> TimerId {
+        let index = self.free.pop().unwrap_or_else(|| {
             self.ids.push(TimerId::NONE);
             self.actions.push(None);
             self.ids.len() - 1
         });
-        let id = TimerId::new(at_ns, self.sequence_next, place);
+        let id = TimerId::new(at_ns, self.sequence_next, index);
         self.sequence_next += 1;
-        self.ids[place] = id;
+        self.ids[index] = id;
         if at_ns < self.horizon_ns {
             let mut at = self.queue.len();
             self.queue.push(id);
@@ -124,7 +127,7 @@ impl Timers {
         id
     }
 
-    /// When the next one is due, for whoever lets time jump there.
+    /// Returns the deadline of the earliest timer.
     #[inline]
     pub(crate) fn next_ns(&mut self) -> Option<u64> {
         match self.queue.last() {
@@ -139,10 +142,11 @@ impl Timers {
             self.move_horizon(now_ns);
         }
         let first = self.queue.pop_if(|first| first.at_ns() <= now_ns)?;
-        self.leave(first)
+        self.release(first)
     }
 
-    /// From now on, and not from the next timer: that may be a minute away, until somebody sets another.
+    /// Sets the horizon relative to the current time. The next timer would be a poor base, because
+    /// it may be a minute away until another one is added.
     #[cold]
     fn move_horizon(&mut self, now_ns: u64) {
         self.horizon_ns = now_ns + HORIZON_NS;
@@ -151,40 +155,43 @@ impl Timers {
         self.queue.sort_unstable_by(|one, other| other.cmp(one));
     }
 
-    /// The action of a timer, unless that is over.
+    /// Cancels a timer and returns its action, or `None` if it has already fired or been cancelled.
     #[inline]
     fn take(&mut self, id: TimerId) -> Option<Action> {
-        if self.ids[id.place()] != id {
+        if self.ids[id.index()] != id {
             return None;
         }
         if id.at_ns() < self.horizon_ns {
             let at = self.queue.binary_search_by(|other| id.cmp(other));
-            self.queue.remove(at.expect("it is before the horizon"));
+            self.queue.remove(at.expect("timers before the horizon are queued"));
         }
-        self.leave(id)
+        self.release(id)
     }
 
-    fn leave(&mut self, id: TimerId) -> Option<Action> {
-        self.ids[id.place()] = TimerId::NONE;
-        self.free.push(id.place());
-        self.actions[id.place()].take()
+    fn release(&mut self, id: TimerId) -> Option<Action> {
+        self.ids[id.index()] = TimerId::NONE;
+        self.free.push(id.index());
+        self.actions[id.index()].take()
     }
 }
 
-/// A wake-up that is cancelled when dropped.
+/// A timer that wakes a task and is cancelled when dropped.
 #[derive(Default)]
 pub(crate) struct Alarm {
     timer: Option<(TimerId, Wakeup)>,
 }
 
 impl Alarm {
-    /// Whether it is still to wake the task of `context`.
+    /// Returns true if the alarm is pending and will wake the task of `context`.
     #[inline]
     pub(crate) fn is_set(&self, context: &Context<'_>) -> bool {
-        self.timer.as_ref().is_some_and(|(id, whom)| now_ns() < id.at_ns() && whom.is_of(context))
+        self.timer
+            .as_ref()
+            .is_some_and(|(id, wakeup)| now_ns() < id.at_ns() && wakeup.is_of(context))
     }
 
-    /// Wakes the task of `context` at `at_ns`, in true time; replaces what was set before.
+    /// Sets the alarm to wake the task of `context` at the true time `at_ns`, replacing any earlier
+    /// setting.
     pub(crate) fn set(&mut self, at_ns: u64, context: &Context<'_>) {
         let wakeup = Wakeup::of(context);
         let id = world().timers().insert(at_ns, Action::Wake(wakeup.clone()));

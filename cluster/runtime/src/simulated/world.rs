@@ -1,7 +1,7 @@
-//! What one run consists of, kept per host thread because a run never leaves its own.
+//! The state of one simulation run. It is thread-local, because a run stays on one host thread.
 //!
-//! It is never freed: its tasks would be dropped outside of any node, where their destructors find neither clock nor
-//! world. A process runs few seeds.
+//! The state is never freed. Its tasks would be dropped outside any node, where their destructors
+//! have no clock or simulation to use. The leak is acceptable because a process runs few seeds.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
@@ -10,11 +10,11 @@ use std::rc::Rc;
 
 use super::NodeId;
 use super::clocks::Clock;
+use super::dns::Dns;
 use super::executor::{Executor, Work, now_ns, this_node};
-use super::names::Names;
 use super::network::Network;
 use super::nodes::{Failures, Node};
-use super::record::{Brief, Place, Recorder};
+use super::record::{CompactDetail, Origin, Recorder};
 use super::streams::{Purpose, Stream};
 use super::timers::Timers;
 
@@ -22,25 +22,25 @@ thread_local! {
     static WORLD: Cell<Option<&'static World>> = const { Cell::new(None) };
 }
 
-/// Where the supervisor's own connections come from (TEST-NET-1, RFC 5737).
+/// The source address of the supervisor's connections (TEST-NET-1, RFC 5737).
 const SUPERVISOR_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
 pub(crate) struct World {
     pub(crate) seed: u64,
-    /// What every perfect wall clock showed when the run began, in Unix milliseconds.
+    /// The true Unix time at the start of the run, in milliseconds.
     pub(crate) wall_base_ms: u64,
     pub(crate) supervisor: NodeId,
     pub(crate) executor: Executor,
-    /// By their numbers.
+    /// Indexed by node id.
     pub(crate) nodes: RefCell<Vec<&'static Node>>,
     pub(crate) network: RefCell<Network>,
-    pub(crate) names: RefCell<Names>,
+    pub(crate) dns: RefCell<Dns>,
     pub(crate) recorder: RefCell<Recorder>,
     pub(crate) failures: RefCell<Failures>,
 }
 
 impl World {
-    /// True time, in nanoseconds since the run began.
+    /// Returns the true time, in nanoseconds since the start of the run.
     #[inline]
     pub(crate) fn now_ns(&self) -> u64 {
         now_ns()
@@ -66,21 +66,21 @@ impl World {
     }
 
     pub(crate) fn record(&self, kind: &'static str, node: NodeId, detail: &dyn fmt::Display) {
-        let place = Place { at_ns: self.now_ns(), node };
-        self.recorder.borrow_mut().add(place, kind, detail);
+        let origin = Origin { at_ns: self.now_ns(), node };
+        self.recorder.borrow_mut().add(origin, kind, detail);
     }
 
     #[inline]
-    pub(crate) fn record_brief(&self, kind: &'static str, node: NodeId, brief: Brief) {
-        let place = Place { at_ns: self.now_ns(), node };
-        self.recorder.borrow_mut().add_brief(place, kind, brief);
+    pub(crate) fn record_compact(&self, kind: &'static str, node: NodeId, compact: CompactDetail) {
+        let origin = Origin { at_ns: self.now_ns(), node };
+        self.recorder.borrow_mut().add_compact(origin, kind, compact);
     }
 }
 
-/// Makes this thread's world.
+/// Creates the simulation state for this thread.
 pub(crate) fn begin(seed: u64) -> &'static World {
     let supervisor = this_node();
-    let main = Rc::new(|| -> Work { unreachable!("the world is not started again") });
+    let main = Rc::new(|| -> Work { unreachable!("the supervisor is never restarted") });
     let node = Node::new(seed, supervisor, "world", SUPERVISOR_ADDRESS, Clock::default(), main);
     let world = Box::leak(Box::new(World {
         seed,
@@ -89,7 +89,7 @@ pub(crate) fn begin(seed: u64) -> &'static World {
         executor: Executor::new(seed),
         nodes: RefCell::new(vec![node]),
         network: RefCell::new(Network::new(seed)),
-        names: RefCell::default(),
+        dns: RefCell::default(),
         recorder: RefCell::default(),
         failures: RefCell::default(),
     }));
@@ -97,23 +97,25 @@ pub(crate) fn begin(seed: u64) -> &'static World {
     world
 }
 
-/// Takes the world away from this thread.
+/// Detaches the simulation state from this thread.
 pub(crate) fn end() {
     WORLD.set(None);
 }
 
 #[inline]
 pub(crate) fn world() -> &'static World {
-    try_world().expect("a simulated world exists: the code runs inside simulated::run")
+    try_world().expect("must be called inside simulated::run")
 }
 
-/// For destructors, which may run after the world is gone.
+/// Returns the simulation state if there is one. For destructors, which may run after the run has
+/// ended.
 #[inline]
 pub(crate) fn try_world() -> Option<&'static World> {
     WORLD.get()
 }
 
-/// Some moment of 2026, so that neither 1970 nor "now" hides a bug.
+/// Returns a random time in 2026, so that no bug is hidden by a clock that starts at 1970 or at the
+/// host's time.
 fn wall_base_ms(seed: u64) -> u64 {
     const YEAR_2026_MS: u64 = 1_767_225_600_000;
     const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1000;

@@ -1,7 +1,7 @@
-//! The simulated ground, and the weather it can make.
+//! Tests of the simulated backend and its fault injection.
 #![cfg(madsim)]
-#![expect(clippy::print_stdout, reason = "a failed run tells its last events")]
-#![expect(clippy::unwrap_used, reason = "in a test an error is a failure, also in a helper")]
+#![expect(clippy::print_stdout, reason = "a failed run prints its last events")]
+#![expect(clippy::unwrap_used, reason = "tests and their helper functions fail by panicking")]
 
 mod time;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
-use evenkeel_runtime::simulated::network::{self, Link, Tally};
+use evenkeel_runtime::simulated::network::{self, Link, Stats};
 use evenkeel_runtime::simulated::streams::{Purpose, Stream};
 use evenkeel_runtime::simulated::{
     self, Kill, NodeId, Run, clocks, create_node, now_ns, sleep_true, supervisor, this_node,
@@ -30,10 +30,10 @@ const fn ip(last: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, last))
 }
 
-/// Runs `main` as the supervisor of seed 1, beside node 10.0.0.1 that echoes on port 7.
+/// Runs `main` as the supervisor with seed 1, next to a node at 10.0.0.1 that echoes on port 7.
 fn with_echo<F: Future<Output = ()>>(main: impl FnOnce(NodeId) -> F + Send + 'static) {
     let run = simulated::run(1, || async move {
-        let echo = create_node("echo", ip(1), echo_for_ever);
+        let echo = create_node("echo", ip(1), echo_forever);
         sleep_true(Duration::from_millis(1)).await;
         main(echo).await;
     });
@@ -47,7 +47,7 @@ fn finish<T>(run: Run<T>) -> T {
     })
 }
 
-async fn echo_for_ever() {
+async fn echo_forever() {
     let listener = TcpListener::bind(SocketAddr::new(ip(1), ECHO_PORT)).await.unwrap();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -78,7 +78,7 @@ async fn round_trip((reader, writer): &mut (TcpReader, TcpWriter), bytes: &[u8])
 }
 
 #[test]
-fn bytes_come_back_and_every_way_takes_its_latency() {
+fn echo_round_trip_takes_link_latency() {
     with_echo(|_| async {
         let before_ns = now_ns();
         let mut stream = connect().await;
@@ -102,7 +102,7 @@ fn bytes_come_back_and_every_way_takes_its_latency() {
 }
 
 #[test]
-fn a_connect_across_a_partition_hangs_and_then_times_out() {
+fn connect_across_partition_times_out() {
     for direction in 0..2 {
         with_echo(move |echo| async move {
             match direction {
@@ -120,7 +120,7 @@ fn a_connect_across_a_partition_hangs_and_then_times_out() {
 }
 
 #[test]
-fn connects_hang_at_paused_and_dark_nodes_and_are_refused_where_nobody_listens() {
+fn connect_hangs_on_unresponsive_host_and_is_refused_on_closed_port() {
     with_echo(|echo| async move {
         let minute = Duration::from_secs(60);
         let before_ns = now_ns();
@@ -147,7 +147,7 @@ fn connects_hang_at_paused_and_dark_nodes_and_are_refused_where_nobody_listens()
 }
 
 #[test]
-fn a_reachable_peer_that_is_killed_resets() {
+fn killing_reachable_peer_resets_connection() {
     with_echo(|echo| async move {
         let (mut reader, _writer) = connect().await;
         let before_ns = now_ns();
@@ -159,7 +159,7 @@ fn a_reachable_peer_that_is_killed_resets() {
 }
 
 #[test]
-fn a_peer_killed_behind_a_partition_is_never_heard_of_again() {
+fn killing_partitioned_peer_leaves_connection_half_open() {
     with_echo(|echo| async move {
         let (mut reader, mut writer) = connect().await;
         network::partition(&[supervisor()], &[echo]);
@@ -167,7 +167,7 @@ fn a_peer_killed_behind_a_partition_is_never_heard_of_again() {
         let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3600));
         timeout(minute, reader.read(&mut BytesMut::new())).await.unwrap_err();
 
-        // Healed, but nobody there remembers: what is sent now gets a reset.
+        // After healing, the host no longer knows the connection, so the next write gets a reset.
         network::heal();
         timeout(hour, reader.read(&mut BytesMut::new())).await.unwrap_err();
         simulated::restart(echo);
@@ -178,19 +178,23 @@ fn a_peer_killed_behind_a_partition_is_never_heard_of_again() {
 }
 
 #[test]
-fn what_is_sent_into_a_partition_arrives_after_it_or_times_out() {
+fn write_into_partition_arrives_after_unblock_or_times_out() {
     with_echo(|echo| async move {
         let mut stream = connect().await;
         network::block(supervisor(), echo);
         stream.1.write_all(b"later").await.unwrap();
         let mut buffer = BytesMut::new();
         timeout(Duration::from_secs(30), stream.0.read(&mut buffer)).await.unwrap_err();
-        assert!(network::held_up(supervisor(), echo) > 0, "the block was felt");
-        assert_eq!(network::held_up(echo, supervisor()), 0, "on the way back there is none");
+        assert!(network::blocked_sends(supervisor(), echo) > 0, "the block took effect");
+        assert_eq!(
+            network::blocked_sends(echo, supervisor()),
+            0,
+            "the reverse link is not blocked"
+        );
         network::unblock(supervisor(), echo);
         let before_ns = now_ns();
         assert_eq!(stream.0.read(&mut buffer).await.unwrap(), 5);
-        assert!(now_ns() - before_ns < 5_100_000_000, "TCP tries every 5 s at the latest");
+        assert!(now_ns() - before_ns < 5_100_000_000, "TCP retransmits at least every 5 s");
 
         network::block(supervisor(), echo);
         stream.1.write_all(b"never").await.unwrap();
@@ -201,20 +205,19 @@ fn what_is_sent_into_a_partition_arrives_after_it_or_times_out() {
     });
 }
 
-/// Goal: two partitions that overlap do not end each other. Method: block a link twice, once more than it is
-/// unblocked; and healing ends them all.
+/// Overlapping partitions must not cancel each other, and `heal` must remove all of them.
 #[test]
-fn a_link_is_free_when_its_last_block_ends() {
+fn link_stays_blocked_until_last_block_is_removed() {
     with_echo(|echo| async move {
         let is_blocked = || network::is_blocked(supervisor(), echo);
         for _ in 0..2 {
             network::block(supervisor(), echo);
             network::partition(&[supervisor()], &[echo]);
             network::unblock(supervisor(), echo);
-            assert!(is_blocked(), "the other one lasts");
+            assert!(is_blocked(), "the second block remains");
             network::heal();
             assert!(!is_blocked());
-            network::unblock(supervisor(), echo); // Of an episode that healing has ended already.
+            network::unblock(supervisor(), echo); // A block that `heal` has already removed.
         }
         connect().await;
     });
@@ -228,7 +231,7 @@ fn an_asymmetric_partition_lets_one_direction_through() {
         stream.1.write_all(b"heard").await.unwrap();
         sleep_true(Duration::from_millis(1)).await;
         let sent = sends_by(echo);
-        assert_eq!(sent, 2, "the handshake's answer, and an echo that is stuck");
+        assert_eq!(sent, 2, "the SYN-ACK and the blocked echo");
         let minute = Duration::from_secs(60);
         timeout(minute, stream.0.read(&mut BytesMut::new())).await.unwrap_err();
     });
@@ -249,12 +252,12 @@ fn destructors_of_a_killed_node_send_nothing() {
         let hour = Duration::from_secs(3600);
         timeout(hour, reader.read(&mut BytesMut::new())).await.unwrap_err();
         assert_eq!(sends_by(echo), sent);
-        // Nor has the dead node's listener taken its successor's with it.
+        // Dropping the dead process's listener did not close its successor's.
         connect().await;
     });
 }
 
-/// Starts 10.0.0.2, which accepts on port 9 and hands the reader to `consume`.
+/// Starts a node at 10.0.0.2 that accepts on port 9 and passes each reader to `consume`.
 fn create_sink<F: Future<Output = ()> + 'static>(
     consume: impl Fn(TcpReader) -> F + Send + Sync + Copy + 'static,
 ) -> NodeId {
@@ -276,7 +279,7 @@ async fn connect_sink() -> TcpWriter {
 }
 
 #[test]
-fn a_writer_waits_for_a_reader_that_does_not_read() {
+fn writer_blocks_while_window_is_full() {
     finish(simulated::run(1, || async {
         network::set_default_link(Link { window_bytes: 10_000, ..Link::default() });
         create_sink(|mut reader| async move {
@@ -316,7 +319,7 @@ fn a_slow_link_delivers_at_its_rate() {
     }));
 }
 
-/// Sends the frames "0" to "199" of eight digits each, and returns what arrived.
+/// Sends the numbers 0 to 199 as eight-digit frames and returns the frames that arrived.
 fn frames_through(link: Link, framed: bool) -> Vec<String> {
     let (sender, receiver) = std::sync::mpsc::channel();
     let sender = Arc::new(std::sync::Mutex::new(sender));
@@ -359,7 +362,7 @@ fn whole_writes_arrive_twice_on_framed_links_only() {
     let frames = frames_through(link, true);
     assert!(230 < frames.len(), "{} frames", frames.len());
     let late = frames.windows(2).filter(|pair| pair[1] < pair[0]).count();
-    assert!(5 < late, "some of them after a later one");
+    assert!(5 < late, "some duplicates arrive after a later frame");
     let mut distinct = frames;
     distinct.sort();
     distinct.dedup();
@@ -389,23 +392,22 @@ fn losses_and_tails_delay_and_never_reorder_a_stream() {
     assert_eq!(frames_through(link, false), expected);
 }
 
-/// Goal: weather that was felt is counted, and nothing else is. Method: one thing at a time, over a link that
-/// does nothing else.
+/// Enables one fault at a time. Only its own counter may increase.
 #[test]
-fn each_kind_of_trouble_is_counted_where_it_is_made() {
-    type Pick = fn(&Tally) -> u64;
+fn each_link_fault_increments_only_its_own_counter() {
+    type Pick = fn(&Stats) -> u64;
     let plain = Link::default();
     let cases: [(Link, Pick); 5] = [
-        (Link { tail_ppm: 500_000, tail_us: 1_000, ..plain }, |tally| tally.tails),
-        (Link { loss_ppm: 200_000, ..plain }, |tally| tally.losses),
-        (Link { bytes_per_second: 1_000, ..plain }, |tally| tally.queued),
-        (Link { window_bytes: 16, ..plain }, |tally| tally.short_writes),
-        (Link { fragment_ppm: 500_000, ..plain }, |tally| tally.fragments),
+        (Link { tail_ppm: 500_000, tail_us: 1_000, ..plain }, |stats| stats.tails),
+        (Link { loss_ppm: 200_000, ..plain }, |stats| stats.losses),
+        (Link { bytes_per_second: 1_000, ..plain }, |stats| stats.queued),
+        (Link { window_bytes: 16, ..plain }, |stats| stats.short_writes),
+        (Link { fragment_ppm: 500_000, ..plain }, |stats| stats.fragments),
     ];
     for (number, (link, pick)) in cases.into_iter().enumerate() {
         with_echo(move |echo| async move {
             let (mut reader, mut writer) = connect().await;
-            let before = network::tally();
+            let before = network::stats();
             network::set_link(supervisor(), echo, Some(link));
             for _ in 0..20 {
                 for _ in 0..2 {
@@ -416,7 +418,7 @@ fn each_kind_of_trouble_is_counted_where_it_is_made() {
                     reader.read(&mut buffer).await.unwrap();
                 }
             }
-            let after = network::tally();
+            let after = network::stats();
             let counts = cases.map(|(_, pick)| pick(&after) - pick(&before));
             assert!(pick(&after) > pick(&before), "case {number}: {counts:?}");
             assert_eq!(
@@ -429,7 +431,7 @@ fn each_kind_of_trouble_is_counted_where_it_is_made() {
 }
 
 #[test]
-fn a_connection_can_be_reset_from_outside_and_by_chance() {
+fn connection_is_reset_explicitly_or_at_random() {
     with_echo(|echo| async move {
         let (mut reader, mut writer) = connect().await;
         assert_eq!(network::reset(echo, supervisor()), 1);
@@ -445,16 +447,12 @@ fn a_connection_can_be_reset_from_outside_and_by_chance() {
             count += 1;
         }
         assert!(count < 200, "{count} writes at 10 % resets each");
-        assert_eq!(
-            network::tally().resets,
-            1,
-            "the one from outside is counted by whoever made it"
-        );
+        assert_eq!(network::stats().resets, 1, "an explicit reset is not counted here");
     });
 }
 
 #[test]
-fn a_node_that_fails_is_dead_at_once_and_the_world_knows_why() {
+fn failed_node_stops_immediately_and_reports_reason() {
     static LATE: AtomicU64 = AtomicU64::new(0);
     finish(simulated::run(1, || async {
         let node = create_node("victim", ip(4), || async {
@@ -485,9 +483,9 @@ fn a_node_that_fails_is_dead_at_once_and_the_world_knows_why() {
 }
 
 #[test]
-fn a_node_told_to_terminate_may_end_by_itself_and_its_streams_end_well() {
+fn terminated_node_exits_and_closes_streams_cleanly() {
     finish(simulated::run(1, || async {
-        let node = create_node("polite", ip(2), || async {
+        let node = create_node("graceful", ip(2), || async {
             let any = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), SINK_PORT);
             let listener = TcpListener::bind(any).await.unwrap();
             let (_stream, _) = listener.accept().await.unwrap();
@@ -509,7 +507,7 @@ fn a_node_told_to_terminate_may_end_by_itself_and_its_streams_end_well() {
 }
 
 #[test]
-fn an_aborted_task_is_none_and_a_panic_ends_the_run() {
+fn aborted_task_returns_none_and_panic_ends_run() {
     with_echo(|_| async {
         let task = spawn(pending::<()>());
         task.abort();
@@ -525,8 +523,9 @@ fn an_aborted_task_is_none_and_a_panic_ends_the_run() {
     assert_eq!(run.counts["create"], 1);
 }
 
-/// Five nodes that ring each other up at random, with bad links, kills and crooked clocks.
-fn storm(seed: u64) -> Run<u64> {
+/// Runs five nodes that connect to an echo server at random, with link faults, kills and clock
+/// drift.
+fn run_with_faults(seed: u64) -> Run<u64> {
     simulated::run(seed, move || async move {
         let rounds = std::rc::Rc::new(Cell::new(0));
         network::set_default_link(Link {
@@ -539,9 +538,9 @@ fn storm(seed: u64) -> Run<u64> {
             ..Link::default()
         });
         network::set_framed(ECHO_PORT);
-        create_node("echo", ip(1), echo_for_ever);
+        create_node("echo", ip(1), echo_forever);
         let nodes: Vec<NodeId> =
-            (2..7).map(|last| create_node("caller", ip(last), call_for_ever)).collect();
+            (2..7).map(|last| create_node("caller", ip(last), call_forever)).collect();
         let mut faults = Stream::new(seed, Purpose::Faults, 0);
         for _ in 0..50 {
             sleep_true(Duration::from_millis(faults.between(1, 400))).await;
@@ -555,7 +554,7 @@ fn storm(seed: u64) -> Run<u64> {
     })
 }
 
-async fn call_for_ever() {
+async fn call_forever() {
     loop {
         sleep(Duration::from_micros(random_u64() % 20_000)).await;
         let second = Duration::from_secs(1);
@@ -572,10 +571,10 @@ async fn call_for_ever() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run_and_another_seed_is_another() {
-    let first = storm(11);
-    let again = storm(11);
-    let other = storm(12);
+fn run_is_determined_by_seed() {
+    let first = run_with_faults(11);
+    let again = run_with_faults(11);
+    let other = run_with_faults(12);
     assert_eq!(first.hash, again.hash);
     assert_eq!(first.counts, again.counts);
     assert_eq!(first.recent, again.recent);

@@ -1,16 +1,16 @@
-//! Sleeps, clocks that drift, and wall clocks that jump.
+//! Tests of simulated sleeps, clock drift and wall clock jumps.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use evenkeel_runtime::simulated::{self, Kill, clocks, create_node, now_ns, sleep_true};
-use evenkeel_runtime::{clock, next_beat, sleep, spawn, timeout};
+use evenkeel_runtime::{clock, next_tick, sleep, spawn, timeout};
 
 use super::{finish, ip, with_echo};
 
 #[test]
-fn sleeps_are_exact_to_the_microsecond_and_cancelled_ones_leave_nothing() {
+fn sleeps_are_precise_and_cancelled_timeouts_add_no_delay() {
     with_echo(|_| async {
         for wait_us in [1, 10, 80, 500, 1_500, 1_000_000] {
             let before_ns = now_ns();
@@ -26,14 +26,14 @@ fn sleeps_are_exact_to_the_microsecond_and_cancelled_ones_leave_nothing() {
     });
 }
 
-/// Goal: beats fall together, whenever each was begun and however long the work in between takes.
+/// Ticks stay aligned regardless of when the wait starts or how long the work between them takes.
 #[test]
-fn beats_are_multiples_of_their_period() {
+fn ticks_are_multiples_of_their_period() {
     with_echo(|_| async {
         for (work_ms, period_ms) in [(7, 50), (0, 50), (130, 100), (1, 250)] {
             sleep(Duration::from_millis(work_ms)).await;
             let (before_us, period_us) = (clock::monotonic_us(), period_ms * 1_000);
-            next_beat(Duration::from_millis(period_ms)).await;
+            next_tick(Duration::from_millis(period_ms)).await;
             let late_us = clock::monotonic_us() - (before_us / period_us + 1) * period_us;
             assert!(late_us <= 1, "{late_us} us");
         }
@@ -41,7 +41,7 @@ fn beats_are_multiples_of_their_period() {
 }
 
 #[test]
-fn a_clock_that_drifts_takes_its_sleeps_with_it() {
+fn sleeps_follow_clock_drift() {
     static TRUE_NS: AtomicU64 = AtomicU64::new(0);
     finish(simulated::run(1, || async {
         let node = create_node("fast", ip(3), || async {
@@ -55,7 +55,7 @@ fn a_clock_that_drifts_takes_its_sleeps_with_it() {
         sleep_true(Duration::from_secs(60)).await;
         assert_eq!(TRUE_NS.load(Ordering::Relaxed) / 1_000, 10_000_000 * 10 / 11);
 
-        // Half way through another sleep the clock turns slow: 5 s are left, at half the speed.
+        // Halfway through the next sleep the clock slows down: 5 s remain, at half speed.
         clocks::set_drift_ppm(node, 0);
         simulated::kill(node, Kill::Process);
         simulated::restart(node);
@@ -67,7 +67,7 @@ fn a_clock_that_drifts_takes_its_sleeps_with_it() {
 }
 
 #[test]
-fn wall_clocks_jump_freeze_and_thaw_and_monotonic_ones_do_not() {
+fn wall_clock_faults_do_not_affect_monotonic_clock() {
     with_echo(|echo| async move {
         let start = clocks::reading(echo);
         assert!(start.wall_ms.abs_diff(clocks::true_wall_ms()) <= 1);
@@ -85,10 +85,10 @@ fn wall_clocks_jump_freeze_and_thaw_and_monotonic_ones_do_not() {
     });
 }
 
-/// Goal: a machine that was suspended knows how late it is, and its sleeps do not. Method: ten seconds of sleep, in
-/// the middle of which it is suspended for an hour.
+/// Suspends the machine for an hour during a ten-second sleep. The monotonic clock counts the hour
+/// and the sleep does not.
 #[test]
-fn a_suspended_machine_takes_its_sleeps_with_it_and_not_its_clock() {
+fn suspend_stops_sleeps_but_not_monotonic_clock() {
     static TRUE_S: AtomicU64 = AtomicU64::new(0);
     static LOCAL_S: AtomicU64 = AtomicU64::new(0);
     const HOUR_S: u64 = 3_600;
@@ -112,10 +112,9 @@ fn a_suspended_machine_takes_its_sleeps_with_it_and_not_its_clock() {
     }));
 }
 
-/// Goal: a slow processor does one thing after the other, each in its time, and holds up nobody else. Method: a
-/// hundred tasks of one turn each on a slow node, and as many on another one.
+/// Runs 100 single-poll tasks on a slow node and on a normal one. Only the slow node is delayed.
 #[test]
-fn on_a_slow_processor_turns_wait_for_each_other() {
+fn slow_cpu_delays_only_its_own_tasks() {
     static DONE_MS: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
     finish(simulated::run(1, || async {
         let [slow, _] = [0, 1].map(|index| {

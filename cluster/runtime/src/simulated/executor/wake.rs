@@ -1,9 +1,11 @@
-//! Which tasks want a turn, and how they come to.
+//! The ready queue and the wakers of the simulated executor.
 //!
-//! All that a wake-up touches lies side by side in one small table: there are some twenty for each operation of a
-//! client, and most are of a task that the processor has long forgotten.
+//! All state that a wake-up touches is in one small table, for cache locality. A client operation
+//! causes about twenty wake-ups, and most are of tasks whose own memory is no longer in the CPU
+//! cache.
 //!
-//! **Invariant.** A task is among the ready once or not at all: its state says which.
+//! **Invariant.** A task is in the ready queue at most once. Its state records whether it is
+//! queued.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,59 +14,59 @@ use std::task::{Context, Wake, Waker};
 
 thread_local! {
     static TABLE: RefCell<Table> =
-        const { RefCell::new(Table { signals: Vec::new(), ready: Vec::new(), free: Vec::new() }) };
-    /// Who is being polled, and the address of what its waker holds.
+        const { RefCell::new(Table { entries: Vec::new(), ready: Vec::new(), free: Vec::new() }) };
+    /// The task being polled and the data address of its waker.
     static POLLED: Cell<Option<(TaskId, usize)>> = const { Cell::new(None) };
 }
 
 struct Table {
-    /// By place.
-    signals: Vec<Signal>,
+    /// Indexed by `TaskId::index`.
+    entries: Vec<TaskEntry>,
     ready: Vec<TaskId>,
     free: Vec<u32>,
 }
 
-/// Of whoever has a place now, or will have it next.
-struct Signal {
-    life: u32,
+/// The wake state of the task that has this index, or will have it next.
+struct TaskEntry {
+    generation: u32,
     state: State,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    Asleep,
-    Awake,
+    Idle,
+    Ready,
     Running,
-    /// It was woken while it ran.
-    Restless,
+    /// The task was woken while it was being polled.
+    Notified,
 }
 
-/// Names a task for ever: its place goes to others, each in another life.
+/// A unique task id. Indexes are reused, each time with a new generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TaskId {
-    place: u32,
-    life: u32,
+    index: u32,
+    generation: u32,
 }
 
 impl TaskId {
-    /// Of a task that wants its first turn.
+    /// Allocates an id for a new task and queues the task.
     pub(super) fn new() -> TaskId {
-        TABLE.with_borrow_mut(|Table { signals, ready, free }| {
-            let place = free.pop().unwrap_or_else(|| {
-                signals.push(Signal { life: 0, state: State::Asleep });
-                signals.len() as u32 - 1
+        TABLE.with_borrow_mut(|Table { entries, ready, free }| {
+            let index = free.pop().unwrap_or_else(|| {
+                entries.push(TaskEntry { generation: 0, state: State::Idle });
+                entries.len() as u32 - 1
             });
-            let signal = &mut signals[place as usize];
-            signal.state = State::Awake;
-            let task = TaskId { place, life: signal.life };
+            let entry = &mut entries[index as usize];
+            entry.state = State::Ready;
+            let task = TaskId { index, generation: entry.generation };
             ready.push(task);
             task
         })
     }
 
-    /// Places are given out from 0 on, without gaps.
-    pub(super) fn place(self) -> usize {
-        self.place as usize
+    /// Returns the task's table index. Indexes are dense and start at 0.
+    pub(super) fn index(self) -> usize {
+        self.index as usize
     }
 
     pub(super) fn waker(self) -> Waker {
@@ -72,62 +74,62 @@ impl TaskId {
     }
 
     pub(super) fn wake(self) {
-        // When the thread ends nobody gets a turn any more.
+        // The table is already destroyed if the thread is exiting.
         let _ended = TABLE.try_with(|table| {
-            let Table { signals, ready, .. } = &mut *table.borrow_mut();
-            let signal = &mut signals[self.place()];
-            match signal.state {
-                _ if signal.life != self.life => (),
-                State::Asleep => {
-                    signal.state = State::Awake;
+            let Table { entries, ready, .. } = &mut *table.borrow_mut();
+            let entry = &mut entries[self.index()];
+            match entry.state {
+                _ if entry.generation != self.generation => (),
+                State::Idle => {
+                    entry.state = State::Ready;
                     ready.push(self);
                 }
-                State::Running => signal.state = State::Restless,
-                State::Awake | State::Restless => (),
+                State::Running => entry.state = State::Notified,
+                State::Ready | State::Notified => (),
             }
         });
     }
 
-    /// It was drawn, had to wait, and may be drawn again.
+    /// Requeues a task that was picked but had to wait.
     pub(super) fn enqueue(self) {
         TABLE.with_borrow_mut(|table| table.ready.push(self));
     }
 
-    /// Its turn begins: it is about to be polled with this waker, which is its own.
+    /// Marks the task as running. It is about to be polled with `waker`, which must be its own.
     #[inline]
-    pub(super) fn run(self, waker: &Waker) {
-        TABLE.with_borrow_mut(|table| table.signals[self.place()].state = State::Running);
+    pub(super) fn begin_poll(self, waker: &Waker) {
+        TABLE.with_borrow_mut(|table| table.entries[self.index()].state = State::Running);
         POLLED.set(Some((self, waker.data().addr())));
     }
 
-    /// Its turn has ended, and it has not.
+    /// Records that the poll returned `Pending`, and requeues the task if it was woken meanwhile.
     #[inline]
-    pub(super) fn rest(self) {
-        TABLE.with_borrow_mut(|Table { signals, ready, .. }| {
-            let state = &mut signals[self.place()].state;
-            if *state == State::Restless {
-                *state = State::Awake;
+    pub(super) fn end_poll(self) {
+        TABLE.with_borrow_mut(|Table { entries, ready, .. }| {
+            let state = &mut entries[self.index()].state;
+            if *state == State::Notified {
+                *state = State::Ready;
                 ready.push(self);
             } else {
-                *state = State::Asleep;
+                *state = State::Idle;
             }
         });
     }
 
-    /// Nothing wakes it any more, and its place is free.
+    /// Marks the task as finished and frees its index. Later wake-ups are ignored.
     pub(super) fn end(self) {
         TABLE.with_borrow_mut(|table| {
-            table.signals[self.place()].life += 1;
-            table.free.push(self.place);
+            table.entries[self.index()].generation += 1;
+            table.free.push(self.index);
         });
     }
 
-    pub(super) fn is_over(self) -> bool {
-        TABLE.with_borrow(|table| table.signals[self.place()].life != self.life)
+    pub(super) fn is_finished(self) -> bool {
+        TABLE.with_borrow(|table| table.entries[self.index()].generation != self.generation)
     }
 }
 
-/// (Only this thread ever wakes anybody, but a waker may be sent anywhere.)
+/// Only this thread wakes tasks, but a `Waker` must be `Send`, so this uses `Arc`.
 impl Wake for TaskId {
     fn wake(self: Arc<TaskId>) {
         TaskId::wake(*self);
@@ -138,17 +140,18 @@ impl Wake for TaskId {
     }
 }
 
-/// Takes one of those that are ready; if there are several, the one that `choose` says of so many.
+/// Removes a task from the ready queue. If there are several, `choose` maps their count to the
+/// position to take.
 #[inline]
-pub(super) fn draw(choose: impl FnOnce(u64) -> u64) -> Option<TaskId> {
+pub(super) fn pick_ready(choose: impl FnOnce(u64) -> u64) -> Option<TaskId> {
     TABLE.with_borrow_mut(|Table { ready, .. }| match ready.len() as u64 {
         0 | 1 => ready.pop(),
         count => Some(ready.swap_remove(choose(count) as usize)),
     })
 }
 
-/// A waker that stays on this thread. Sockets and timers keep one at nearly every turn: a task's own is its name,
-/// and costs nothing to keep or to drop.
+/// A thread-local waker. Sockets and timers store one on almost every poll. For a task's own waker
+/// it is just the task id, which is free to copy and drop.
 #[derive(Clone)]
 pub(crate) enum Wakeup {
     Task(TaskId),
@@ -166,7 +169,7 @@ impl Wakeup {
         Wakeup::Other(Rc::new(context.waker().clone()))
     }
 
-    /// As `Waker::will_wake`.
+    /// Like `Waker::will_wake`.
     #[inline]
     pub(crate) fn is_of(&self, context: &Context<'_>) -> bool {
         match self {
@@ -184,7 +187,7 @@ impl Wakeup {
     }
 }
 
-/// The task that is being polled, if this is its own context.
+/// Returns the task being polled, if `context` holds that task's own waker.
 #[inline]
 fn task_of(context: &Context<'_>) -> Option<TaskId> {
     let (task, address) = POLLED.get()?;
@@ -196,38 +199,37 @@ mod tests {
     use super::*;
 
     fn next() -> Option<TaskId> {
-        draw(|_| 0)
+        pick_ready(|_| 0)
     }
 
-    /// Goal: however often a task is woken, it gets one turn; also if that is during its turn.
+    /// Repeated wake-ups queue a task only once, including wake-ups during its poll.
     #[test]
-    fn a_task_is_ready_once() {
+    fn task_is_queued_at_most_once() {
         let task = TaskId::new();
         task.wake();
         assert_eq!([next(), next()], [Some(task), None]);
-        task.run(&task.waker());
+        task.begin_poll(&task.waker());
         task.wake();
-        assert_eq!(next(), None, "not while it runs");
-        task.rest();
+        assert_eq!(next(), None, "a running task is not queued");
+        task.end_poll();
         task.wake();
         assert_eq!([next(), next()], [Some(task), None]);
     }
 
-    /// Goal: what was to wake a task that is over does not wake the one that has its place.
     #[test]
-    fn a_place_is_not_a_name() {
+    fn stale_waker_does_not_wake_task_that_reuses_index() {
         let old = TaskId::new();
-        let (waker, _drawn) = (old.waker(), next());
-        old.run(&waker);
+        let (waker, _picked) = (old.waker(), next());
+        old.begin_poll(&waker);
         let wakeup = Wakeup::of(&Context::from_waker(&waker));
         assert!(!wakeup.is_of(&Context::from_waker(Waker::noop())));
         old.end();
         let new = TaskId::new();
-        assert_eq!((new.place(), next()), (old.place(), Some(new)));
-        new.run(&new.waker());
-        new.rest();
+        assert_eq!((new.index(), next()), (old.index(), Some(new)));
+        new.begin_poll(&new.waker());
+        new.end_poll();
         wakeup.wake();
         waker.wake();
-        assert_eq!((next(), old.is_over(), new.is_over()), (None, true, false));
+        assert_eq!((next(), old.is_finished(), new.is_finished()), (None, true, false));
     }
 }

@@ -1,4 +1,4 @@
-//! What one connection consists of.
+//! The state of simulated connections.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,11 +6,11 @@ use std::io;
 use crate::simulated::NodeId;
 use crate::simulated::executor::Wakeup;
 
-/// All there are, by their numbers, which nobody gets twice.
+/// All connections, indexed by id. Ids are never reused.
 pub(super) struct Connections(Vec<Option<Box<Connection>>>);
 
 impl Connections {
-    /// None yet; the first one will be number 1.
+    /// Creates an empty table. The first id is 1.
     pub(super) fn new() -> Connections {
         Connections(vec![None])
     }
@@ -20,20 +20,20 @@ impl Connections {
         self.0.len() as u64 - 1
     }
 
-    pub(super) fn get(&self, number: u64) -> Option<&Connection> {
-        self.0[number as usize].as_deref()
+    pub(super) fn get(&self, id: u64) -> Option<&Connection> {
+        self.0[id as usize].as_deref()
     }
 
-    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut Connection> {
-        self.0[number as usize].as_deref_mut()
+    pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut Connection> {
+        self.0[id as usize].as_deref_mut()
     }
 
-    pub(super) fn remove(&mut self, number: u64) {
-        self.0[number as usize] = None;
+    pub(super) fn remove(&mut self, id: u64) {
+        self.0[id as usize] = None;
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (u64, &Connection)> {
-        (0..).zip(&self.0).filter_map(|(number, one)| Some((number, one.as_deref()?)))
+        (0..).zip(&self.0).filter_map(|(id, entry)| Some((id, entry.as_deref()?)))
     }
 
     pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
@@ -42,33 +42,33 @@ impl Connections {
 }
 
 pub(super) struct Connection {
-    /// Its writes may be duplicated and corrupted.
+    /// True if writes may be duplicated and corrupted.
     pub(super) framed: bool,
-    /// One of its hosts has another address now: nothing gets through any more.
-    pub(super) stranded: bool,
-    /// The one that connected, then the one that accepted.
+    /// True if one of the hosts has changed its address, so that no packet is delivered any more.
+    pub(super) has_stale_address: bool,
+    /// The client side, then the server side.
     pub(super) sides: [Side; 2],
 }
 
 impl Connection {
-    /// That of this side, then the other.
+    /// Returns the node of `side` and then the node of the other side.
     #[inline]
     pub(super) fn nodes(&self, side: usize) -> [NodeId; 2] {
         [self.sides[side].node, self.sides[1 - side].node]
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        let over = |side: &Side| side.socket != Socket::Open && side.outbound.queue.is_empty();
-        self.sides.iter().all(over)
+    pub(super) fn is_finished(&self) -> bool {
+        let is_done = |side: &Side| side.socket != Socket::Open && side.outbound.queue.is_empty();
+        self.sides.iter().all(is_done)
     }
 }
 
-/// Whether a side still has a socket.
+/// The state of one side's socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Socket {
-    /// The process holds it.
+    /// The process holds the socket.
     Open,
-    /// The process has closed it; the kernel still delivers what was written.
+    /// The process has closed the socket. The kernel still delivers the data that was written.
     Closed,
     /// The process was killed.
     Dead,
@@ -77,46 +77,46 @@ pub(super) enum Socket {
 pub(super) struct Side {
     pub(super) node: NodeId,
     pub(super) socket: Socket,
-    /// The handshake is complete, as far as this side knows.
+    /// True once this side has seen the handshake complete.
     pub(super) established: bool,
     pub(super) reader_dropped: bool,
-    /// No more writes: the end of the stream is queued or sent.
+    /// True once the FIN is queued or sent. No more writes are allowed.
     pub(super) finished: bool,
     pub(super) outbound: Outbound,
-    /// Arrived and not yet read.
+    /// Data that has arrived and has not been read.
     pub(super) inbox: VecDeque<VecDeque<u8>>,
-    /// The other side's end of stream has arrived.
+    /// True once the peer's FIN has arrived.
     pub(super) ended: bool,
-    /// The connection is broken: what every further call gets, after what is in the inbox.
+    /// Set if the connection is broken. Every later call returns it, after `inbox` has been read.
     pub(super) error: Option<io::ErrorKind>,
     pub(super) reader: Option<Wakeup>,
     pub(super) writer: Option<Wakeup>,
 }
 
-/// One direction, at its sender.
+/// The sender's state for one direction of a connection.
 #[derive(Default)]
 pub(super) struct Outbound {
-    /// In order of arrival; only the first one has a timer.
-    pub(super) queue: VecDeque<Shipment>,
+    /// Packets in arrival order. Only the first has a timer.
+    pub(super) queue: VecDeque<Packet>,
     pub(super) scheduled: bool,
     pub(super) arrival_last_ns: u64,
-    /// Bytes written that the sender does not yet know to be read.
+    /// Bytes written that the sender does not yet know to have been read.
     pub(super) outstanding: usize,
-    /// Those among them that were read, while the way back was blocked.
+    /// The part of `outstanding` that was read while the reverse link was blocked.
     pub(super) unacknowledged: usize,
-    /// Retransmissions of the first in the queue, and when they began.
+    /// The number of retransmissions of the first packet. `stalled_since_ns` is when they began.
     pub(super) attempts: u32,
     pub(super) stalled_since_ns: Option<u64>,
-    /// A copy of an earlier write that will arrive after the next one.
+    /// A duplicate of an earlier write, to be sent after the next write.
     pub(super) held: Option<Vec<u8>>,
 }
 
-pub(super) struct Shipment {
+pub(super) struct Packet {
     pub(super) arrival_ns: u64,
-    pub(super) load: Load,
+    pub(super) payload: Payload,
 }
 
-pub(super) enum Load {
+pub(super) enum Payload {
     /// SYN-ACK.
     Accepted,
     Data(Vec<u8>),
@@ -143,7 +143,7 @@ impl Side {
         }
     }
 
-    /// The connection is no more, and the process learns why when it next asks.
+    /// Breaks the connection on this side. The process gets `kind` from its next call.
     pub(super) fn fail(&mut self, kind: io::ErrorKind) {
         self.outbound.queue.clear();
         if self.socket == Socket::Open && self.error.is_none() {

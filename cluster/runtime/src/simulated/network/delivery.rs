@@ -1,26 +1,27 @@
-//! Shipments arrive, or do not.
+//! Packet delivery and retransmission.
 
 use std::fmt;
 use std::io;
 
-use super::connection::{Load, Shipment, Socket};
+use super::connection::{Packet, Payload, Socket};
 use super::routes::backoff_ns;
 use super::{End, Network, schedule_delivery, wake};
 use crate::digest;
-use crate::simulated::record::Brief;
+use crate::simulated::record::CompactDetail;
 use crate::simulated::world::World;
 
-/// How long TCP keeps trying before it gives a connection up, in nanoseconds. (Linux:
-/// `tcp_retries2` = 15, some 924 s.)
+/// How long TCP retransmits before it abandons a connection, in nanoseconds. On Linux,
+/// `tcp_retries2` = 15 gives about 924 s.
 const GIVE_UP_NS: u64 = 924 * 1_000_000_000;
 
 impl Network {
-    /// Delivers what is due from `end`, in order, until something does not get through.
+    /// Delivers the due packets from `end` in order, and stops at the first one that cannot be
+    /// delivered.
     pub(crate) fn deliver(&mut self, world: &World, end: End) {
         let now_ns = world.now_ns();
         while let Some(connection) = self.connections.get_mut(end.connection) {
             let [from, to] = connection.nodes(end.side);
-            let is_stranded = connection.stranded;
+            let has_stale_address = connection.has_stale_address;
             let outbound = &mut connection.sides[end.side].outbound;
             outbound.scheduled = false;
             let Some(head) = outbound.queue.front() else { break };
@@ -29,18 +30,18 @@ impl Network {
                 schedule_delivery(world, end, head.arrival_ns);
                 break;
             }
-            let lost = self.routes.meets_block(from, to) || !world.node(to).host_answers();
-            if lost || is_stranded || self.is_unanswerable(end) {
+            let lost = self.routes.check_blocked(from, to) || !world.node(to).host_responds();
+            if lost || has_stale_address || self.is_unanswerable(end) {
                 self.stall(world, end);
                 break;
             }
             self.arrive(world, end);
         }
-        self.forget_if_over(end.connection);
+        self.remove_if_finished(end.connection);
     }
 
-    /// The receiver's host has no such socket, and its reset cannot get back either: to the sender
-    /// that is silence.
+    /// Returns true if the receiver's socket is gone and its reset cannot reach the sender, which
+    /// then sees only silence.
     fn is_unanswerable(&self, end: End) -> bool {
         let Some(connection) = self.connections.get(end.connection) else { return false };
         let [sender, receiver] = [&connection.sides[end.side], &connection.sides[1 - end.side]];
@@ -49,8 +50,8 @@ impl Network {
             && self.routes.is_blocked(receiver.node, sender.node)
     }
 
-    /// The first shipment did not get through. TCP tries again, ever more rarely; a dead process
-    /// has nobody left to try.
+    /// Handles a failed delivery of the first packet. TCP retransmits with exponential backoff,
+    /// unless the sending process is dead.
     fn stall(&mut self, world: &World, end: End) {
         let now_ns = world.now_ns();
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
@@ -77,83 +78,84 @@ impl Network {
         let outbound = &mut connection.sides[end.side].outbound;
         outbound.attempts = 0;
         outbound.stalled_since_ns = None;
-        let Some(shipment) = outbound.queue.pop_front() else { return };
+        let Some(packet) = outbound.queue.pop_front() else { return };
         let receiver = &mut connection.sides[1 - end.side];
-        world.record_brief("deliver", receiver.node, arrival(end, &shipment.load));
+        world.record_compact("deliver", receiver.node, arrival(end, &packet.payload));
         if receiver.socket != Socket::Open {
-            if matches!(shipment.load, Load::Accepted | Load::Data(_)) {
+            if matches!(packet.payload, Payload::Accepted | Payload::Data(_)) {
                 self.answer_with_reset(world, end);
             }
             return;
         }
-        match shipment.load {
-            Load::Accepted => receiver.established = true,
-            Load::Data(bytes) => receiver.inbox.push_back(bytes.into()),
-            Load::End => receiver.ended = true,
-            Load::Reset => receiver.fail(io::ErrorKind::ConnectionReset),
+        match packet.payload {
+            Payload::Accepted => receiver.established = true,
+            Payload::Data(bytes) => receiver.inbox.push_back(bytes.into()),
+            Payload::End => receiver.ended = true,
+            Payload::Reset => receiver.fail(io::ErrorKind::ConnectionReset),
         }
         wake(&mut receiver.reader);
     }
 
-    /// A host that knows no such connection says so.
+    /// Replies with a reset, as a host does for an unknown connection.
     fn answer_with_reset(&mut self, world: &World, end: End) {
         let back = End { side: 1 - end.side, ..end };
-        self.ship_reset(world, back);
+        self.send_reset(world, back);
     }
 
-    /// Sends a reset from `end`, behind whatever is still on the way from there.
-    pub(super) fn ship_reset(&mut self, world: &World, end: End) {
+    /// Sends a reset from `end`, after any packets that are still in flight.
+    pub(super) fn send_reset(&mut self, world: &World, end: End) {
         let Some(connection) = self.connections.get(end.connection) else { return };
         let [from, to] = connection.nodes(end.side);
         let queue = &connection.sides[end.side].outbound.queue;
-        if queue.iter().any(|shipment| matches!(shipment.load, Load::Reset)) {
+        if queue.iter().any(|packet| matches!(packet.payload, Payload::Reset)) {
             return;
         }
         let arrival_ns = world.now_ns() + self.routes.latency_ns(from, to);
-        self.ship(world, end, Shipment { arrival_ns, load: Load::Reset });
+        self.enqueue(world, end, Packet { arrival_ns, payload: Payload::Reset });
     }
 
-    /// Sends what the stream carries from `end`: data or its end.
-    pub(super) fn ship_load(&mut self, world: &World, end: End, load: Load) {
+    /// Sends a SYN-ACK, data or a FIN from `end`.
+    pub(super) fn send_payload(&mut self, world: &World, end: End, payload: Payload) {
         let Some(connection) = self.connections.get(end.connection) else { return };
         let [from, to] = connection.nodes(end.side);
-        let size = load.size();
+        let size = payload.size();
         let now_ns = world.now_ns();
         let arrival_ns = now_ns + self.routes.transfer_ns(from, to, size, now_ns);
-        world.record_brief("send", from, departure(end, &load, arrival_ns));
-        self.ship(world, end, Shipment { arrival_ns, load });
+        world.record_compact("send", from, departure(end, &payload, arrival_ns));
+        self.enqueue(world, end, Packet { arrival_ns, payload });
     }
 }
 
-/// The digest makes the event hash cover every byte sent.
-fn departure(end: End, load: &Load, arrival_ns: u64) -> Brief {
-    let digest = if let Load::Data(bytes) = load { digest(0, bytes) } else { 0 };
-    let numbers = [end.connection, end.side as u64, load.size(), arrival_ns, digest, 0];
-    Brief { word: load.name(), numbers, tell: tell_departure }
+/// Builds the detail of a `send` event. It includes a digest, so the event hash covers every byte
+/// sent.
+fn departure(end: End, payload: &Payload, arrival_ns: u64) -> CompactDetail {
+    let digest = if let Payload::Data(bytes) = payload { digest(0, bytes) } else { 0 };
+    let numbers = [end.connection, end.side as u64, payload.size(), arrival_ns, digest, 0];
+    CompactDetail { word: payload.name(), numbers, tell: format_departure }
 }
 
-fn tell_departure(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let [.., arrival_ns, digest, _] = brief.numbers;
-    tell_load(brief, formatter)?;
+fn format_departure(compact: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let [.., arrival_ns, digest, _] = compact.numbers;
+    format_payload(compact, formatter)?;
     write!(formatter, " arrives {arrival_ns}")?;
-    if brief.word == DATA { write!(formatter, " digest {digest:016x}") } else { Ok(()) }
+    if compact.word == DATA { write!(formatter, " digest {digest:016x}") } else { Ok(()) }
 }
 
-fn arrival(end: End, load: &Load) -> Brief {
-    let numbers = [end.connection, end.side as u64, load.size(), 0, 0, 0];
-    Brief { word: load.name(), numbers, tell: tell_load }
+fn arrival(end: End, payload: &Payload) -> CompactDetail {
+    let numbers = [end.connection, end.side as u64, payload.size(), 0, 0, 0];
+    CompactDetail { word: payload.name(), numbers, tell: format_payload }
 }
 
-fn tell_load(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let [connection, side, size, ..] = brief.numbers;
+fn format_payload(compact: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let [connection, side, size, ..] = compact.numbers;
     let end = End { connection, side: side as usize };
-    match brief.word {
+    match compact.word {
         DATA => write!(formatter, "{end} {size} {DATA}"),
         word => write!(formatter, "{end} {word}"),
     }
 }
 
-/// "17>" is what the connecting side of connection 17 does, "17<" what the accepting one does.
+/// Formats the client side of connection 17 as "17>" and the server side as "17<".
 impl fmt::Display for End {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let arrow = if self.side == 0 { ">" } else { "<" };
@@ -161,20 +163,20 @@ impl fmt::Display for End {
     }
 }
 
-/// What data is called in the record, after its size.
+/// The label of a data packet in events. It follows the size.
 const DATA: &str = "bytes";
 
-impl Load {
+impl Payload {
     fn name(&self) -> &'static str {
         match self {
-            Load::Accepted => "accepted",
-            Load::Data(_) => DATA,
-            Load::End => "end",
-            Load::Reset => "reset",
+            Payload::Accepted => "accepted",
+            Payload::Data(_) => DATA,
+            Payload::End => "end",
+            Payload::Reset => "reset",
         }
     }
 
     fn size(&self) -> u64 {
-        if let Load::Data(bytes) = self { bytes.len() as u64 } else { 0 }
+        if let Payload::Data(bytes) = self { bytes.len() as u64 } else { 0 }
     }
 }

@@ -1,21 +1,21 @@
-//! Who listens where, and the handshake.
+//! Listening sockets and the TCP handshake.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::task::{Context, Poll};
 
-use super::connection::Load;
+use super::connection::Payload;
 use super::{End, Network, wake};
 use crate::simulated::NodeId;
 use crate::simulated::executor::Wakeup;
 use crate::simulated::nodes::Node;
 use crate::simulated::world::World;
 
-/// Connections that are kept until they are accepted; further ones are not answered.
+/// The listen backlog. Connection requests beyond it get no response.
 const BACKLOG_COUNT_MAX: usize = 1024;
 
-/// Linux' default range of ports for those who do not care.
+/// The default ephemeral port range of Linux.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
 const EPHEMERAL_PORT_MAX: u16 = 60_999;
 
@@ -27,18 +27,18 @@ pub(super) struct Listeners {
 
 struct Listener {
     incarnation: u64,
-    /// Complete connections, with the address each comes from.
+    /// Established connections that are waiting for `accept`, with their peer addresses.
     queue: VecDeque<(End, SocketAddr)>,
     waker: Option<Wakeup>,
 }
 
-/// What became of a connection request at its destination.
+/// The outcome of a connection request (SYN) at its destination.
 pub(crate) enum Request {
-    /// No answer.
+    /// There is no response.
     Lost,
-    /// Nobody listens; the refusal takes this long to get back.
+    /// The port is closed. The refusal takes `answer_ns` to reach the client.
     Refused { answer_ns: u64 },
-    /// The connecting end; established once the answer has arrived.
+    /// The client's end of the connection, which is established once the SYN-ACK arrives.
     Accepted(End),
 }
 
@@ -59,7 +59,7 @@ impl Listeners {
 }
 
 impl Network {
-    /// Returns the port.
+    /// Opens a listener and returns its port.
     pub(crate) fn listen(&mut self, node: &Node, address: SocketAddr) -> io::Result<u16> {
         let ip = address.ip();
         if !ip.is_unspecified() && !ip.is_loopback() && ip != node.address.get() {
@@ -83,7 +83,8 @@ impl Network {
         (node, port): (NodeId, u16),
         context: &mut Context<'_>,
     ) -> Poll<(End, SocketAddr)> {
-        // A listener outlives its process by no more than the drop of its tasks.
+        // The listener is missing only if its process is dead, and then this task is about to be
+        // dropped.
         let Some(listener) = self.listeners.open.get_mut(&(node, port)) else {
             return Poll::Pending;
         };
@@ -94,10 +95,16 @@ impl Network {
         Poll::Pending
     }
 
-    /// Whoever was not accepted yet is reset.
-    pub(crate) fn unlisten(&mut self, world: &World, (node, port): (NodeId, u16), life: u64) {
+    /// Closes a listener and resets the connections that were not yet accepted.
+    pub(crate) fn unlisten(
+        &mut self,
+        world: &World,
+        (node, port): (NodeId, u16),
+        incarnation: u64,
+    ) {
         let key = (node, port);
-        if self.listeners.open.get(&key).is_none_or(|listener| listener.incarnation != life) {
+        if self.listeners.open.get(&key).is_none_or(|listener| listener.incarnation != incarnation)
+        {
             return;
         }
         let queue = self.listeners.open.remove(&key).map(|listener| listener.queue);
@@ -106,7 +113,7 @@ impl Network {
         }
     }
 
-    /// A connection request from `client` arrives where `address` is, now.
+    /// Handles the arrival at `address` of a connection request from `client`.
     pub(crate) fn request(
         &mut self,
         world: &World,
@@ -115,15 +122,15 @@ impl Network {
         address: SocketAddr,
     ) -> Request {
         let Some(server) = destination(world, client, address.ip()) else { return Request::Lost };
-        let blocked = self.routes.meets_block(client.id, server.id)
-            || self.routes.meets_block(server.id, client.id);
-        if blocked || !server.host_answers() {
-            self.routes.tally.unanswered += 1;
+        let blocked = self.routes.check_blocked(client.id, server.id)
+            || self.routes.check_blocked(server.id, client.id);
+        if blocked || !server.host_responds() {
+            self.routes.stats.unanswered += 1;
             return Request::Lost;
         }
         let (link, route) = self.routes.route(client.id, server.id);
         if route.random().chance(link.loss_ppm) {
-            self.routes.tally.losses += 1;
+            self.routes.stats.losses += 1;
             return Request::Lost;
         }
         let Some(listener) = self.listeners.open.get(&(server.id, address.port())) else {
@@ -138,7 +145,7 @@ impl Network {
         if let Some(established) = self.connections.get_mut(connection) {
             established.sides[1].established = true;
         }
-        self.ship_load(world, accepting, Load::Accepted);
+        self.send_payload(world, accepting, Payload::Accepted);
         if let Some(listener) = self.listeners.open.get_mut(&(server.id, address.port())) {
             listener.queue.push_back((accepting, from));
             wake(&mut listener.waker);
@@ -146,7 +153,8 @@ impl Network {
         Request::Accepted(End { connection, side: 0 })
     }
 
-    /// How long a connection request takes to `address`, losses apart; `None` if there is no host.
+    /// Returns the latency of a connection request to `address`, ignoring loss, or `None` if no
+    /// host has that address.
     pub(crate) fn request_ns(
         &mut self,
         world: &World,

@@ -1,8 +1,8 @@
-use super::{Moments, Purpose, Stream, split_mix};
+use super::{Purpose, Stream, WindowedStream, split_mix};
 
 /// First outputs of the reference implementations (prng.di.unimi.it).
 #[test]
-fn generators_are_the_published_ones() {
+fn generators_match_reference_outputs() {
     let mut state = 1_234_567;
     assert_eq!(split_mix(&mut state), 6_457_827_717_110_365_317);
     assert_eq!(split_mix(&mut state), 3_203_168_211_198_807_973);
@@ -42,16 +42,15 @@ fn draws_stay_within_their_bounds_and_reach_them() {
     assert_eq!(stream, before);
 }
 
-/// Goal: what happens less at one time moves nothing at another. Method: a world that draws much early on, and one that
-/// draws nothing then.
+/// Compares a stream with many early draws to one with none.
 #[test]
-fn a_moment_does_not_depend_on_those_before() {
-    let moments = || Moments::new(1, Purpose::Network, 2);
-    let (mut busy, mut idle) = (moments(), moments());
+fn window_does_not_depend_on_earlier_draws() {
+    let windowed = || WindowedStream::new(1, Purpose::Network, 2);
+    let (mut busy, mut idle) = (windowed(), windowed());
     let early: Vec<u64> = (0..100).map(|_| busy.at(1_000).next_u64()).collect();
-    assert_ne!(early[0], early[1], "within a moment it goes on");
+    assert_ne!(early[0], early[1], "the stream advances within a window");
     for at_ns in [5_000_000, 9_000_000] {
         assert_eq!(busy.at(at_ns).next_u64(), idle.at(at_ns).next_u64());
     }
-    assert_ne!(moments().at(5_000_000).next_u64(), moments().at(9_000_000).next_u64());
+    assert_ne!(windowed().at(5_000_000).next_u64(), windowed().at(9_000_000).next_u64());
 }

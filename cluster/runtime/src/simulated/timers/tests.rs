@@ -3,12 +3,12 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::simulated::streams::{Purpose, Stream};
 
-/// Goal: what is due happens in order, what was cancelled does not, and takes no memory for long. Method: a hundred
-/// thousand steps beside an ordered map; most timers are cancelled, as those of requests are.
+/// Compares the queue with a `BTreeMap` over 100,000 steps. Most timers are cancelled, like request
+/// timeouts, and their table entries must be reused.
 #[test]
-fn the_queue_does_what_an_ordered_map_does() {
+fn timers_match_btree_map() {
     let (mut timers, mut model) = (Timers::default(), BTreeMap::new());
-    let mut random = Stream::new(1, Purpose::Turns, 0);
+    let mut random = Stream::new(1, Purpose::Scheduler, 0);
     let (mut now_ns, mut count_max) = (0, 0);
     for number in 0..100_000 {
         let at_ns = now_ns + random.below(4 * HORIZON_NS);
@@ -16,10 +16,10 @@ fn the_queue_does_what_an_ordered_map_does() {
         model.insert(id, number);
         count_max = model.len().max(count_max);
         if random.chance(900_000) {
-            let chosen = random.below(model.len() as u64) as usize;
-            let id = *model.keys().nth(chosen).unwrap();
+            let picked = random.below(model.len() as u64) as usize;
+            let id = *model.keys().nth(picked).unwrap();
             assert_eq!(connection(timers.take(id)), model.remove(&id));
-            assert!(timers.take(id).is_none(), "it is cancelled once");
+            assert!(timers.take(id).is_none(), "a timer is cancelled only once");
         }
         now_ns += random.below(HORIZON_NS / 2_000);
         while let Some(entry) = model.first_entry().filter(|entry| entry.key().at_ns() <= now_ns) {
@@ -27,15 +27,16 @@ fn the_queue_does_what_an_ordered_map_does() {
         }
         assert!(timers.pop_due(now_ns).is_none());
         assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
-        assert_eq!(timers.ids.len(), count_max, "places are used again");
+        assert_eq!(timers.ids.len(), count_max, "table entries are reused");
         assert!(timers.queue.len() <= model.len(), "{}", timers.queue.len());
     }
     assert!(10 * HORIZON_NS < now_ns, "the horizon has moved");
 }
 
-/// Goal: time-outs are not kept in order, whatever was set first. (A world's first timer is its end.)
+/// Distant timeouts stay unsorted even if one of them is added first, as the timer for the end of a
+/// run is.
 #[test]
-fn the_horizon_stays_near() {
+fn distant_timers_stay_beyond_horizon() {
     let mut timers = Timers::default();
     timers.add(60_000_000_000, Action::Deliver { connection: 0, side: 0 });
     assert!(timers.pop_due(100).is_none());

@@ -1,15 +1,15 @@
-//! How connections end: closed, reset, or with the death of a node.
+//! Connection teardown: close, reset and the death of a node.
 
 use std::io;
 
-use super::connection::{Connection, Load, Socket};
+use super::connection::{Connection, Payload, Socket};
 use super::{End, Network};
 use crate::simulated::NodeId;
 use crate::simulated::nodes::{Kill, Node};
 use crate::simulated::world::World;
 
 impl Network {
-    /// No more bytes from `end`: the other side reads what is on its way, then the end.
+    /// Sends a FIN from `end`. The peer reads the data in flight and then the end of the stream.
     pub(crate) fn finish(&mut self, world: &World, end: End) {
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
         let side = &mut connection.sides[end.side];
@@ -18,19 +18,19 @@ impl Network {
         }
         side.finished = true;
         if side.error.is_none() {
-            self.ship_load(world, end, Load::End);
+            self.send_payload(world, end, Payload::End);
         }
         self.close_if_unused(world, end);
     }
 
-    /// The reading half of `end` is gone.
+    /// Handles the drop of the read half of `end`.
     pub(crate) fn drop_reader(&mut self, world: &World, end: End) {
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
         connection.sides[end.side].reader_dropped = true;
         self.close_if_unused(world, end);
     }
 
-    /// The writing half of `end` is gone.
+    /// Handles the drop of the write half of `end`.
     pub(crate) fn drop_writer(&mut self, world: &World, end: End) {
         self.finish(world, end);
         if let Some(connection) = self.connections.get_mut(end.connection) {
@@ -38,15 +38,15 @@ impl Network {
         }
     }
 
-    /// A socket that nobody ever held is closed with a reset.
+    /// Closes a socket with a reset, for example one that was never accepted.
     pub(super) fn abandon(&mut self, world: &World, end: End) {
         if self.close(end) {
-            self.ship_reset(world, end);
+            self.send_reset(world, end);
         }
-        self.forget_if_over(end.connection);
+        self.remove_if_finished(end.connection);
     }
 
-    /// When both halves are dropped the kernel closes. Bytes that nobody has read make it a reset.
+    /// Closes the socket once both halves are dropped. Unread data turns the close into a reset.
     fn close_if_unused(&mut self, world: &World, end: End) {
         let Some(connection) = self.connections.get(end.connection) else { return };
         let side = &connection.sides[end.side];
@@ -58,7 +58,7 @@ impl Network {
             self.abandon(world, end);
         } else if let Some(connection) = self.connections.get_mut(end.connection) {
             connection.sides[end.side].socket = Socket::Closed;
-            self.forget_if_over(end.connection);
+            self.remove_if_finished(end.connection);
         }
     }
 
@@ -71,8 +71,8 @@ impl Network {
         side.error.is_none()
     }
 
-    /// Everything of `node` that is open ends with it. What its peers learn depends on how it died
-    /// and on whether they can be reached.
+    /// Closes all sockets of a node that died. Whether a peer is notified depends on the kill mode
+    /// and on whether the peer is reachable.
     pub(crate) fn node_died(&mut self, world: &World, node: &Node, how: Kill) {
         self.listeners.close_all(node.id);
         let ids: Vec<u64> = self.connections.all().map(|(id, _)| id).collect();
@@ -80,7 +80,7 @@ impl Network {
             for side in [0, 1] {
                 self.end_died(world, node.id, End { connection, side }, how);
             }
-            self.forget_if_over(connection);
+            self.remove_if_finished(connection);
         }
     }
 
@@ -88,7 +88,7 @@ impl Network {
         let Some(connection) = self.connections.get_mut(end.connection) else { return };
         let [from, to] = connection.nodes(end.side);
         let side = &mut connection.sides[end.side];
-        // What the process had closed before, its host still delivers; if there is a host.
+        // The host still delivers data of sockets that were already closed, unless it lost power.
         if from != node || (side.socket != Socket::Open && how == Kill::Process) {
             return;
         }
@@ -102,27 +102,27 @@ impl Network {
             side.outbound.queue.clear();
             let other = &connection.sides[1 - end.side];
             let is_half_open = was_open && other.node != node && other.socket == Socket::Open;
-            self.routes.tally.half_open += u64::from(is_half_open);
+            self.routes.stats.half_open += u64::from(is_half_open);
             return;
         }
         if was_open {
-            // The kernel may have sent what was written, or throw it away with the process.
+            // The kernel may have sent the written data, or may discard it with the process.
             if self.routes.route(from, to).1.random().chance(500_000) {
                 side.outbound.queue.clear();
             }
-            self.ship_reset(world, end);
+            self.send_reset(world, end);
         }
     }
 
-    /// The host of a dead node gets another address.
-    pub(crate) fn strand(&mut self, node: NodeId) {
-        let is_its =
+    /// Makes all connections of a dead node undeliverable, because its host has a new address.
+    pub(crate) fn invalidate_address(&mut self, node: NodeId) {
+        let involves_node =
             |connection: &&mut Connection| connection.sides.iter().any(|side| side.node == node);
-        let connections = self.connections.all_mut().filter(is_its);
-        connections.for_each(|connection| connection.stranded = true);
+        let connections = self.connections.all_mut().filter(involves_node);
+        connections.for_each(|connection| connection.has_stale_address = true);
     }
 
-    /// Breaks all connections between two nodes at both ends; returns how many.
+    /// Resets all connections between two nodes at both ends. Returns the number of connections.
     pub(super) fn reset_between(&mut self, world: &World, left: NodeId, right: NodeId) -> usize {
         let between = |nodes: [NodeId; 2]| nodes == [left, right] || nodes == [right, left];
         let ids: Vec<u64> = self
@@ -135,7 +135,7 @@ impl Network {
         ids.len()
     }
 
-    /// Breaks one connection at both ends, now.
+    /// Resets one connection at both ends immediately.
     pub(super) fn reset(&mut self, world: &World, id: u64) {
         let Some(connection) = self.connections.get_mut(id) else { return };
         let from = connection.sides[0].node;
@@ -143,6 +143,6 @@ impl Network {
             side.fail(io::ErrorKind::ConnectionReset);
         }
         world.record("reset", from, &id);
-        self.forget_if_over(id);
+        self.remove_if_finished(id);
     }
 }

@@ -1,20 +1,20 @@
-//! What time this node believes it is.
+//! The clocks of the current node.
 
 use crate::simulated::bugs::{Bug, planted};
 use crate::simulated::now_ns;
 use crate::simulated::world::world;
 
-/// Microseconds since this process started, those included for which its machine was suspended. Never goes
-/// back; says nothing about any other process.
+/// Returns the microseconds since this process started, including time during which its machine was
+/// suspended. The value never decreases and is not comparable across processes.
 pub fn monotonic_us() -> u64 {
     let node = world().this_node();
     node.clock_reads.set(node.clock_reads.get().wrapping_add(1));
     let clock = node.clock.borrow();
-    let stands_still = clock.has_slept() && planted(Bug::SleepNotCounted);
-    (if stands_still { clock.awake_ns(now_ns()) } else { clock.monotonic_ns(now_ns()) }) / 1000
+    let skips_suspension = clock.was_suspended() && planted(Bug::SleepNotCounted);
+    (if skips_suspension { clock.awake_ns(now_ns()) } else { clock.monotonic_ns(now_ns()) }) / 1000
 }
 
-/// Unix time in milliseconds, as this node believes it. May jump either way.
+/// Returns the node's Unix time in milliseconds. It may jump in either direction.
 pub fn wall_ms() -> u64 {
     let world = world();
     let node = world.this_node();

@@ -1,5 +1,5 @@
-//! The simulated network, as a node sees it. What each item promises is said at its twin in
-//! `production::net`; how it can go wrong is decided in `simulated::network`.
+//! The simulated network as a node sees it. `production::net` documents the contract of each item,
+//! and `simulated::network` implements the faults.
 
 use std::future::poll_fn;
 use std::io;
@@ -12,26 +12,27 @@ use crate::simulated::network::{End, Request};
 use crate::simulated::nodes::Node;
 use crate::simulated::timers::sleep_true;
 use crate::simulated::world::{try_world, world};
-use crate::simulated::{NodeId, names};
+use crate::simulated::{NodeId, dns};
 
-/// What `TcpReader::read` makes room for when a buffer has none.
+/// The number of bytes that `TcpReader::read` reserves in a full buffer.
 const READ_SIZE_MIN: usize = 4096;
 
-/// The first retry of a connection request comes after this, doubling (Linux: RFC 6298's second).
+/// The initial SYN retransmission timeout, which doubles with each retry. Linux uses one second, as
+/// in RFC 6298.
 const CONNECT_RETRY: Duration = Duration::from_secs(1);
 
-/// Linux' `tcp_syn_retries`: with the doubling, a connect gives up after 127 s.
+/// The default `tcp_syn_retries` of Linux. With doubling, a connect times out after 127 s.
 const CONNECT_RETRY_COUNT_MAX: u32 = 6;
 
-/// The address of the node that has this name, as far as this node's name server knows: see `names`.
+/// Resolves a node name through this node's simulated name server; see `dns`.
 ///
 /// # Errors
 /// `NotFound`, or `TimedOut` after ten seconds.
 pub async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
-    names::look_up(host).await.map(|address| vec![address])
+    dns::look_up(host).await.map(|address| vec![address])
 }
 
-/// A bound address that accepts connections. Dropping it resets the ones not yet accepted.
+/// A listening socket. Dropping it resets the connections that were not yet accepted.
 #[derive(Debug)]
 pub struct TcpListener {
     node: NodeId,
@@ -40,10 +41,10 @@ pub struct TcpListener {
 }
 
 impl TcpListener {
-    /// Listens on `address`; port 0 lets the world choose, see `local_addr`.
+    /// Listens on `address`. With port 0 the simulator picks a port; see `local_addr`.
     ///
     /// # Errors
-    /// `AddrInUse`, and `AddrNotAvailable` for an address that is not this node's.
+    /// `AddrInUse`, or `AddrNotAvailable` if the address does not belong to this node.
     pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
         let world = world();
         let node = world.this_node();
@@ -53,10 +54,10 @@ impl TcpListener {
         Ok(TcpListener { node: node.id, incarnation: node.incarnation.get(), address })
     }
 
-    /// Waits for the next connection; returns it with the address it comes from.
+    /// Waits for the next connection and returns it with the peer's address.
     ///
     /// # Errors
-    /// None, so far.
+    /// Never fails in simulation.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let key = (self.node, self.address.port());
         let (end, peer) =
@@ -64,10 +65,10 @@ impl TcpListener {
         Ok((TcpStream::new(end, self.address, peer), peer))
     }
 
-    /// The address it is bound to, with the port that was chosen.
+    /// Returns the bound address, including the port that was picked.
     ///
     /// # Errors
-    /// None.
+    /// Never fails in simulation.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
     }
@@ -82,7 +83,7 @@ impl Drop for TcpListener {
     }
 }
 
-/// One connection.
+/// A TCP connection.
 #[derive(Debug)]
 pub struct TcpStream {
     reader: TcpReader,
@@ -92,11 +93,12 @@ pub struct TcpStream {
 }
 
 impl TcpStream {
-    /// Connects to `address`. May take minutes when nobody answers: give it a `timeout`.
+    /// Connects to `address`. This can take minutes if the host does not respond, so wrap it in
+    /// `timeout`.
     ///
     /// # Errors
-    /// `ConnectionRefused` when the host lives and nobody listens, `TimedOut` after 127 s without
-    /// an answer, `ConnectionReset` when it broke at once.
+    /// `ConnectionRefused` if the host is up and the port is closed, `TimedOut` after 127 s without
+    /// a response, or `ConnectionReset` if the connection breaks during the handshake.
     pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
         let node = world().this_node();
         let port = world().network.borrow_mut().local_port(node.id);
@@ -112,7 +114,8 @@ impl TcpStream {
                     return Err(io::ErrorKind::ConnectionRefused.into());
                 }
                 Request::Accepted(end) => {
-                    // Made before the handshake is complete, so that giving up closes it.
+                    // Create the stream before the handshake completes, so that cancelling the
+                    // connect closes it.
                     let stream = TcpStream::new(end, local, address);
                     poll_fn(|context| world().network.borrow_mut().poll_established(end, context))
                         .await?;
@@ -124,20 +127,21 @@ impl TcpStream {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// The other end's address.
+    /// Returns the peer's address.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer
     }
 
-    /// This end's address: where the other end has found this node, if it was the one to connect.
+    /// Returns the local address. For an accepted connection, this is the address that the peer
+    /// connected to.
     ///
     /// # Errors
-    /// None.
+    /// Never fails in simulation.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.local)
     }
 
-    /// Both directions, each to be owned by its own task.
+    /// Splits the stream into a read half and a write half, which different tasks can own.
     pub fn into_split(self) -> (TcpReader, TcpWriter) {
         (self.reader, self.writer)
     }
@@ -147,30 +151,31 @@ impl TcpStream {
     }
 }
 
-/// One connection request on its way.
+/// Sends one SYN and returns the outcome at the destination.
 async fn request(node: &Node, port: u16, address: SocketAddr) -> Request {
-    let journey_ns = {
+    let latency_ns = {
         let world = world();
         world.network.borrow_mut().request_ns(world, node, address)
     };
-    let Some(journey_ns) = journey_ns else { return Request::Lost };
-    sleep_true(Duration::from_nanos(journey_ns)).await;
+    let Some(latency_ns) = latency_ns else { return Request::Lost };
+    sleep_true(Duration::from_nanos(latency_ns)).await;
     let world = world();
     world.network.borrow_mut().request(world, node, port, address)
 }
 
-/// The receiving direction of a connection.
+/// The read half of a connection.
 #[derive(Debug)]
 pub struct TcpReader {
     end: End,
 }
 
 impl TcpReader {
-    /// Waits for bytes and appends them to `buffer`; returns how many, 0 for the end of the stream.
-    /// Reads at most the buffer's spare capacity; a buffer without any gets 4 KiB. Safe to drop.
+    /// Waits for data and appends it to `buffer`. Returns the number of bytes read, or 0 at the end
+    /// of the stream. It reads at most the buffer's spare capacity, and a full buffer grows by 4
+    /// KiB. It is cancel safe.
     ///
     /// # Errors
-    /// `ConnectionReset`, or `TimedOut` when what was written got no answer for 15 minutes.
+    /// `ConnectionReset`, or `TimedOut` if written data went unacknowledged for 15 minutes.
     pub async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         if buffer.len() == buffer.capacity() {
             buffer.reserve(READ_SIZE_MIN);
@@ -191,15 +196,15 @@ impl Drop for TcpReader {
     }
 }
 
-/// The sending direction of a connection. Dropping it ends the stream for the other side.
+/// The write half of a connection. Dropping it shuts down the stream in this direction.
 #[derive(Debug)]
 pub struct TcpWriter {
     end: End,
 }
 
 impl TcpWriter {
-    /// Hands all `bytes` to the network; waits while the connection's window is full. Not safe to
-    /// drop: an unknown part may have been written.
+    /// Writes all of `bytes`, waiting while the connection's window is full. It is not cancel safe:
+    /// an unknown prefix may have been written.
     ///
     /// # Errors
     /// `ConnectionReset`, `TimedOut`, or `BrokenPipe` after `shutdown`.
@@ -218,10 +223,10 @@ impl TcpWriter {
         Ok(())
     }
 
-    /// Ends the stream: the other side reads what was written, then 0.
+    /// Shuts down the write half. The peer reads the remaining data and then the end of the stream.
     ///
     /// # Errors
-    /// None: a connection that is gone has nothing to end.
+    /// Never fails in simulation, even if the connection is already closed.
     pub async fn shutdown(&mut self) -> io::Result<()> {
         let world = world();
         world.network.borrow_mut().finish(world, self.end);

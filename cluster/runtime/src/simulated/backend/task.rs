@@ -15,20 +15,20 @@ use crate::simulated::executor::TaskId;
 use crate::simulated::nodes::ProcessFailed;
 use crate::simulated::world::{try_world, world};
 
-/// Starts `future` on this node. It runs until it is done, whether or not its `Task` is kept.
-/// A panic in it ends the run.
+/// Spawns `future` on this node. It runs to completion even if its `Task` is dropped. A panic in it
+/// ends the run.
 pub fn spawn<F: Future + 'static>(future: F) -> Task<F::Output> {
     let result = Rc::new(Outcome {
         output: Cell::new(None),
-        is_over: Cell::new(false),
+        is_finished: Cell::new(false),
         waiter: RefCell::default(),
     });
-    let work = Box::pin(Spawned { future, ending: Ending(Rc::clone(&result)) });
+    let work = Box::pin(Spawned { future, guard: FinishGuard(Rc::clone(&result)) });
     let executor = &world().executor;
     Task { id: executor.spawn(executor.current(), work), result }
 }
 
-/// Lets other tasks that are ready run. Which of them, and how many, the seed decides.
+/// Yields to other ready tasks. The seed determines which of them run, and how many.
 pub async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|context| {
@@ -41,8 +41,8 @@ pub async fn yield_now() {
     .await;
 }
 
-/// A spawned task. Dropping it lets the task run on; awaiting it gives the task's output, or `None`
-/// if it was aborted.
+/// A handle to a spawned task. Dropping it detaches the task. Awaiting it returns the task's
+/// output, or `None` if the task was aborted.
 pub struct Task<T> {
     id: TaskId,
     result: Rc<Outcome<T>>,
@@ -50,17 +50,17 @@ pub struct Task<T> {
 
 struct Outcome<T> {
     output: Cell<Option<T>>,
-    is_over: Cell<bool>,
+    is_finished: Cell<bool>,
     waiter: RefCell<Option<Waker>>,
 }
 
 pin_project! {
-    /// Written out, since an `async` block would have room for the future several times, and copy it as often.
+    /// Implemented by hand because an `async` block would store and copy the future several times.
     struct Spawned<F: Future> {
         #[pin]
         future: F,
-        // Dropped after the future, however that ends.
-        ending: Ending<F::Output>,
+        // Dropped after the future, whether that completed or was cancelled.
+        guard: FinishGuard<F::Output>,
     }
 }
 
@@ -69,16 +69,17 @@ impl<F: Future> Future for Spawned<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
-        poll_contained(this.future, context).map(|output| this.ending.0.output.set(Some(output)))
+        poll_catching_failure(this.future, context)
+            .map(|output| this.guard.0.output.set(Some(output)))
     }
 }
 
-/// Its end is the task's.
-struct Ending<T>(Rc<Outcome<T>>);
+/// Marks the task as finished and wakes its waiter when dropped.
+struct FinishGuard<T>(Rc<Outcome<T>>);
 
-impl<T> Drop for Ending<T> {
+impl<T> Drop for FinishGuard<T> {
     fn drop(&mut self) {
-        self.0.is_over.set(true);
+        self.0.is_finished.set(true);
         if let Some(waiter) = self.0.waiter.take() {
             waiter.wake();
         }
@@ -86,14 +87,15 @@ impl<T> Drop for Ending<T> {
 }
 
 impl<T> Task<T> {
-    /// Drops the task's future at its next turn, unless it has finished by then.
+    /// Cancels the task. Its future is dropped when it is next scheduled, unless it has already
+    /// completed.
     pub fn abort(&self) {
         try_world().inspect(|world| world.executor.abort(self.id));
     }
 
-    /// Whether the task's future is gone: it has returned or was dropped after an `abort`.
+    /// Returns true if the task has completed or was dropped after `abort`.
     pub fn is_finished(&self) -> bool {
-        self.result.is_over.get()
+        self.result.is_finished.get()
     }
 }
 
@@ -115,14 +117,17 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Lets the unwinding of `process::fail_now` end here: its node is dead, so the task waits to be
-/// dropped. Any other panic is a bug found, and ends the run.
-pub(crate) async fn contained<F: Future>(future: F) -> F::Output {
+/// Runs `future` and catches the unwinding from `process::fail_now`. The node is then dead, so the
+/// task stays pending until it is dropped. Any other panic indicates a bug and ends the run.
+pub(crate) async fn catch_failure<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
-    poll_fn(|context| poll_contained(future.as_mut(), context)).await
+    poll_fn(|context| poll_catching_failure(future.as_mut(), context)).await
 }
 
-fn poll_contained<F: Future>(future: Pin<&mut F>, context: &mut Context<'_>) -> Poll<F::Output> {
+fn poll_catching_failure<F: Future>(
+    future: Pin<&mut F>,
+    context: &mut Context<'_>,
+) -> Poll<F::Output> {
     catch_unwind(AssertUnwindSafe(|| future.poll(context))).unwrap_or_else(|payload| {
         if payload.is::<ProcessFailed>() { Poll::Pending } else { resume_unwind(payload) }
     })
