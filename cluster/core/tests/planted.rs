@@ -5,13 +5,14 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-mod harness;
-mod simulation;
+mod common;
 
 use std::any::Any;
 use std::panic::catch_unwind;
 
 use evenkeel_core::bugs::{Bug, plant};
+
+use crate::common::{harness, simulation};
 
 /// The number of seeds to try before a bug counts as undetected. The smaller number applies if a
 /// data-driven test has already detected the bug.

@@ -1,5 +1,5 @@
 //! The harness of the data-driven tests: replicas, disks and links that advance only on command.
-//! `stories.rs` lists the commands.
+//! `tests/core/data_driven.rs` lists the commands.
 
 mod show;
 

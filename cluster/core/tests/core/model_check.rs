@@ -11,11 +11,7 @@
 //! - `Gap` and `Reject` are dropped, since they only speed up what a timeout would do.
 //! - Time advances only by election timeouts, each longer than a lease.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests fail by panicking, and print how many states were explored"
-)]
+#![allow(clippy::print_stdout, reason = "the tests print how many states were explored")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;

@@ -1,10 +1,6 @@
-//! Runs the random simulation in `simulation/mod.rs` over many seeds.
+//! Runs the random simulation in `common::simulation` over many seeds.
 
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
-mod simulation;
-
-use simulation::{Statistics, run_seed};
+use crate::common::simulation::{Statistics, run_seed};
 
 /// Runs 400 seeds, or as many as `SEEDS` says. `SEED=7` runs a single seed.
 #[test]
@@ -18,7 +14,9 @@ fn invariants_hold_under_random_faults() {
         match result {
             Ok(statistics) => total.add(statistics),
             Err(panic) => {
-                println!("replay: SEED={seed} cargo test -p evenkeel-core --test random");
+                println!(
+                    "replay: SEED={seed} cargo test -p evenkeel-core --test core random_simulation"
+                );
                 std::panic::resume_unwind(panic);
             }
         }

@@ -37,11 +37,7 @@
 //! `have` is a follower's match index. To update the expected output, run the test with `REWRITE=1`
 //! and review the diff.
 
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
-mod harness;
-
-use harness::World;
+use crate::common::harness::World;
 
 #[test]
 fn scripts_produce_expected_output() {
