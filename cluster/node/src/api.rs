@@ -8,7 +8,8 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
-pub use crate::pipeline::Order;
+pub use crate::compat::api::*;
+pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;
 
 /// The keyspace that `SELECT 0` means: replicated, strong, durable.
@@ -311,7 +312,7 @@ pub struct NodeStatus {
     /// Writes refused since the start because the keys of `default` take more than its memory.
     pub memory_refusals: u64,
     /// Keys of `default` whose names have left memory.
-    pub shelving: ShelvingStatus,
+    pub shelving: KeySpillStatus,
     /// Flushes since the start.
     pub flushes: u64,
     /// Reads from the device since the start, recovery excepted.
@@ -425,7 +426,7 @@ pub struct KeyspaceStatus {
 
 /// Keys of `default` whose names have left memory, and what that has cost since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ShelvingStatus {
+pub struct KeySpillStatus {
     /// How many there are.
     pub keys: u64,
     /// What the index of all keys takes of memory, in bytes: of these nothing else is there.

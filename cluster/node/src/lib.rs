@@ -27,6 +27,7 @@ pub mod api;
 mod cache;
 mod cluster;
 pub mod command;
+mod compat;
 pub mod config;
 mod context;
 mod diagnostics;
@@ -46,7 +47,8 @@ mod state_machine;
 mod storage;
 mod transport;
 
-pub use self::diagnostics::{buggify, buggify as whims, bugs, observe};
+pub use self::compat::root::*;
+pub use self::diagnostics::{buggify, bugs, observe};
 
 /// The running node.
 pub mod node {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, Order};
+use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, PipelineOrder};
 use evenkeel_node::config::NodeConfig;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -40,7 +40,7 @@ async fn nodes() -> Vec<Rc<Node>> {
 
 /// All of it begins before anything is answered, as a connection has it.
 async fn pipeline(node: &Rc<Node>, name: &str, keys: &[String]) -> Vec<Reply> {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let begin = |key: &String| {
         let owned = OwnedCommand::of(&[name.as_bytes(), key.as_bytes()]);
         let arguments = owned.arguments();
@@ -79,7 +79,7 @@ fn a_pipeline_of_large_values_comes_back_whole() {
 
 /// Begins all of these, one after the other, and waits for their answers.
 async fn begin_all(node: &Rc<Node>, commands: &[&[&str]]) -> Vec<Reply> {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let mut pending = Vec::new();
     for words in commands {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
@@ -132,7 +132,7 @@ fn a_write_answers_with_the_largest_value() {
         assert_eq!(run(&node, &["GETEX", "{k}", "EX", "100"]).await, Reply::bulk(old.clone()));
         assert_eq!(run(&node, &["SET", "{k}", &new, "GET"]).await, Reply::bulk(old));
         let commands = ["GET", "GETDEL"].map(|name| OwnedCommand::of(&[name.as_bytes(), b"{k}"]));
-        let both = node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], &Order::new());
+        let both = node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], &PipelineOrder::new());
         let both = match both {
             Execution::Done(reply) => reply,
             Execution::Pending(reply) => reply.await,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_engine::disk::memory::MemoryDisk;
-use evenkeel_node::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Order, Watched};
+use evenkeel_node::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, PipelineOrder, Watched};
 use evenkeel_node::config::{ClusterConfig, NodeConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -54,7 +54,7 @@ fn pipelined_writes_to_a_key_keep_their_order() {
         for index in 0..30 {
             let (node, key) = (&nodes[index % 3], format!("key-{index}"));
             assert_eq!(run(node, &["SET", &key, &value]).await, Reply::OK);
-            let order = Order::new();
+            let order = PipelineOrder::new();
             let first = begin(node, &order, &["APPEND", &key, "x"]);
             let second = begin(node, &order, &["SET", &key, "y"]);
             assert_eq!(second.await.unwrap(), Reply::OK);
@@ -65,7 +65,7 @@ fn pipelined_writes_to_a_key_keep_their_order() {
 }
 
 /// Begins a command of a pipeline. It goes on by itself.
-fn begin(node: &Rc<Node>, order: &Order, words: &[&str]) -> runtime::Task<Reply> {
+fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> runtime::Task<Reply> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let owned = OwnedCommand::of(&words);
     let arguments = owned.arguments();
@@ -87,7 +87,7 @@ fn no_look_overtakes_a_flush() {
         let node = start(&cluster(1, 4), 0, MemoryDisk::new()).await;
         serving(&[&node]).await;
         assert_eq!(run(&node, &["SET", "key", "value"]).await, Reply::OK);
-        let order = Order::new();
+        let order = PipelineOrder::new();
         let look = || node.get_now(b"key", &order, |value| value.map(<[u8]>::to_vec));
         assert_eq!(look(), Some(Some(b"value".to_vec())));
         let owned = OwnedCommand::of(&[b"FLUSHALL"]);
@@ -380,7 +380,7 @@ fn the_cache_keyspace_is_the_nodes_own() {
     runtime::block_on(async {
         let cluster = cluster(1, 1);
         let node = start(&cluster, 0, MemoryDisk::new()).await;
-        let order = Order::new();
+        let order = PipelineOrder::new();
         let in_cache = |words: &[&str]| {
             let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
             let owned = OwnedCommand::of(&words);
@@ -474,13 +474,13 @@ fn flushall_empties_both_keyspaces() {
 
 async fn watched(node: &Rc<Node>, keyspace: u8, key: &'static str) -> Vec<Watched> {
     let keys = vec![Bytes::from_static(key.as_bytes())];
-    Rc::clone(node).watch(keyspace, keys, Order::new()).await.unwrap()
+    Rc::clone(node).watch(keyspace, keys, PipelineOrder::new()).await.unwrap()
 }
 
 async fn exec(node: &Rc<Node>, keyspace: u8, watches: &[Watched]) -> Reply {
     let key: &[u8] = &watches[0].key;
     let commands = vec![OwnedCommand::of(&[b"SET", key, b"mine"])];
-    match node.transaction(keyspace, commands, watches, &Order::new()) {
+    match node.transaction(keyspace, commands, watches, &PipelineOrder::new()) {
         Execution::Done(reply) => reply,
         Execution::Pending(reply) => reply.await,
     }

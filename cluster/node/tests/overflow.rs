@@ -9,7 +9,7 @@ use evenkeel_engine::disk::Disk;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::flash::Options;
 use evenkeel_engine::store::Eviction;
-use evenkeel_node::api::{Execution, KEYSPACE_CACHE, Order, PendingReply};
+use evenkeel_node::api::{Execution, KEYSPACE_CACHE, PipelineOrder, PendingReply};
 use evenkeel_node::config::{CacheDisk, ClusterConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -101,13 +101,13 @@ async fn leave_nothing(node: &Rc<Node>) {
 
 /// Starts a command that has to wait.
 async fn begin(node: &Rc<Node>, command: &str) -> runtime::Task<Reply> {
-    let reply = runtime::spawn(pipeline(node, &Order::new(), &[command]).remove(0));
+    let reply = runtime::spawn(pipeline(node, &PipelineOrder::new(), &[command]).remove(0));
     runtime::sleep(Duration::from_millis(5)).await; // As far as it goes.
     reply
 }
 
 /// Starts commands of one connection without waiting in between.
-fn pipeline(node: &Rc<Node>, order: &Order, commands: &[&str]) -> Vec<PendingReply> {
+fn pipeline(node: &Rc<Node>, order: &PipelineOrder, commands: &[&str]) -> Vec<PendingReply> {
     let start = |words: &&str| -> PendingReply {
         let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
         let owned = OwnedCommand::of(&words);
@@ -156,7 +156,7 @@ fn a_pipeline_keeps_its_order_whatever_waits_for_the_disk() {
     runtime::block_on(async {
         let node = start(&cluster(1, 1), &MemoryDisk::new(), 1).await;
         fill(&node).await;
-        let order = Order::new();
+        let order = PipelineOrder::new();
         let commands =
             ["GET k1", "SET k1 a", "GET k1", "APPEND k1 b", "SET k2 c", "GET k1", "DEL k1"];
         let mut replies = Vec::new();
@@ -276,7 +276,7 @@ fn commands_on_more_keys_than_memory_has_room_for_see_all_of_them() {
         let mut commands: Vec<OwnedCommand> =
             (0..100).map(|key| words(&format!("GET k{key}"))).collect();
         commands.push(words("SET k350 new"));
-        let replies = match node.transaction(KEYSPACE_CACHE, commands, &[], &Order::new()) {
+        let replies = match node.transaction(KEYSPACE_CACHE, commands, &[], &PipelineOrder::new()) {
             Execution::Done(reply) => reply,
             Execution::Pending(reply) => reply.await,
         };

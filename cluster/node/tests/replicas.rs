@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_engine::disk::memory::MemoryDisk;
-use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, NodeStatus, Order};
+use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, NodeStatus, PipelineOrder};
 use evenkeel_node::config::{ClusterMode, NodeConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -32,14 +32,14 @@ async fn nodes(mode: ClusterMode, replica_staleness_max: Duration) -> Vec<Rc<Nod
     nodes
 }
 
-fn begin(node: &Rc<Node>, order: &Order, words: &[&str]) -> Execution {
+fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Execution {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let owned = OwnedCommand::of(&words);
     let arguments = owned.arguments();
     node.execute(KEYSPACE_DEFAULT, &arguments, &parse(&arguments).unwrap(), order)
 }
 
-async fn ask(node: &Rc<Node>, order: &Order, words: &[&str]) -> Reply {
+async fn ask(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Reply {
     match begin(node, order, words) {
         Execution::Done(reply) => reply,
         Execution::Pending(reply) => reply.await,
@@ -49,7 +49,7 @@ async fn ask(node: &Rc<Node>, order: &Order, words: &[&str]) -> Reply {
 /// As a client that follows `MOVED`.
 async fn set(nodes: &[Rc<Node>], key: &str, value: &str) {
     for node in nodes {
-        if ask(node, &Order::new(), &["SET", key, value]).await == Reply::OK {
+        if ask(node, &PipelineOrder::new(), &["SET", key, value]).await == Reply::OK {
             return;
         }
     }
@@ -57,8 +57,8 @@ async fn set(nodes: &[Rc<Node>], key: &str, value: &str) {
 }
 
 /// As after `READONLY`.
-fn reader() -> Order {
-    let order = Order::new();
+fn reader() -> PipelineOrder {
+    let order = PipelineOrder::new();
     order.set_reads_replicas(true);
     order
 }
@@ -101,11 +101,11 @@ fn every_replica_answers_as_fresh_as_the_leader() {
 fn keys_end_everywhere_at_the_leaders_time() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
-        assert_eq!(ask(&nodes[0], &Order::new(), &["SET", "k", "v", "PX", "300"]).await, Reply::OK);
+        assert_eq!(ask(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "300"]).await, Reply::OK);
         for node in &nodes {
             assert_eq!(ask(node, &reader(), &["GET", "k"]).await, Reply::bulk("v"));
         }
-        while ask(&nodes[0], &Order::new(), &["GET", "k"]).await != Reply::Null {
+        while ask(&nodes[0], &PipelineOrder::new(), &["GET", "k"]).await != Reply::Null {
             runtime::sleep(Duration::from_millis(1)).await;
         }
         for node in &nodes {
@@ -169,7 +169,7 @@ fn a_request_whose_client_has_gone_is_forgotten() {
         set(&nodes, "key", "value").await;
         let mut awaited = 0;
         for node in &nodes {
-            if let Execution::Pending(mut reply) = begin(node, &Order::new(), &["GET", "key"]) {
+            if let Execution::Pending(mut reply) = begin(node, &PipelineOrder::new(), &["GET", "key"]) {
                 let polled = std::future::poll_fn(|context| {
                     std::task::Poll::Ready(reply.as_mut().poll(context).is_pending())
                 });

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use self::dirty::Changed;
 use self::fetched::Changes;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::pipeline::Order;
+use crate::pipeline::PipelineOrder;
 use crate::state_machine::is_over;
 
 pub(super) mod access;
@@ -50,7 +50,7 @@ enum Stage {
 
 /// See the module's text.
 #[derive(Default)]
-pub(crate) struct Overflow {
+pub(crate) struct DiskTier {
     stage: RefCell<Stage>,
     /// Whether the stage is another one than `Absent`: what every command asks.
     is_there: Cell<bool>,
@@ -64,7 +64,7 @@ pub(crate) struct Overflow {
     notes: RefCell<Vec<(u64, oneshot::Sender<()>)>>,
 }
 
-impl Overflow {
+impl DiskTier {
     /// Whether a key may be on the SSD.
     #[inline]
     pub(crate) fn has(&self, key: &[u8]) -> bool {
@@ -80,18 +80,18 @@ impl Overflow {
 
     /// Whether a read of this connection must wait for an earlier command.
     #[inline]
-    pub(crate) fn holds_up_read(&self, order: &Order) -> bool {
-        self.awaited.get() != 0 && !order.is_free() && !(order.reads_may_run() && overtakes())
+    pub(crate) fn holds_up_read(&self, order: &PipelineOrder) -> bool {
+        self.awaited.get() != 0 && !order.is_idle() && !(order.reads_may_run() && overtakes())
     }
 
     /// Whether a change to a key must wait, for an earlier command of its connection or for the SSD.
     #[inline]
-    pub(crate) fn holds_up_write(&self, key: &[u8], order: &Order) -> bool {
+    pub(crate) fn holds_up_write(&self, key: &[u8], order: &PipelineOrder) -> bool {
         if !self.is_there.get() {
             return false;
         }
         self.will_change(key);
-        self.awaited.get() != 0 && !order.is_free() || self.position(key).is_some()
+        self.awaited.get() != 0 && !order.is_idle() || self.position(key).is_some()
     }
 
     /// A key is about to change: what an earlier process has left of it does not count.

@@ -1,5 +1,5 @@
 //! The `cache` keyspace: this node's memory. No log, no peer, and no waiting, unless some of it has
-//! overflowed to disk (`overflow`).
+//! overflowed to disk (`disk_tier`).
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeSet;
@@ -15,14 +15,14 @@ use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions
 use evenkeel_wire::reply::Reply;
 
 use self::disk_tier::fetched::Recalled;
-use self::disk_tier::{Overflow, access};
+use self::disk_tier::{DiskTier, access};
 use crate::api::{KEYSPACE_CACHE, NodeStatus};
 use crate::command::{
     self, Access, Outcome, REPLY_SIZE_MAX, Seen, View, Write, refuse_transaction,
 };
 use crate::context::NodeContext;
-use crate::pipeline::Order;
-use crate::state_machine::{ABSENT, Fetched, is_over, key_scan, look, unordered, use_keys};
+use crate::pipeline::PipelineOrder;
+use crate::state_machine::{ABSENT, Fetched, is_over, key_scan, look, unordered, touch_keys};
 
 mod disk_tier;
 
@@ -37,8 +37,8 @@ pub(crate) struct LocalCache {
     context: Rc<NodeContext>,
     store: RefCell<Store>,
     /// The version of the latest write.
-    cache_versions: Cell<u64>,
-    overflow: Rc<Overflow>,
+    last_version: Cell<u64>,
+    disk_tier: Rc<DiskTier>,
 }
 
 struct CacheView<'a> {
@@ -63,13 +63,13 @@ impl LocalCache {
         Rc::new(LocalCache {
             context: Rc::clone(context),
             store: RefCell::new(store),
-            cache_versions: Cell::default(),
-            overflow: Rc::default(),
+            last_version: Cell::default(),
+            disk_tier: Rc::default(),
         })
     }
 
     /// A command on what is in memory, and on what was recalled for it.
-    pub(crate) fn execute_cache(&self, command: &Command<'_>, recalled: &Recalled) -> Reply {
+    pub(crate) fn execute_in_memory(&self, command: &Command<'_>, recalled: &Recalled) -> Reply {
         let now_ms = runtime::clock::wall_ms();
         let store = &mut *self.store_mut();
         if let Command::Get { key } = *command
@@ -85,14 +85,14 @@ impl LocalCache {
     pub(crate) fn cache_get<T>(
         &self,
         key: &[u8],
-        order: &Order,
+        order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        if self.overflow.holds_up_read(order) {
+        if self.disk_tier.holds_up_read(order) {
             return None;
         }
         match cached(&mut self.store_mut(), key) {
-            None if self.overflow.has(key) => None,
+            None if self.disk_tier.has(key) => None,
             value => Some(take(value)),
         }
     }
@@ -103,17 +103,17 @@ impl LocalCache {
         key: &[u8],
         value: &[u8],
         options: SetOptions,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> bool {
         let store = &mut *self.store_mut();
         let is_small = key.len() <= KEY_SIZE_MAX && value.len() <= VALUE_SIZE_MAX;
         let takes = is_plain(options)
             && is_small
             && store.fits(key.len(), value.len())
-            && !self.overflow.holds_up_write(key, order);
+            && !self.disk_tier.holds_up_write(key, order);
         if takes {
-            self.overflow.has_changed(key);
-            store.put(slots::slot(key), key, value, self.cache_version(), 0, None);
+            self.disk_tier.has_changed(key);
+            store.put(slots::slot(key), key, value, self.next_version(), 0, None);
         }
         takes
     }
@@ -125,7 +125,7 @@ impl LocalCache {
         recalled: &Recalled,
         now_ms: u64,
     ) -> Reply {
-        if key_scan::is_sweep(command) {
+        if key_scan::is_about_all_keys(command) {
             return self.sweep_cache(store, command, now_ms);
         }
         let ttl_jitter_percent = self.context.config().cache_ttl_jitter_percent;
@@ -135,7 +135,7 @@ impl LocalCache {
             Outcome::Done { reply, writes, reads } => {
                 // Somebody is told that these are not there: no value that a waiting command knows comes back.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
-                absent.for_each(|(key, _)| self.overflow.has_changed(key));
+                absent.for_each(|(key, _)| self.disk_tier.has_changed(key));
                 if let Some(size) = too_large(store, &writes) {
                     store.reclaim(taken_by(&writes));
                     if too_large(store, &writes).is_some() {
@@ -146,12 +146,12 @@ impl LocalCache {
                 let write_all =
                     || writes.into_iter().for_each(|write| self.write_cache(store, write));
                 match has_several {
-                    true => self.overflow.while_changing(|| hashes(command).collect(), write_all),
+                    true => self.disk_tier.while_changing(|| hashes(command).collect(), write_all),
                     false => write_all(),
                 }
                 // Behind the writes: to make room for what is used, it may go itself, as it is then.
                 if command::is_use(command) && recalled.is_empty() {
-                    use_keys(store, command);
+                    touch_keys(store, command);
                 }
                 reply
             }
@@ -161,12 +161,12 @@ impl LocalCache {
     fn write_cache(&self, store: &mut Store, write: Write<'_>) {
         match write {
             Write::Put { key, value, expires_at_ms } => {
-                self.overflow.has_changed(key);
-                let version = self.cache_version();
+                self.disk_tier.has_changed(key);
+                let version = self.next_version();
                 store.put(slots::slot(key), key, &value, version, expires_at_ms, None);
             }
             Write::Delete { key } => {
-                self.overflow.has_changed(key);
+                self.disk_tier.has_changed(key);
                 store.remove(slots::slot(key), key);
             }
         }
@@ -187,10 +187,10 @@ impl LocalCache {
             }
             Command::FlushDb | Command::FlushAll => {
                 store.clear_slots(0..SLOT_COUNT);
-                self.overflow.was_emptied();
+                self.disk_tier.was_emptied();
                 Reply::OK
             }
-            Command::KeyRange(range) => self.cache_range(store, range, now_ms),
+            Command::KeyRange(range) => self.key_range(store, range, now_ms),
             _ => {
                 key_scan::evaluate(command, store, 0..SLOT_COUNT, now_ms, None)
                     .expect("no key of a cache is shelved")
@@ -199,7 +199,7 @@ impl LocalCache {
         }
     }
 
-    pub(crate) fn transaction_cache(
+    pub(crate) fn run_transaction(
         &self,
         commands: &[OwnedCommand],
         watches: &[(Bytes, u64)],
@@ -213,11 +213,11 @@ impl LocalCache {
             return refusal;
         }
         let run = |owned: &OwnedCommand| match parse(&owned.arguments()) {
-            Ok(command) => self.execute_cache(&command, recalled),
+            Ok(command) => self.execute_in_memory(&command, recalled),
             Err(error) => Reply::error(error.to_string()),
         };
         let run_all = || Reply::Array(commands.iter().map(run).collect());
-        self.overflow.while_changing(|| changed_by(commands), run_all)
+        self.disk_tier.while_changing(|| changed_by(commands), run_all)
     }
 
     fn refuse_cache_transaction(
@@ -233,12 +233,12 @@ impl LocalCache {
     /// What `WATCH` remembers of a key: the number of the last write of all, or, of one that is not
     /// there, how many of its hash slot have vanished, so that one that came and went meanwhile does not
     /// look untouched.
-    pub(crate) fn token_cache(&self, key: &[u8]) -> u64 {
+    pub(crate) fn watch_token(&self, key: &[u8]) -> u64 {
         let now_ms = runtime::clock::wall_ms();
         let (store, slot) = (self.store(), slots::slot(key));
         match store.peek(slot, key) {
             Some(found) if is_over(found.expires_at_ms, now_ms) => ABSENT | found.version,
-            Some(_) => self.cache_versions.get(),
+            Some(_) => self.last_version.get(),
             None => ABSENT | store.vanished(slot),
         }
     }
@@ -253,34 +253,34 @@ impl LocalCache {
             .map(|found| (found.version as u32, is_over(found.expires_at_ms, now_ms)));
         match found {
             Some((version, false)) if token & ABSENT == 0 => {
-                let now = self.cache_versions.get();
+                let now = self.last_version.get();
                 let writes_since_version = (now as u32).wrapping_sub(version);
                 now - token <= u64::from(writes_since_version)
             }
-            _ => token & ABSENT != 0 && self.token_cache(key) == token,
+            _ => token & ABSENT != 0 && self.watch_token(key) == token,
         }
     }
 
-    /// Memory is empty then; what has overflowed is `overflow`'s business.
-    pub(crate) fn clear_cache(&self) {
+    /// Memory is empty then; what has overflowed is `disk_tier`'s business.
+    pub(crate) fn clear_memory(&self) {
         self.store_mut().clear_slots(0..SLOT_COUNT);
-        self.overflow.was_emptied();
+        self.disk_tier.was_emptied();
     }
 
     /// Removes keys whose time is over. Whether there may be more of them.
-    pub(crate) fn expire_cache(&self) -> bool {
+    pub(crate) fn expire_keys(&self) -> bool {
         let now_ms = runtime::clock::wall_ms();
         self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX
     }
 
-    pub(crate) fn cache_version(&self) -> u64 {
-        let version = self.cache_versions.get() + 1;
-        self.cache_versions.set(version);
+    pub(crate) fn next_version(&self) -> u64 {
+        let version = self.last_version.get() + 1;
+        self.last_version.set(version);
         version
     }
 
     /// The reply to `KEYRANGE` in `cache`, which is all here.
-    pub(crate) fn cache_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
+    pub(crate) fn key_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
         if !store.is_ordered() {
             return unordered(KEYSPACE_CACHE, &self.context.config().name);
         }
@@ -301,11 +301,11 @@ impl LocalCache {
     /// The size of a key's value, 0 if there is none. `None` if it may be in the disk tier only.
     pub(crate) fn value_size(&self, key: &[u8]) -> Option<usize> {
         let found = self.store().peek(slots::slot(key), key).map(|found| found.size as usize);
-        found.or_else(|| (!self.overflow.has(key)).then_some(0))
+        found.or_else(|| (!self.disk_tier.has(key)).then_some(0))
     }
 
     /// Bytes that a command which returns no value may still read from the disk tier.
-    pub(crate) fn recall_size(&self, command: &Command<'_>) -> usize {
+    pub(crate) fn disk_read_size(&self, command: &Command<'_>) -> usize {
         if !access::looks(command) {
             return 0;
         }
@@ -315,7 +315,7 @@ impl LocalCache {
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.cache_disk = self.overflow.status();
+        status.cache_disk = self.disk_tier.status();
     }
 }
 

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Configuration, ReplicaId, Slot};
-use evenkeel_core::placement::plan::{self, Led, Plan};
+use evenkeel_core::consensus::{Configuration, ReplicaId, LogIndex};
+use evenkeel_core::placement::plan::{self, ShardLeader, Plan};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
@@ -18,7 +18,7 @@ use crate::api::{Decided, ShardState};
 use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::placement::{Placement, STALE};
-use crate::replication::{Groups, Told};
+use crate::replication::{Groups, ReadIndex};
 use crate::router::GroupClient;
 use crate::transport::Peers;
 
@@ -87,7 +87,7 @@ impl Admin {
     /// # Errors
     /// As `operate`.
     pub(crate) async fn transfer_leader(&self, shard: u16, to: Option<&str>) -> Result<(), String> {
-        let number = self.placement.group_numbered(shard)?;
+        let number = self.placement.group_of_shard(shard)?;
         let wanted = to.map(|name| self.placement.replica_named(name)).transpose()?;
         let before = self.describe(number).await?;
         let takes = |voter: ReplicaId| before.voters.contains(voter);
@@ -130,7 +130,7 @@ impl Admin {
         shard: u16,
         voters: &[String],
     ) -> Result<Decided, String> {
-        self.placement.group_numbered(shard)?;
+        self.placement.group_of_shard(shard)?;
         self.decide(|map| {
             let named = voters.iter().map(|name| self.placement.replica_named(name));
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
@@ -202,7 +202,7 @@ impl Admin {
             let successors =
                 able.filter_map(|name| self.placement.replica_named(name).ok()).collect();
             let leader = self.placement.replica_named(state.leader.as_ref()?).ok()?;
-            Some(((state.shard, leader), Led { leader, successors }))
+            Some(((state.shard, leader), ShardLeader { leader, successors }))
         };
         let (before, mut after): (Vec<_>, Vec<_>) =
             self.shard_states().await.into_iter().filter_map(led).unzip();
@@ -262,7 +262,7 @@ impl Admin {
 
     /// Whether those vote on a shard who should, nobody is on the way there, and all of them have what there is: how
     /// far that is.
-    pub(crate) async fn complete_elsewhere(&self, number: u32) -> Option<Slot> {
+    pub(crate) async fn confirm_replicated_elsewhere(&self, number: u32) -> Option<LogIndex> {
         let described = self.describe(number).await.ok()?;
         let is_complete = {
             let map = self.placement.map();
@@ -272,7 +272,7 @@ impl Admin {
         };
         // Asked for later than who votes: so that is chosen up to there.
         let told = self.client.ask(number, Task::Progress).await.ok().filter(|_| is_complete)?;
-        let chosen = Told::read(&told)?.chosen;
+        let chosen = ReadIndex::read(&told)?.chosen;
         // That it is chosen, their disks know when they have the next entry but one: after a restart they would look for
         // those who voted before. Any entries do.
         for _ in 0..2 {

@@ -60,7 +60,7 @@ impl BackupClient {
     /// # Errors
     /// As `operate`.
     pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, String> {
-        let number = self.placement.group_numbered(shard)?;
+        let number = self.placement.group_of_shard(shard)?;
         let id = runtime::random_u64() >> 1;
         let Reply::Array(parts) = self.client.ask(number, Task::BackupBegin { id }).await? else {
             return Err("ERR another node sent a strange reply".to_string());
@@ -90,7 +90,7 @@ impl BackupClient {
     ///
     /// # Errors
     /// `NOSNAPSHOT`: begin again. Others: ask again.
-    pub(crate) async fn next_of_backup(&self, token: &str, index: u64) -> Result<Reply, String> {
+    pub(crate) async fn next_backup_part(&self, token: &str, index: u64) -> Result<Reply, String> {
         let token = self.token(token)?;
         self.ask_holder(token, Task::BackupNext { id: token.id, index }).await
     }
@@ -106,7 +106,7 @@ impl BackupClient {
 
     fn token(&self, text: &str) -> Result<Token, String> {
         let token = Token::parse(text);
-        let token = token.filter(|token| self.placement.group_numbered(token.shard).is_ok());
+        let token = token.filter(|token| self.placement.group_of_shard(token.shard).is_ok());
         token.ok_or_else(|| {
             "ERR this is no snapshot of this cluster: EVENKEEL SNAPSHOT BEGIN names one".to_string()
         })
@@ -117,14 +117,14 @@ impl BackupClient {
     async fn ask_holder(&self, token: Token, task: Task) -> Result<Reply, String> {
         let request = Request::new(u32::from(token.shard) + 1, task);
         let us = |duration: Duration| duration.as_micros() as u64;
-        let mut heard_us = runtime::clock::monotonic_us();
-        let deadline = heard_us + us(self.context.config().request_timeout);
+        let mut last_remote_reply_us = runtime::clock::monotonic_us();
+        let deadline = last_remote_reply_us + us(self.context.config().request_timeout);
         let patience_us = us(HOLDER_PATIENCE.min(self.context.config().request_timeout));
         loop {
             let answer = if self.context.is_self(token.holder) {
                 match self.local.lead(&request, self.local.attempt(&request)).await {
                     Ok(reply) => Answer::Reply(reply),
-                    Err(not_here) => Answer::NotHere(not_here),
+                    Err(unserved) => Answer::Unserved(unserved),
                 }
             } else {
                 self.forwarder.forward(token.holder, &request, deadline).await
@@ -136,10 +136,10 @@ impl BackupClient {
                 };
             }
             let now_us = runtime::clock::monotonic_us();
-            if self.placement.is_heard(token.holder) {
-                heard_us = now_us;
+            if self.placement.is_responsive(token.holder) {
+                last_remote_reply_us = now_us;
             }
-            if patience_us <= now_us.saturating_sub(heard_us) {
+            if patience_us <= now_us.saturating_sub(last_remote_reply_us) {
                 let shard = token.shard;
                 return Err(gone(&format!("the node that holds shard {shard} is not heard of")));
             }

@@ -16,13 +16,13 @@ use evenkeel_core::placement::PlacementMap;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_wire::peer::Message as Frame;
-use evenkeel_wire::peer::messages::{Join, JoinReply, MetLife};
+use evenkeel_wire::peer::messages::{Join, JoinReply, KnownMember};
 
 use crate::config::{ClusterConfig, Endpoint, Lookup, Member, NodeConfig};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::error::NodeError;
-use crate::placement::{bootstrap_token, founder_id, founding_map};
-use crate::transport::{Introduction, MET, encode, next_frame};
+use crate::placement::{bootstrap_token, initial_replica_id, initial_map};
+use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, encode, next_frame};
 
 /// How long one member may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -34,9 +34,9 @@ const ASK_PAUSE: Duration = Duration::from_millis(100);
 const FOUNDING_EPOCH: u64 = 1;
 
 /// The life with which an empty node begins.
-pub(crate) struct Birth {
+pub(crate) struct Bootstrap {
     pub(crate) replica: ReplicaId,
-    pub(crate) founder: bool,
+    pub(crate) is_initial_member: bool,
     pub(crate) map: PlacementMap,
     /// Lives that others have met, and told of: who comes later must not know less than who goes.
     pub(crate) met: Vec<(String, ReplicaId)>,
@@ -85,7 +85,7 @@ fn as_in(cluster: &ClusterConfig, map: &PlacementMap) -> ClusterConfig {
 }
 
 /// Finds out, by asking the others, who this empty node is. Takes as long as it takes.
-pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
+pub(crate) async fn bootstrap_node(config: &NodeConfig) -> Result<Bootstrap, NodeError> {
     let cluster = &config.cluster;
     let others = cluster.members.iter().filter(|member| member.name != config.name);
     let has_names = others.clone().any(|member| member.peer.address().is_none());
@@ -96,22 +96,22 @@ pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
     let mut others: Vec<Other> = others.map(other).collect();
     let mut told = None;
     loop {
-        let (verdict, theirs) = ask_all(config, &mut others).await;
-        let verdict = match verdict {
+        let (to_response, theirs) = ask_all(config, &mut others).await;
+        let to_response = match to_response {
             Verdict::Newcomer if planted(Bug::OldIdentityReused) => Verdict::Founder,
-            verdict => verdict,
+            to_response => to_response,
         };
-        match verdict {
+        match to_response {
             Verdict::Founder => {
-                let replica = founder_id(cluster.id, &config.name);
+                let replica = initial_replica_id(cluster.id, &config.name);
                 // All must begin with the same addresses, too; who has moved since says so through the log.
                 let map = match theirs {
                     Some(first) if first.epoch() == FOUNDING_EPOCH => first,
-                    Some(later) => founding_map(&as_in(cluster, &later))?,
-                    None => founding_map(cluster)?,
+                    Some(later) => initial_map(&as_in(cluster, &later))?,
+                    None => initial_map(cluster)?,
                 };
                 let met = vec![bootstrap_token::draw(&config.name)];
-                return Ok(Birth { replica, founder: true, map, met });
+                return Ok(Bootstrap { replica, is_initial_member: true, map, met });
             }
             Verdict::Newcomer => break,
             Verdict::AtOdds => {
@@ -122,7 +122,7 @@ pub(crate) async fn be_born(config: &NodeConfig) -> Result<Birth, NodeError> {
                 });
             }
             Verdict::Unknown | Verdict::Stranger => {
-                tell_once(&mut told, verdict, &config.name);
+                tell_once(&mut told, to_response, &config.name);
                 runtime::sleep(ASK_PAUSE).await;
             }
         }
@@ -164,7 +164,7 @@ async fn check_name(config: &NodeConfig, here: Here) -> Result<(), NodeError> {
 }
 
 /// Becomes a node of a cluster that runs, as a replica that never was.
-async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<Birth, NodeError> {
+async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<Bootstrap, NodeError> {
     let replica = ReplicaId(runtime::random_u64().max(1));
     tracing::info!(replica = replica.0, "this disk is empty: joining the cluster as a new node");
     let (mut told, mut met) = (None, Vec::new());
@@ -175,7 +175,7 @@ async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<B
             };
             // Who answers may be of another founding: birthmarks count only from who lets this node in.
             let lives =
-                reply.met.into_iter().map(|MetLife { name, replica }| (name, ReplicaId(replica)));
+                reply.met.into_iter().map(|KnownMember { name, replica }| (name, ReplicaId(replica)));
             let (marks, lives): (Vec<_>, Vec<_>) =
                 lives.partition(|(name, _)| bootstrap_token::is_one(name));
             for life in lives {
@@ -201,7 +201,7 @@ async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<B
             if map.node(replica).is_some() {
                 met.retain(|(name, _)| *name != config.name);
                 met.extend(marks);
-                return Ok(Birth { replica, founder: false, map, met });
+                return Ok(Bootstrap { replica, is_initial_member: false, map, met });
             }
             if is_strange(&map, &config.name) {
                 tell_once(&mut told, Verdict::Stranger, &config.name);
@@ -233,8 +233,8 @@ fn is_strange(map: &PlacementMap, name: &str) -> bool {
 /// Who this node is, by what all others say; and the earliest map of those who run. Who is not born yet has epoch 0, and
 /// tells only what its configuration says: if nobody runs, all take the same of those.
 async fn ask_all(config: &NodeConfig, others: &mut [Other]) -> (Verdict, Option<PlacementMap>) {
-    let mut verdict = Verdict::Founder;
-    let mut first = founding_map(&config.cluster).ok().map(|own| (true, own));
+    let mut to_response = Verdict::Founder;
+    let mut first = initial_map(&config.cluster).ok().map(|own| (true, own));
     let here = Here { peer: own(config).peer.at_first(), client: own(config).client.at_first() };
     for other in others {
         let said = other.ask(config, question(config, ReplicaId(0), here)).await;
@@ -246,19 +246,19 @@ async fn ask_all(config: &NodeConfig, others: &mut [Other]) -> (Verdict, Option<
             .chain(map)
             .min_by_key(|(is_unborn, map)| (*is_unborn, map.epoch(), map.encode()));
         match said.map_or(Verdict::Unknown, |reply| judge(config, &reply)) {
-            verdict @ (Verdict::Newcomer | Verdict::AtOdds) => return (verdict, None),
+            to_response @ (Verdict::Newcomer | Verdict::AtOdds) => return (to_response, None),
             // Whoever does not answer may have met it; a stranger is one in any case.
-            Verdict::Stranger => verdict = Verdict::Stranger,
-            Verdict::Unknown if verdict == Verdict::Founder => verdict = Verdict::Unknown,
+            Verdict::Stranger => to_response = Verdict::Stranger,
+            Verdict::Unknown if to_response == Verdict::Founder => to_response = Verdict::Unknown,
             Verdict::Unknown | Verdict::Founder => (),
         }
     }
-    (verdict, first.map(|(_, map)| map))
+    (to_response, first.map(|(_, map)| map))
 }
 
 /// What one member's answer means. Without a map it has just been set up itself, by an earlier release.
 fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
-    if reply.refused == MET {
+    if reply.refused == REFUSED_AS_KNOWN {
         return Verdict::Newcomer;
     }
     if reply.placement.is_empty() {
@@ -266,8 +266,8 @@ fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
     }
     let Ok(map) = PlacementMap::decode(&reply.placement) else { return Verdict::Unknown };
     match map.node_named(&config.name) {
-        Some(node) if node.replica == founder_id(config.cluster.id, &config.name) => {
-            let ours = founding_map(&config.cluster).ok();
+        Some(node) if node.replica == initial_replica_id(config.cluster.id, &config.name) => {
+            let ours = initial_map(&config.cluster).ok();
             let agrees = ours.is_none_or(|ours| may_come_of(&map, &ours, config.cluster.id));
             if agrees { Verdict::Founder } else { Verdict::AtOdds }
         }
@@ -282,7 +282,7 @@ fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
 /// many shards. A founder may have been removed since (seed 205003021).
 fn may_come_of(map: &PlacementMap, founding: &PlacementMap, cluster: u64) -> bool {
     let mut founders =
-        map.nodes().iter().filter(|node| node.replica == founder_id(cluster, &node.name));
+        map.nodes().iter().filter(|node| node.replica == initial_replica_id(cluster, &node.name));
     founders.all(|node| founding.node(node.replica).is_some())
         && map.shards().len() == founding.shards().len()
         && (FOUNDING_EPOCH < map.epoch() || map.nodes().len() == founding.nodes().len())
@@ -323,7 +323,7 @@ async fn ask(
     let conversation = async {
         let stream = TcpStream::connect(address).await.ok()?;
         let (mut reader, mut writer) = stream.into_split();
-        let me = Introduction {
+        let me = NodeIdentity {
             cluster: config.cluster.id,
             replica: ReplicaId(0),
             name: config.name.clone(),

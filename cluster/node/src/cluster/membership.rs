@@ -24,7 +24,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::Groups;
 use crate::router::GroupClient;
-use crate::transport::{MET, Peers, Whereabouts};
+use crate::transport::{REFUSED_AS_KNOWN, Peers, AdvertisedAddresses};
 
 mod reconcile;
 
@@ -68,13 +68,13 @@ impl Membership {
 
     /// Answers a node with an empty disk: is its name known, and if it asks for it, make room for it.
     pub(crate) fn answer_join(self: &Rc<Self>, join: &Join) -> JoinReply {
-        let met = self.members.has_met(&join.name);
+        let met = self.members.has_seen(&join.name);
         if join.node != 0 {
             self.make_room(join);
         }
         let map = self.placement.map();
         let refused = match map.only_copies(&join.name) {
-            _ if join.node == 0 && met => MET.to_string(),
+            _ if join.node == 0 && met => REFUSED_AS_KNOWN.to_string(),
             count if join.node != 0 && count != 0 => {
                 format!(
                     "{count} shards had no other copy than the one that `{}` has lost",
@@ -89,7 +89,7 @@ impl Membership {
             placement: map.encode().into(),
             refused,
             leader: None,
-            met: self.members.met_lives(),
+            met: self.members.to_join_reply(),
         }
     }
 
@@ -110,7 +110,7 @@ impl Membership {
 
     /// Has the map say where this node is, if its configuration says that it has moved: it is by the map
     /// that clients are sent to it. Where others are is theirs to say.
-    pub(crate) fn note_moves(self: &Rc<Self>) {
+    pub(crate) fn update_advertised_address(self: &Rc<Self>) {
         let Some(command) =
             moved(&self.placement.map(), self.context.replica(), self.peers.advertised())
         else {
@@ -129,7 +129,7 @@ impl Membership {
 
     /// Ends the process some time after the map has this replica no more, so that nobody takes what it
     /// still holds for the cluster's.
-    pub(crate) fn notice_removal(&self) {
+    pub(crate) fn exit_if_removed(&self) {
         let now = runtime::clock::monotonic_us();
         let (is_there, epoch) = {
             let map = self.placement.map();
@@ -174,7 +174,7 @@ fn admission(map: &PlacementMap, join: &Join) -> Option<MapCommand> {
 }
 
 /// What tells the map where this replica is now, if that is elsewhere than the map says.
-fn moved(map: &PlacementMap, replica: ReplicaId, here: &Whereabouts) -> Option<MapCommand> {
+fn moved(map: &PlacementMap, replica: ReplicaId, here: &AdvertisedAddresses) -> Option<MapCommand> {
     let node = map.node(replica)?;
     let peer_address = here.peer.get().unwrap_or(node.peer_address);
     let client_address = here.client.get().unwrap_or(node.client_address);

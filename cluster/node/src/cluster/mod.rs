@@ -2,7 +2,7 @@
 
 pub(crate) use self::admin::Admin;
 pub(crate) use self::backup::BackupClient;
-pub(crate) use self::bootstrap::{Birth, be_born};
+pub(crate) use self::bootstrap::{Bootstrap, bootstrap_node};
 pub(crate) use self::membership::Membership;
 pub(crate) use self::replica_gc::ReplicaGc;
 

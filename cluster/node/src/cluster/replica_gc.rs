@@ -4,7 +4,7 @@
 //! Once those who vote now have everything, it begins again with nothing, as on an empty disk, but for its
 //! promise, and for how far the others were by then. Its own log need not know that it was voted out: it may have
 //! been away, or full, and nobody tells it any more. A replica that has no room for a shard's new state beside its old
-//! one does the same (`crowding`).
+//! one does the same (`reservation`).
 //!
 //! **Invariant.** What this replica had accepted may have been counted on. Until it has all of that again, it
 //! stands for no election, and answers only candidates that can do without it.
@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
@@ -59,11 +59,11 @@ impl ReplicaGc {
     /// Whether this replica has, or had, keys of a shard that is others' by the map.
     pub(crate) fn has_moved_away(&self, number: u32) -> bool {
         let group = self.groups.get(number);
-        !group.is_leader() && Slot(0) < group.machine().applied && !self.placement.is_voter(number)
+        !group.is_leader() && LogIndex(0) < group.machine().applied && !self.placement.is_voter(number)
     }
 
     /// Gives up what has moved away, if there is anything and others can do without it.
-    pub(crate) fn clear_out(self: &Rc<Self>) {
+    pub(crate) fn collect_moved_shards(self: &Rc<Self>) {
         let all = 1..self.context.group_count();
         if planted(Bug::MovedShardKept) || !all.clone().any(|number| self.has_moved_away(number)) {
             return;
@@ -75,7 +75,7 @@ impl ReplicaGc {
         drop(runtime::spawn(async move {
             for number in all {
                 if this.has_moved_away(number)
-                    && let Some(chosen) = this.admin.complete_elsewhere(number).await
+                    && let Some(chosen) = this.admin.confirm_replicated_elsewhere(number).await
                     // Much may have happened since its leader was asked.
                     && this.has_moved_away(number)
                 {

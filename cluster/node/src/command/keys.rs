@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use evenkeel_engine::store::Store;
 use evenkeel_wire::arguments::List;
-use evenkeel_wire::command::{Deadline, ExpireCondition, ObjectQuestion};
+use evenkeel_wire::command::{Deadline, ExpireCondition, ObjectQuery};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
@@ -117,17 +117,17 @@ impl<'a> Evaluation<'_, 'a> {
         Ok(Reply::Integer(1))
     }
 
-    pub(super) fn object(&mut self, question: ObjectQuestion, key: &'a [u8]) -> Evaluated<'a> {
+    pub(super) fn object(&mut self, question: ObjectQuery, key: &'a [u8]) -> Evaluated<'a> {
         if self.look(key).is_none() {
             return Ok(Reply::Null);
         }
         match question {
-            ObjectQuestion::Encoding => self.encoding(key),
-            ObjectQuestion::ReferenceCount => Ok(Reply::Integer(1)),
-            ObjectQuestion::Frequency => Err(refused(
+            ObjectQuery::Encoding => self.encoding(key),
+            ObjectQuery::ReferenceCount => Ok(Reply::Integer(1)),
+            ObjectQuery::Frequency => Err(refused(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked.",
             )),
-            ObjectQuestion::IdleTime => Err(refused(
+            ObjectQuery::IdleTime => Err(refused(
                 "ERR idle time not tracked: keys are kept in order of use, without times.",
             )),
         }

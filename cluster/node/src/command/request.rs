@@ -1,12 +1,12 @@
 //! One request for one group, wherever its leader may be.
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{ReplicaId, Slot};
+use evenkeel_core::consensus::{ReplicaId, LogIndex};
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::is_write;
-use crate::encoding::entry::SessionStamp;
+use crate::encoding::entry::RequestId;
 
 /// What a client hears of a value that nobody has.
 pub(crate) const GONE: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
@@ -18,7 +18,7 @@ pub(crate) struct Request {
     pub(crate) group: u32,
     pub(crate) task: Task,
     /// Numbers a write, so that it can be repeated without harm. Reads have none.
-    pub(crate) stamp: Option<SessionStamp>,
+    pub(crate) stamp: Option<RequestId>,
     /// Somebody may have this write already. So its answer must be in the log, even if nothing is written: else the
     /// other copy finds other keys there, and does what its client was told had not been done.
     pub(crate) is_copy: bool,
@@ -36,7 +36,7 @@ pub(crate) enum Task {
     Transaction { commands: Vec<OwnedCommand>, watches: Vec<(Bytes, u64)> },
     /// Delete keys, first those that were written up to this slot, then all from this cursor on; see `flush`. The reply is
     /// an array: how many, and the next cursor unless it is done. Without a cursor only the former, and how many.
-    Flush { upto: Slot, from: Option<u64> },
+    Flush { upto: LogIndex, from: Option<u64> },
     /// A `KEYRANGE`, in as many of these groups as the leader of the request's leads; see `range`.
     Range { command: OwnedCommand, groups: Vec<u32> },
     /// The versions of these keys; the reply is an array of integers.
@@ -49,7 +49,7 @@ pub(crate) enum Task {
     Transfer(Option<ReplicaId>),
     /// Who votes and how far everybody is; see `operate::Described`.
     Describe,
-    /// How far a replica must be that answers reads itself; see `replica::Told`.
+    /// How far a replica must be that answers reads itself; see `replica::ReadIndex`.
     Progress,
     /// Take a snapshot under this number; the reply is an array: who holds it, its slot, its time.
     BackupBegin { id: u64 },
@@ -63,7 +63,7 @@ pub(crate) enum Task {
 
 /// Why a request was not answered here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NotHere {
+pub(crate) enum Unserved {
     /// Another replica leads, as far as is known.
     Leader(Option<ReplicaId>),
     /// Whoever led may have put it into a log before it lost its office, or has not said.

@@ -281,10 +281,10 @@ fn integers() {
     check("SET k 10; DECRBY k 15", "GET k", r#""-5""#);
     check("SET k 10 EX 100; INCR k", "TTL k", "(integer) 100");
     check("SET k 9223372036854775806", "INCR k", "(integer) 9223372036854775807");
-    let overflow = "(error) ERR increment or decrement would overflow";
-    check("SET k 9223372036854775807", "INCR k", overflow);
-    check("SET k -9223372036854775808", "DECR k", overflow);
-    check("SET k -1", "INCRBY k -9223372036854775808", overflow);
+    let disk_tier = "(error) ERR increment or decrement would overflow";
+    check("SET k 9223372036854775807", "INCR k", disk_tier);
+    check("SET k -9223372036854775808", "DECR k", disk_tier);
+    check("SET k -1", "INCRBY k -9223372036854775808", disk_tier);
     check("SET k -1", "DECRBY k 9223372036854775807", "(integer) -9223372036854775808");
     check("SET k -1", "DECRBY k -9223372036854775808", "(error) ERR decrement would overflow");
     check("SET k 9223372036854775808", "INCR k", no_integer);

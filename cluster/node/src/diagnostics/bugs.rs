@@ -21,11 +21,11 @@ pub enum Bug {
     ReadAnywhere,
     /// `lead`: a leader answers reads without asking whether its lease still holds.
     LeaseNotChecked,
-    /// `errand`: a write whose outcome is unknown is reported as not done.
+    /// `retry_loop`: a write whose outcome is unknown is reported as not done.
     TimeoutReportedAsFailure,
-    /// `errand`: a write is repeated under a new number.
+    /// `retry_loop`: a write is repeated under a new number.
     RepeatedUnderNewNumber,
-    /// `genesis`: a node that lost its disk takes up its old identity.
+    /// `bootstrap_map`: a node that lost its disk takes up its old identity.
     OldIdentityReused,
     /// `snapshot`: a snapshot counts as installed before it is durable.
     SnapshotBeforeFlush,
@@ -44,11 +44,11 @@ pub enum Bug {
     SmallChangesLeftOut,
     /// `machine`: a version is trusted, whatever ballot it was expected of.
     GhostChainApplied,
-    /// `origin`: a client that goes away while its node opens a session leaves it half open for ever.
+    /// `client_session`: a client that goes away while its node opens a session leaves it half open for ever.
     OpeningLeftOpen,
-    /// `errand`: the write of a client that goes away is waited for ever, and so no reply is forgotten.
+    /// `retry_loop`: the write of a client that goes away is waited for ever, and so no reply is forgotten.
     GoneClientAwaited,
-    /// `cut`: what a key was when a snapshot began is not noted before it changes.
+    /// `view`: what a key was when a snapshot began is not noted before it changes.
     CutMovesOn,
     /// `backup`: a snapshot for a backup does not hold on to the segments that it refers to.
     BackupNotPinned,
@@ -58,9 +58,9 @@ pub enum Bug {
     BackupHeldForEver,
     /// `membership`: a node that was removed from the cluster goes on.
     RemovedLivesOn,
-    /// `mend`: a replica that is asked for a value gives the one it has, whatever its version.
+    /// `repair_value`: a replica that is asked for a value gives the one it has, whatever its version.
     AnotherVersionGiven,
-    /// `mend`: a value that another replica had is used once, and not put back.
+    /// `repair_value`: a value that another replica had is used once, and not put back.
     MendNotKept,
     /// `recovery`: entries that were applied before a restart hold their segments for as long as the process
     /// lives.
@@ -103,7 +103,7 @@ pub enum Bug {
     UnsurePlaceCounts,
     /// An entry that no client has asked for says how late it is, and its leader does not listen.
     OwnTimeUnheard,
-    /// `laggard`: what is written while somebody is sent a state may be forgotten before he asks for it.
+    /// `lagging_follower`: what is written while somebody is sent a state may be forgotten before he asks for it.
     StateIsNeverEnough,
     /// `lead`: a key whose time is over is served until somebody removes it.
     ExpiredKeyServed,
@@ -113,21 +113,21 @@ pub enum Bug {
     RestOfSlotSkipped,
     /// `snapshot`: its last record is appended a moment after its end has come, behind items of the next one.
     ArrivalsInterleave,
-    /// `crowding`: snapshots that were given up for want of room begin again as they did before.
+    /// `reservation`: snapshots that were given up for want of room begin again as they did before.
     ArrivalsCrowd,
-    /// `laggard`: who needs a snapshot in the end is first sent what the log still has of the beginning.
+    /// `lagging_follower`: who needs a snapshot in the end is first sent what the log still has of the beginning.
     ReplayedInVain,
-    /// `overflow`: a read in `cache` is answered before an earlier one of its connection that waits for the SSD.
+    /// `disk_tier`: a read in `cache` is answered before an earlier one of its connection that waits for the SSD.
     CachedReadOvertakes,
-    /// `laggard`: a leader that has not all entries any more has nothing for who lacks them.
+    /// `lagging_follower`: a leader that has not all entries any more has nothing for who lacks them.
     StateNeverSent,
     /// `chores`: whatever map a peer sends is taken, also an older one.
     OldMapAdopted,
     /// `group`: a lease lasts as much longer as the wall clock was set back.
     LeaseByWallClock,
-    /// `errand`: a read whose answer comes late counts as asked when it comes.
+    /// `retry_loop`: a read whose answer comes late counts as asked when it comes.
     LateTakenForNew,
-    /// `errand`: a replica's answer counts as of now, though a leader has told its client of more meanwhile.
+    /// `retry_loop`: a replica's answer counts as of now, though a leader has told its client of more meanwhile.
     CaughtUpTakenForNew,
     /// `lead`: a write that has nothing to do is answered at once, though one before it has only its place in the log.
     NoOpOvertakes,

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, LogIndex};
 
 /// A fact about one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum Fact {
     /// An accepted entry is durable.
     AcceptDurable {
         /// Where.
-        slot: Slot,
+        slot: LogIndex,
         /// In which ballot.
         ballot: Ballot,
         /// A digest of the payload.
@@ -44,14 +44,14 @@ pub enum Fact {
     /// The replica believes this slot chosen.
     Chosen {
         /// Where.
-        slot: Slot,
+        slot: LogIndex,
         /// A digest of the payload.
         digest: u64,
     },
     /// The replica has applied up to this slot; the digest rolls over every effect so far.
     Applied {
         /// The slot.
-        slot: Slot,
+        slot: LogIndex,
         /// Equal at every replica that has applied the same slots.
         state: u64,
     },
@@ -63,7 +63,7 @@ pub enum Fact {
     /// A snapshot took the place of everything the replica had, and counts as durable.
     Installed {
         /// Everything up to here is in its store.
-        applied: Slot,
+        applied: LogIndex,
         /// The state digest there.
         state: u64,
     },
@@ -78,18 +78,18 @@ pub enum Fact {
     /// The replica forgot and started over from its disk.
     Restarted {
         /// Everything up to here is in its store.
-        applied: Slot,
+        applied: LogIndex,
         /// The state digest there.
         state: u64,
         /// The promise it remembers.
         promised: Ballot,
     },
     /// What recovery found accepted above what is applied: slots, ballots, digests of the payloads.
-    Recovered(Vec<(Slot, Ballot, u64)>),
+    Recovered(Vec<(LogIndex, Ballot, u64)>),
     /// These voters are in force here from this slot on, or, after a snapshot, as of this slot.
     Voters {
         /// The slot.
-        slot: Slot,
+        slot: LogIndex,
         /// The voters.
         voters: Configuration,
     },

@@ -59,9 +59,9 @@ pub(crate) enum Context<'a> {
 /// Everything about a write but the operations themselves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WriteContext<'a> {
-    pub(crate) evaluated_in: Leading,
+    pub(crate) term_of_evaluation: LeaderTerm,
     pub(crate) time_ms: u64,
-    pub(crate) session: SessionStamp,
+    pub(crate) session: RequestId,
     pub(crate) reply: &'a [u8],
     /// Keys and the versions they must have for the write to take effect; 0 for absent.
     pub(crate) conditions: Conditions<'a>,
@@ -103,7 +103,7 @@ impl Eq for Conditions<'_> {}
 
 /// One replica's time as leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderTerm {
     /// No two leaders have the same, though they may have had the same round. Round 0 in what an
     /// earlier release wrote.
     pub(crate) ballot: Ballot,
@@ -113,7 +113,7 @@ pub(crate) struct Leading {
 
 /// Tells a repeated write from a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct SessionStamp {
+pub(crate) struct RequestId {
     /// The session; 0 for none, and then the write may be applied twice if it is sent twice.
     pub(crate) session: u64,
     pub(crate) sequence: u64,
@@ -126,8 +126,8 @@ impl WriteContext<'_> {
         assert!(count <= CONDITION_COUNT_MAX, "conditions are bounded");
         let mut target = Vec::with_capacity(65 + self.reply.len() + count * 32);
         target.push(KIND_WRITE_OF_BALLOT);
-        put_ballot(&mut target, self.evaluated_in.ballot);
-        target.extend_from_slice(&self.evaluated_in.opening.to_le_bytes());
+        put_ballot(&mut target, self.term_of_evaluation.ballot);
+        target.extend_from_slice(&self.term_of_evaluation.opening.to_le_bytes());
         target.extend_from_slice(&self.time_ms.to_le_bytes());
         target.extend_from_slice(&self.session.session.to_le_bytes());
         target.extend_from_slice(&self.session.sequence.to_le_bytes());
@@ -201,12 +201,12 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
     match reader.u8()? {
         KIND_NOOP => Some(Context::Noop),
         kind @ (KIND_WRITE | KIND_WRITE_OF_BALLOT) => {
-            let evaluated_in = match kind {
-                KIND_WRITE => Leading::default(),
-                _ => Leading { ballot: ballot(&mut reader)?, opening: reader.u64()? },
+            let term_of_evaluation = match kind {
+                KIND_WRITE => LeaderTerm::default(),
+                _ => LeaderTerm { ballot: ballot(&mut reader)?, opening: reader.u64()? },
             };
             let time_ms = reader.u64()?;
-            let session = SessionStamp {
+            let session = RequestId {
                 session: reader.u64()?,
                 sequence: reader.u64()?,
                 acknowledged_below: reader.u64()?,
@@ -217,7 +217,7 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
             if CONDITION_COUNT_MAX < count as usize || conditions.clone().count() < count as usize {
                 return None;
             }
-            let write = WriteContext { evaluated_in, time_ms, session, reply, conditions };
+            let write = WriteContext { term_of_evaluation, time_ms, session, reply, conditions };
             Some(Context::Write(write))
         }
         KIND_OPEN_SESSION => {

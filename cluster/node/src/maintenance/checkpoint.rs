@@ -20,13 +20,13 @@ use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP, slots_of};
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::Groups;
 use crate::snapshot::SnapshotReceiver;
-use crate::state_machine::{CheckpointState, State, meta_record};
-use crate::storage::{Hold, KeySpill, Quota, Storage, state_record};
+use crate::state_machine::{CheckpointState, MetaRecord, meta_record};
+use crate::storage::{Hold, KeySpill, Quota, Storage, to_log_record};
 
 /// The pause before a condition is checked again.
 const WAIT: Duration = Duration::from_millis(5);
@@ -103,7 +103,7 @@ impl Checkpointer {
         {
             let mut store = self.storage.store_mut();
             let engine = self.storage.engine();
-            let allowance = compaction::allowance(&engine, &store, self.quota.owed(), &plan);
+            let allowance = compaction::allowance(&engine, &store, self.quota.reserved_bytes(), &plan);
             store.choose_bases(allowance);
         }
         let mut victims = plan.victims;
@@ -116,7 +116,7 @@ impl Checkpointer {
                 // What a turn appends is not small if much is open, and the log takes only so much at once.
                 let must_wait = self.groups.get(number).is_installing()
                     || self.storage.is_backlogged()
-                    || !self.groups.can_write_open_again(number);
+                    || !self.groups.can_reappend_unapplied(number);
                 let weight = self.storage.engine().replay_weight();
                 match if must_wait { None } else { self.checkpoint_group(number) } {
                     Some(sequence) => {
@@ -136,8 +136,8 @@ impl Checkpointer {
                 let with_pages = self.page_segments(number);
                 victims.retain(|victim| !with_pages.contains(victim) && !is_named(*victim));
             }
-            if whim(Whim::ShelveAll) {
-                self.spill.shelve_all();
+            if buggify(BuggifyPoint::SpillAll) {
+                self.spill.spill_all();
             }
             runtime::yield_now().await;
             if self.context.is_stopping() {
@@ -146,7 +146,7 @@ impl Checkpointer {
         }
         // What was applied, or installed, before its group's turn may lie in a victim; what was not applied
         // then has been written again, and lies elsewhere.
-        let open = self.groups.open_segments();
+        let open = self.groups.unapplied_segments();
         let is_needed =
             |victim: &u32| self.storage.holds_live_bytes(*victim) || open.contains(victim);
         victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotAskedAgain));
@@ -160,18 +160,18 @@ impl Checkpointer {
 
     /// Waits until what a checkpoint appends again is little, and until snapshots have arrived.
     async fn wait_for_quiet(&self) {
-        let is_hasty = whim(Whim::HastyCheckpoint);
+        let is_hasty = buggify(BuggifyPoint::HastyCheckpoint);
         let waits_max = if is_hasty { 40 } else { WAITS_MAX };
         for waits in 0.. {
             let are_arriving = self.snapshot_receiver.are_snapshots_arriving();
             // A shard may take minutes to arrive; given up, it would begin anew, and again be given up.
-            let may_go_on = are_arriving && !is_hasty && !self.quota.is_low_on_room();
+            let may_go_on = are_arriving && !is_hasty && !self.quota.is_low_on_space();
             let is_patient = waits < waits_max || may_go_on;
             // Nothing is accepted any more then, so nothing would be applied either.
             // Nor while the snapshot that it needs waits for the room that this makes.
             let may_wait = is_patient
-                && !self.quota.is_out_of_room()
-                && !self.snapshot_receiver.is_making_way();
+                && !self.quota.is_out_of_space()
+                && !self.snapshot_receiver.needs_space();
             if self.is_quiet() || !may_wait || self.context.is_stopping() {
                 break;
             }
@@ -218,26 +218,26 @@ impl Checkpointer {
             machine: group.machine().clone(),
             pages,
             map: if is_placement { self.placement.map().encode() } else { Vec::new() },
-            genesis: if is_placement { self.placement.initial_map().encode() } else { Vec::new() },
-            founder: self.placement.is_founder(),
-            met: if is_placement { self.members.everybody_met() } else { Vec::new() },
+            bootstrap_map: if is_placement { self.placement.initial_map().encode() } else { Vec::new() },
+            is_initial_member: self.placement.is_initial_member(),
+            met: if is_placement { self.members.all_known() } else { Vec::new() },
         };
         let bytes = state.encode();
         let part_size = meta_record::part_size(self.storage.engine().segment_size());
         let parts: Vec<&[u8]> = bytes.chunks(part_size).collect();
         let sizes = parts.iter().map(|part| (part.len() + 2 * RECORD_OVERHEAD_MAX) as u32);
         self.quota
-            .grant_room_for_turn(sizes.clone().map(u64::from).sum(), group.unapplied().bytes());
+            .grant_space_for_group(sizes.clone().map(u64::from).sum(), group.unapplied().bytes());
         if self.storage.engine().device_lacks_room_for(sizes.chain(group.unapplied().sizes())) {
             return None; // The pages may have taken the last segment.
         }
         let mut upto = None;
         for (index, part) in (0..).zip(&parts) {
-            let part = State::Checkpoint { index, count: parts.len() as u32, bytes: part.to_vec() };
+            let part = MetaRecord::Checkpoint { index, count: parts.len() as u32, bytes: part.to_vec() };
             let part = part.encode();
-            upto = Some(self.storage.append(&state_record(number, slot, &part)).0);
+            upto = Some(self.storage.append(&to_log_record(number, slot, &part)).0);
         }
-        upto.max(self.groups.append_open(&mut group))
+        upto.max(self.groups.reappend_unapplied(&mut group))
     }
 
     /// Writes what is large of a group's pages: see the module's text.
@@ -246,7 +246,7 @@ impl Checkpointer {
             return;
         }
         let (size_min, page_count) =
-            if whim(Whim::KeyByKey) { (0, 0) } else { (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT) };
+            if buggify(BuggifyPoint::KeyByKey) { (0, 0) } else { (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT) };
         let mut slots = self.context.slots_of(number);
         while !slots.is_empty() {
             if self.context.is_stopping() {
@@ -259,9 +259,9 @@ impl Checkpointer {
             }
             let some = slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
             // Nothing is shelved again of a bucket that is chosen.
-            let nameless = self.storage.store().nameless_base(&some);
-            if let Some(slot) = nameless {
-                self.spill.unshelve_around(slot, &mut Hold::default()).await;
+            let spilled_slot = self.storage.store().nameless_base(&some);
+            if let Some(slot) = spilled_slot {
+                self.spill.reload_bucket(slot, &mut Hold::default()).await;
                 continue;
             }
             let mut is_slice = false;

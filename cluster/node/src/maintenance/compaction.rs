@@ -14,7 +14,7 @@ use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
 use crate::context::NodeContext;
-use crate::diagnostics::buggify::{Whim, now_and_then};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::maintenance::checkpoint::Checkpointer;
 use crate::snapshot::SnapshotReceiver;
@@ -78,22 +78,22 @@ impl Compactor {
             match std::mem::take(&mut has_cycled) {
                 // All of the pause: in a full log that is when clients have room to write.
                 true => self.pause_while_idle(pause).await,
-                false => runtime::next_beat(pause.min(PAUSE_MAX)).await,
+                false => runtime::next_tick(pause.min(PAUSE_MAX)).await,
             }
             self.wait_for_pins().await;
             if self.context.is_stopping() {
                 return;
             }
-            let spoiled = self.storage.damage().spoiled();
-            let plan = self.snapshot_receiver.make_way(&spoiled).or_else(|| {
+            let corrupt_segments = self.storage.damage().corrupt_segments();
+            let plan = self.snapshot_receiver.plan_compaction(&corrupt_segments).or_else(|| {
                 let (engine, store) = (self.storage.engine(), self.storage.store());
-                planner.plan(&engine, &store, &spoiled, self.quota.owed())
+                planner.plan(&engine, &store, &corrupt_segments, self.quota.reserved_bytes())
             });
             let plan = match plan {
                 Some(plan) => plan,
                 None if self.storage.is_checkpoint_requested() => self.repair(),
                 None => {
-                    self.quota.set_hopeless(self.quota.is_low_on_room());
+                    self.quota.set_exhausted(self.quota.is_low_on_space());
                     self.shorten_replay().await;
                     continue;
                 }
@@ -101,14 +101,14 @@ impl Compactor {
             let is_short = plan.is_short;
             let Some(is_in_vain) = self.cycle(plan).await else { return };
             pause = if is_in_vain && is_short { IDLE_PAUSE_MAX.min(2 * pause) } else { PAUSE };
-            self.quota.set_hopeless(HOPEFUL_PAUSE_MAX < pause);
+            self.quota.set_exhausted(HOPEFUL_PAUSE_MAX < pause);
             has_cycled = true;
         }
     }
 
     /// Whether it was in vain. `None`: the node stops.
     async fn cycle(&self, plan: Plan) -> Option<bool> {
-        let (before, makes_way) = (self.room_to_exceed(), self.snapshot_receiver.is_making_way());
+        let (before, makes_way) = (self.room_to_exceed(), self.snapshot_receiver.needs_space());
         let excess = self.storage.engine().room_granted();
         let written = || self.storage.engine().status().chunk_bytes;
         let written_before = written();
@@ -145,7 +145,7 @@ impl Compactor {
     async fn pause_while_idle(&self, mut pause: Duration) {
         let is_wanted = || {
             self.storage.is_checkpoint_requested()
-                || self.snapshot_receiver.is_making_way()
+                || self.snapshot_receiver.needs_space()
                 || self.context.is_stopping()
         };
         let traffic = || (self.storage.engine().durable(), self.quota.pressure());
@@ -167,9 +167,9 @@ impl Compactor {
             let store = self.storage.store();
             compaction::is_replay_long(&self.storage.engine(), &store)
                 || store.wants_pages()
-                || store.change_count() != 0 && now_and_then(Whim::ShelveAll)
+                || store.change_count() != 0 && buggify_sometimes(BuggifyPoint::SpillAll)
         };
-        if is_worth_it && self.checkpointer.is_quiet() && !self.quota.is_low_on_room() {
+        if is_worth_it && self.checkpointer.is_quiet() && !self.quota.is_low_on_space() {
             self.checkpointer.checkpoint(Plan::default()).await;
         }
     }
@@ -179,7 +179,7 @@ impl Compactor {
     /// many of those.
     async fn wait_for_pins(&self) {
         for _ in 0..PIN_WAITS_MAX {
-            if !self.quota.is_starved() || self.context.is_stopping() {
+            if !self.quota.is_blocked_by_pins() || self.context.is_stopping() {
                 return;
             }
             runtime::sleep(WAIT).await;
@@ -189,7 +189,7 @@ impl Compactor {
     /// A checkpoint that somebody wishes for.
     fn repair(&self) -> Plan {
         let (engine, store) = (self.storage.engine(), self.storage.store());
-        let grant = compaction::repair_size(&store, self.quota.owed(), engine.segment_size());
+        let grant = compaction::repair_size(&store, self.quota.reserved_bytes(), engine.segment_size());
         Plan { grant, ..Plan::default() }
     }
 
@@ -223,7 +223,7 @@ impl Compactor {
             to_move = room.to_move,
             to_put = room.to_put,
             aside = engine.room_aside(),
-            owed = self.quota.owed(),
+            reserved_bytes = self.quota.reserved_bytes(),
             changes = store.change_bytes(),
             bucket = store.bucket_bytes_max(),
             live = store.live_total().bytes,

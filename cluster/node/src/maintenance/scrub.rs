@@ -1,5 +1,5 @@
 //! Reading what nobody has asked for in a long time, so that damage is found while others still have
-//! what it took; see `evenkeel_engine::scrub` for how it is found, and `mend` for what is done then.
+//! what it took; see `evenkeel_engine::scrub` for how it is found, and `repair_value` for what is done then.
 //!
 //! A pass goes through the whole log, a piece at a time, evenly spread over the interval that the
 //! configuration names: at any size it is a murmur. One segment is read without a pause, since what dies in
@@ -18,8 +18,8 @@ use evenkeel_runtime as runtime;
 
 use crate::api::ScrubStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::buggify::{Whim, whim};
-use crate::replication::{Mend, ValueFetcher};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::replication::{RepairOutcome, ValueFetcher};
 use crate::storage::{Hold, KeySpill, Storage};
 
 /// What is read at most when somebody waits for it.
@@ -170,7 +170,7 @@ impl Scrubber {
                 self.take_detour();
             }
             self.judge(&look).await;
-            self.storage.keep_what_moved().await;
+            self.storage.checkpoint_relocations().await;
             let due_us = if is_fast { 0 } else { begun_us + self.share_us(bytes_read, bytes) };
             let pause_us = due_us.saturating_sub(runtime::clock::monotonic_us());
             if self.rest(Duration::from_micros(pause_us), !is_fast).await != Rest::Over {
@@ -180,7 +180,7 @@ impl Scrubber {
         if pass.is_short(&self.storage.engine()) {
             self.take_detour();
         }
-        self.storage.keep_what_moved().await;
+        self.storage.checkpoint_relocations().await;
         self.storage.engine_mut().renew_superblock();
         self.note_scrub(|status| {
             status.is_running = false;
@@ -221,7 +221,7 @@ impl Scrubber {
             runtime::sleep(Duration::from_micros(size * 1_000_000 / FAST_BYTES_PER_SECOND)).await;
         }
         self.judge(&look).await;
-        self.storage.keep_what_moved().await;
+        self.storage.checkpoint_relocations().await;
     }
 
     fn is_there(&self, segment: u32) -> bool {
@@ -290,14 +290,14 @@ impl Scrubber {
             let found = {
                 let store = self.storage.store();
                 keys += store.len_in(next.0);
-                let count = if whim(Whim::KeyByKey) { 1 } else { KEYS_PER_TURN };
+                let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { KEYS_PER_TURN };
                 look.lost_in(&store, next, count)
             };
             let (lost, rest) = match found {
                 Ok(found) => found,
                 Err(Shelved { slot, .. }) => {
                     drop(std::mem::take(&mut hold));
-                    self.spill.unshelve_around(slot, &mut hold).await?;
+                    self.spill.reload_bucket(slot, &mut hold).await?;
                     continue;
                 }
             };
@@ -307,13 +307,13 @@ impl Scrubber {
                     return None;
                 }
 
-                match self.fetcher.mend(&lost, left_in_a_row < LEFT_IN_A_ROW_MAX).await {
-                    Mend::Sound => sound += 1,
-                    Mend::Moved => {
+                match self.fetcher.repair_value(&lost, left_in_a_row < LEFT_IN_A_ROW_MAX).await {
+                    RepairOutcome::Sound => sound += 1,
+                    RepairOutcome::Moved => {
                         moved += 1;
                         left_in_a_row = 0;
                     }
-                    Mend::Left => {
+                    RepairOutcome::Left => {
                         left += 1;
                         left_in_a_row += 1;
                     }

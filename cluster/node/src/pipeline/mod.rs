@@ -24,14 +24,14 @@ use tokio::sync::oneshot;
 use self::read_order::Ended;
 use crate::diagnostics::bugs::{Bug, planted};
 
-pub(crate) use self::read_order::{Moment, Span};
+pub(crate) use self::read_order::{Moment, ReadInterval};
 
 mod read_order;
 
 /// One connection's memory of what it has under way, and of what it may be told by whom. Kept by the door,
 /// used by the node.
 #[derive(Debug, Clone, Default)]
-pub struct Order {
+pub struct PipelineOrder {
     shared: Rc<RefCell<Shared>>,
 }
 
@@ -53,7 +53,7 @@ struct Shared {
     turn_next: u64,
     reads_replicas: bool,
     /// When a leader elsewhere last answered it, on this node's monotonic clock.
-    heard_us: u64,
+    last_remote_reply_us: u64,
     /// And among its moments.
     heard: Moment,
     /// When the time of one of its commands was last up, by the group that it was for.
@@ -65,7 +65,7 @@ struct Shared {
 struct Waiting {
     kind: Kind,
     slots: Slots,
-    sender: oneshot::Sender<Turn>,
+    sender: oneshot::Sender<Permit>,
 }
 
 /// A write that is running, in one of its slots.
@@ -73,7 +73,7 @@ struct Waiting {
 struct Running {
     slot: u16,
     turn: u64,
-    has_place: bool,
+    is_logged: bool,
 }
 
 /// The hash slots that a write is about. What does not write needs none.
@@ -118,31 +118,31 @@ pub(crate) enum Kind {
 /// Whose command it is.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    pub(crate) order: Order,
+    pub(crate) order: PipelineOrder,
     /// It only reads, and a replica may answer it.
     pub(crate) reads_replicas: bool,
     /// Since when it has waited for its turn, on this node's monotonic clock; 0 if it had not to.
-    pub(crate) came_us: u64,
+    pub(crate) queued_us: u64,
     /// It is a part of a read of many parts.
     pub(crate) parts: Option<Rc<Parts>>,
 }
 
 /// When the parts of a read were looked up.
-pub(crate) type Parts = RefCell<Vec<Span>>;
+pub(crate) type Parts = RefCell<Vec<ReadInterval>>;
 
 impl Caller {
     /// When its time begins: with its turn, or with its coming if meanwhile the time of another command for the same
     /// group was up. Else those that wait for the same lost leader would do so one after the other.
-    pub(crate) fn begins_us(&self, group: u32, now_us: u64) -> u64 {
+    pub(crate) fn timeout_start_us(&self, group: u32, now_us: u64) -> u64 {
         let gave_up_us = self.order.shared.borrow().gave_up_us.get(&group).copied();
-        let has_waited = 0 < self.came_us && gave_up_us.is_some_and(|up_us| self.came_us <= up_us);
-        if has_waited { self.came_us } else { now_us }
+        let has_waited = 0 < self.queued_us && gave_up_us.is_some_and(|up_us| self.queued_us <= up_us);
+        if has_waited { self.queued_us } else { now_us }
     }
 }
 
 /// A command's permission to run; its turn ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct Permit {
     shared: Rc<RefCell<Shared>>,
     number: u64,
     /// The one that it writes to. `None`: it does not write, or to several.
@@ -151,14 +151,14 @@ pub(crate) struct Turn {
 
 /// A turn, now or later.
 pub(crate) enum Entry {
-    Now(Turn),
-    Later(oneshot::Receiver<Turn>),
+    Now(Permit),
+    Later(oneshot::Receiver<Permit>),
 }
 
-impl Order {
+impl PipelineOrder {
     /// Nothing under way.
-    pub fn new() -> Order {
-        Order::default()
+    pub fn new() -> PipelineOrder {
+        PipelineOrder::default()
     }
 
     /// Takes the next place in the queue, or a turn at once if nobody stands in the way.
@@ -183,8 +183,8 @@ impl Order {
     }
 
     /// Whether another node has answered a read of this group since the last time that none was under way.
-    pub(crate) fn reads_elsewhere(&self, group: u32) -> bool {
-        self.shared.borrow().ended.were_elsewhere(group)
+    pub(crate) fn has_remote_reads(&self, group: u32) -> bool {
+        self.shared.borrow().ended.has_remote(group)
     }
 
     /// Whether a read that waits for nothing may run between two others.
@@ -207,17 +207,17 @@ impl Order {
     /// be behind.
     pub(crate) fn hear(&self) {
         let mut shared = self.shared.borrow_mut();
-        (shared.heard_us, shared.heard) = (runtime::clock::monotonic_us(), shared.now());
+        (shared.last_remote_reply_us, shared.heard) = (runtime::clock::monotonic_us(), shared.now());
     }
 
     /// Whether that has happened since.
-    pub(crate) fn has_heard_since(&self, moment: Moment) -> bool {
+    pub(crate) fn has_remote_reply_since(&self, moment: Moment) -> bool {
         moment < self.shared.borrow().heard
     }
 
     /// When that last happened, on this node's monotonic clock; 0 for never.
-    pub(crate) fn heard_us(&self) -> u64 {
-        self.shared.borrow().heard_us
+    pub(crate) fn last_remote_reply_us(&self) -> u64 {
+        self.shared.borrow().last_remote_reply_us
     }
 
     /// The time of one of its commands is up, which was for this group.
@@ -226,7 +226,7 @@ impl Order {
     }
 
     /// Whether nothing is under way.
-    pub(crate) fn is_free(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let shared = self.shared.borrow();
         shared.queue.is_empty() && shared.running == 0
     }
@@ -237,7 +237,7 @@ impl Shared {
         let fits = self.running == 0 || self.phase == Some(kind) && kind != Kind::Alone;
         let needs_end = matches!(slots, Slots::Several(_));
         let mut earlier = slots.as_slice().iter().flat_map(|slot| self.writes_to(*slot));
-        let is_ordered = |write: &Running| write.has_place && !needs_end;
+        let is_ordered = |write: &Running| write.is_logged && !needs_end;
         fits && earlier.all(|write| is_ordered(write) || planted(Bug::WriteOvertakes))
     }
 
@@ -252,7 +252,7 @@ impl Shared {
         self.writes[start..].iter().take_while(move |write| write.slot == slot)
     }
 
-    fn begin(&mut self, kind: Kind, slots: Slots, shared: &Rc<RefCell<Shared>>) -> Turn {
+    fn begin(&mut self, kind: Kind, slots: Slots, shared: &Rc<RefCell<Shared>>) -> Permit {
         self.phase = Some(kind);
         self.running += 1;
         self.turn_next += 1;
@@ -260,7 +260,7 @@ impl Shared {
         if kind == Kind::Read {
             self.reads.push_back((turn, None));
         }
-        let running = |slot| Running { slot, turn, has_place: false };
+        let running = |slot| Running { slot, turn, is_logged: false };
         match &slots {
             Slots::None => (),
             Slots::One(slot) => {
@@ -273,7 +273,7 @@ impl Shared {
             }
         }
         let slot = if let Slots::One(slot) = slots { Some(slot) } else { None };
-        Turn { shared: Rc::clone(shared), number: turn, slot }
+        Permit { shared: Rc::clone(shared), number: turn, slot }
     }
 
     /// The read is over, if it is one; whoever waited for that may end, too.
@@ -307,14 +307,14 @@ impl Shared {
     }
 }
 
-impl Turn {
+impl Permit {
     /// The write has its place in this node's log, or has lost it again.
-    pub(crate) fn set_place(&self, has_place: bool) {
+    pub(crate) fn set_logged(&self, is_logged: bool) {
         let mut shared = self.shared.borrow_mut();
         let places = self.places(&shared);
         shared.writes[places].iter_mut().for_each(|write| {
             if write.turn == self.number {
-                write.has_place = has_place;
+                write.is_logged = is_logged;
             }
         });
         shared.go_on(&self.shared);
@@ -353,12 +353,12 @@ impl Turn {
 
     /// This read has its answer, and those before it have ended. Whether they were all looked up earlier: else they may
     /// know of something that this one does not, and it has to be asked again.
-    pub(crate) fn ends_in_order(&self, span: Span) -> bool {
+    pub(crate) fn ends_in_order(&self, span: ReadInterval) -> bool {
         if self.parts_end_in_order(&[span]) {
             return true;
         }
         let mut shared = self.shared.borrow_mut();
-        let again = Span::at(span.group, shared.now());
+        let again = ReadInterval::at(span.group, shared.now());
         shared.ended.add(again);
         for waiting in shared.reads.iter_mut().filter_map(|(_, waiting)| waiting.take()) {
             let _gone = waiting.send(());
@@ -367,7 +367,7 @@ impl Turn {
     }
 
     /// The same for a read of many parts.
-    pub(crate) fn parts_end_in_order(&self, parts: &[Span]) -> bool {
+    pub(crate) fn parts_end_in_order(&self, parts: &[ReadInterval]) -> bool {
         let is_in_order = !parts.iter().any(|part| self.is_overtaken(*part));
         let mut shared = self.shared.borrow_mut();
         if 1 < shared.reads.len() {
@@ -377,7 +377,7 @@ impl Turn {
     }
 
     /// Whether it is certain already that this read will not end in order.
-    pub(crate) fn is_overtaken(&self, span: Span) -> bool {
+    pub(crate) fn is_overtaken(&self, span: ReadInterval) -> bool {
         self.shared.borrow().ended.overtake(span) && !planted(Bug::ReadUnsaysRead)
     }
 
@@ -389,7 +389,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut shared = self.shared.borrow_mut();
         assert!(shared.running > 0, "a turn ends once");

@@ -20,7 +20,7 @@ pub(crate) type Moment = u64;
 
 /// When a read of one group was looked up.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Span {
+pub(crate) struct ReadInterval {
     pub(crate) group: u32,
     /// Not before this.
     pub(crate) first: Moment,
@@ -30,19 +30,19 @@ pub(crate) struct Span {
     pub(crate) answered: Option<(ReplicaId, Moment)>,
 }
 
-impl Span {
-    pub(crate) fn at(group: u32, moment: Moment) -> Span {
-        Span { group, first: moment, last: moment, answered: None }
+impl ReadInterval {
+    pub(crate) fn at(group: u32, moment: Moment) -> ReadInterval {
+        ReadInterval { group, first: moment, last: moment, answered: None }
     }
 }
 
 /// Until when the reads that have ended may have been looked up, by group.
 #[derive(Debug, Default)]
-pub(super) struct Ended(BTreeMap<u32, Span>);
+pub(super) struct Ended(BTreeMap<u32, ReadInterval>);
 
 impl Ended {
     /// Whether one of them may know of something that this one does not.
-    pub(super) fn overtake(&self, read: Span) -> bool {
+    pub(super) fn overtake(&self, read: ReadInterval) -> bool {
         let Some(ended) = self.0.get(&read.group) else { return false };
         let is_same = |node| read.answered.is_some_and(|(own, _)| own == node);
         let elsewhere = ended.answered.filter(|(node, _)| !is_same(*node));
@@ -50,11 +50,11 @@ impl Ended {
     }
 
     /// Whether another node has answered one of this group.
-    pub(super) fn were_elsewhere(&self, group: u32) -> bool {
+    pub(super) fn has_remote(&self, group: u32) -> bool {
         self.0.get(&group).is_some_and(|ended| ended.answered.is_some())
     }
 
-    pub(super) fn add(&mut self, read: Span) {
+    pub(super) fn add(&mut self, read: ReadInterval) {
         let ended = self.0.entry(read.group).or_insert(read);
         ended.last = ended.last.max(read.last);
         match (ended.answered, read.answered) {
@@ -77,12 +77,12 @@ impl Ended {
 mod tests {
     use super::*;
 
-    fn span(first: Moment, last: Moment, answered: Option<(u64, Moment)>) -> Span {
+    fn span(first: Moment, last: Moment, answered: Option<(u64, Moment)>) -> ReadInterval {
         let answered = answered.map(|(node, came)| (ReplicaId(node), came));
-        Span { group: 1, first, last, answered }
+        ReadInterval { group: 1, first, last, answered }
     }
 
-    fn ended(reads: &[Span]) -> Ended {
+    fn ended(reads: &[ReadInterval]) -> Ended {
         let mut ended = Ended::default();
         reads.iter().for_each(|read| ended.add(*read));
         ended
@@ -93,7 +93,7 @@ mod tests {
     fn a_late_answer_may_be_as_old_as_its_question() {
         let asked_again = ended(&[span(3, 3, Some((7, 4)))]);
         assert!(asked_again.overtake(span(2, 5, Some((7, 5)))));
-        assert!(!asked_again.overtake(Span { group: 2, ..span(2, 5, Some((7, 5))) }));
+        assert!(!asked_again.overtake(ReadInterval { group: 2, ..span(2, 5, Some((7, 5))) }));
         assert!(ended(&[span(1, 3, None)]).overtake(span(2, 2, None)), "and as new as its coming");
     }
 
@@ -104,7 +104,7 @@ mod tests {
         assert!(!first.overtake(span(3, 3, Some((7, 8)))));
         assert!(first.overtake(span(5, 5, Some((9, 8)))) && first.overtake(span(5, 5, None)));
         assert!(!first.overtake(span(7, 7, None)));
-        assert!(first.were_elsewhere(1) && !ended(&[span(1, 1, None)]).were_elsewhere(1));
+        assert!(first.has_remote(1) && !ended(&[span(1, 1, None)]).has_remote(1));
 
         let both = ended(&[span(1, 1, Some((7, 4))), span(2, 2, Some((9, 6)))]);
         assert!(

@@ -1,27 +1,27 @@
 use super::*;
 
-fn now(entry: Entry) -> Turn {
+fn now(entry: Entry) -> Permit {
     match entry {
         Entry::Now(turn) => turn,
         Entry::Later(_) => panic!("somebody stands in the way"),
     }
 }
 
-fn later(entry: Entry) -> oneshot::Receiver<Turn> {
+fn later(entry: Entry) -> oneshot::Receiver<Permit> {
     match entry {
         Entry::Now(_) => panic!("nobody stands in the way"),
         Entry::Later(receiver) => receiver,
     }
 }
 
-fn asked(order: &Order, group: u32) -> Span {
-    Span::at(group, order.now())
+fn asked(order: &PipelineOrder, group: u32) -> ReadInterval {
+    ReadInterval::at(group, order.now())
 }
 
 /// Goal: SET, GET, SET in one pipeline: the GET sees the first write and not the second.
 #[test]
 fn kinds_take_turns_in_the_order_they_came() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let first = now(order.enter(Kind::Write, Slots::None));
     let beside = now(order.enter(Kind::Write, Slots::None));
     let mut read = later(order.enter(Kind::Read, Slots::None));
@@ -40,11 +40,11 @@ fn kinds_take_turns_in_the_order_they_came() {
 /// after the second has its answer.
 #[test]
 fn a_read_ends_after_those_before_it_and_is_asked_again_if_they_were_asked_later() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let first = now(order.enter(Kind::Read, Slots::None));
     let second = now(order.enter(Kind::Read, Slots::None));
     let (_, of_second) = (asked(&order, 1), asked(&order, 1));
-    assert!(first.reads_before().is_none() && !order.is_free());
+    assert!(first.reads_before().is_none() && !order.is_idle());
     let mut ended = second.reads_before().expect("the first has not ended");
     let again = asked(&order, 1);
     assert!(first.ends_in_order(again) && ended.try_recv().is_err());
@@ -60,27 +60,27 @@ fn a_read_ends_after_those_before_it_and_is_asked_again_if_they_were_asked_later
     drop(first);
     assert!(!second.parts_end_in_order(&[other]), "it was asked before the other's last part");
     drop(second);
-    assert!(order.shared.borrow().reads.is_empty() && order.is_free());
+    assert!(order.shared.borrow().reads.is_empty() && order.is_idle());
 }
 
 #[test]
 fn who_runs_alone_waits_for_all_and_is_waited_for() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let first = now(order.enter(Kind::Alone, Slots::None));
     let mut second = later(order.enter(Kind::Alone, Slots::None));
     let mut third = later(order.enter(Kind::Alone, Slots::None));
-    assert!(!order.is_free() && !order.reads_may_run());
+    assert!(!order.is_idle() && !order.reads_may_run());
     drop(first);
     let running = second.try_recv().expect("the one before it has ended");
     assert!(third.try_recv().is_err());
     drop(running);
     drop(third.try_recv().expect("the one before it has ended"));
-    assert!(order.is_free());
+    assert!(order.is_idle());
 }
 
 #[test]
 fn a_command_that_gave_up_does_not_block_those_behind_it() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let write = now(order.enter(Kind::Write, Slots::None));
     drop(later(order.enter(Kind::Read, Slots::None)));
     let mut last = later(order.enter(Kind::Write, Slots::None));
@@ -91,19 +91,19 @@ fn a_command_that_gave_up_does_not_block_those_behind_it() {
 /// Goal: of writes to one slot the later one waits until the log keeps them in order, and others do not.
 #[test]
 fn a_write_waits_for_the_place_of_the_one_before_it() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let first = now(order.enter(Kind::Write, Slots::One(7)));
     let elsewhere = now(order.enter(Kind::Write, Slots::One(8)));
     assert!(!first.is_behind() && !elsewhere.is_behind());
     let mut second = later(order.enter(Kind::Write, Slots::One(7)));
     assert!(second.try_recv().is_err());
-    first.set_place(true);
+    first.set_logged(true);
     let second = second.try_recv().expect("the first has its place");
-    second.set_place(true);
+    second.set_logged(true);
     let third = now(order.enter(Kind::Write, Slots::One(7)));
-    third.set_place(true);
+    third.set_logged(true);
     // The leader is another one: the first to get a new place is the first.
-    first.set_place(false);
+    first.set_logged(false);
     let mut fourth = later(order.enter(Kind::Write, Slots::One(7)));
     assert!(second.is_behind() && third.is_behind());
     drop(first);
@@ -113,11 +113,11 @@ fn a_write_waits_for_the_place_of_the_one_before_it() {
 
 #[test]
 fn a_write_to_several_slots_waits_for_the_end_of_those_before_it() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let mut both = Slots::One(9);
     [9, 3, 9].into_iter().for_each(|slot| both.add(slot));
     let first = now(order.enter(Kind::Write, Slots::One(3)));
-    first.set_place(true);
+    first.set_logged(true);
     let mut second = later(order.enter(Kind::Write, both.clone()));
     let mut third = later(order.enter(Kind::Write, Slots::One(9)));
     drop(first);
@@ -125,29 +125,29 @@ fn a_write_to_several_slots_waits_for_the_end_of_those_before_it() {
     assert!(third.try_recv().is_err());
     drop(second);
     drop(third.try_recv().expect("the second has ended"));
-    assert!(order.is_free() && order.shared.borrow().writes.is_empty());
+    assert!(order.is_idle() && order.shared.borrow().writes.is_empty());
 }
 
 /// Goal: a pipeline without a leader takes as long as one command without one.
 #[test]
 fn who_waited_while_another_gave_up_has_waited_enough() {
-    let order = Order::new();
-    let begins_us = |came_us, group, now_us| {
-        let caller = Caller { order: order.clone(), reads_replicas: false, came_us, parts: None };
-        caller.begins_us(group, now_us)
+    let order = PipelineOrder::new();
+    let timeout_start_us = |queued_us, group, now_us| {
+        let caller = Caller { order: order.clone(), reads_replicas: false, queued_us, parts: None };
+        caller.timeout_start_us(group, now_us)
     };
-    assert_eq!(begins_us(5, 1, 900), 900);
+    assert_eq!(timeout_start_us(5, 1, 900), 900);
     order.give_up(1, 1_000);
-    assert_eq!(begins_us(5, 1, 1_001), 5);
-    assert_eq!(begins_us(5, 2, 1_001), 1_001, "its leader may be there");
-    assert_eq!(begins_us(1_500, 1, 1_700), 1_700);
-    assert_eq!(begins_us(0, 1, 1_700), 1_700);
+    assert_eq!(timeout_start_us(5, 1, 1_001), 5);
+    assert_eq!(timeout_start_us(5, 2, 1_001), 1_001, "its leader may be there");
+    assert_eq!(timeout_start_us(1_500, 1, 1_700), 1_700);
+    assert_eq!(timeout_start_us(0, 1, 1_700), 1_700);
 }
 
 /// Goal: a client that leaves behind a long pipeline costs no deep recursion.
 #[test]
 fn many_that_are_gone_are_passed_over() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let first = now(order.enter(Kind::Write, Slots::One(1)));
     (0..100_000).for_each(|_| drop(later(order.enter(Kind::Write, Slots::One(1)))));
     let mut last = later(order.enter(Kind::Write, Slots::One(1)));
@@ -159,7 +159,7 @@ fn many_that_are_gone_are_passed_over() {
 /// by side. Method: the first of four reads is asked last; the second is of another group.
 #[test]
 fn only_reads_of_the_same_group_are_asked_again_and_all_at_once() {
-    let order = Order::new();
+    let order = PipelineOrder::new();
     let [first, other, third, fourth] = [0; 4].map(|_| now(order.enter(Kind::Read, Slots::None)));
     let [of_other, of_third, of_fourth, of_first] = [2, 1, 1, 1].map(|group| asked(&order, group));
     let mut woken = fourth.reads_before().expect("three are before it");
@@ -178,7 +178,7 @@ fn only_reads_of_the_same_group_are_asked_again_and_all_at_once() {
 /// Goal: what a write costs its connection's order does not grow with the square of its keys.
 #[test]
 fn a_slot_counts_once_for_a_write() {
-    let (order, mut slots) = (Order::new(), Slots::None);
+    let (order, mut slots) = (PipelineOrder::new(), Slots::None);
     (0..1_000).for_each(|key| slots.add(key % 2));
     let _turn = now(order.enter(Kind::Write, slots));
     assert_eq!(order.shared.borrow().writes.len(), 2);

@@ -1,6 +1,6 @@
 //! Which founding of a cluster a node belongs to.
 //!
-//! Founders have identities that follow from the configuration (see `genesis`). If all of them start on empty folders
+//! Founders have identities that follow from the configuration (see `bootstrap_map`). If all of them start on empty folders
 //! once more, because volumes were not mounted, say, there are two clusters whose replicas look the same; each would
 //! take the other's slots for its own. So a founder draws a number when it is born. Whoever meets it remembers that
 //! beside its life, and hands it on with the lives that it has met; nobody listens to a node that knows another one.
@@ -10,7 +10,7 @@
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::peer::messages::MetLife;
+use evenkeel_wire::peer::messages::KnownMember;
 
 /// A birthmark is kept as a life of the founder's name behind this, which no name begins with: releases that know
 /// nothing of birthmarks keep them too, and hand them on.
@@ -27,9 +27,9 @@ pub(crate) fn is_one(name: &str) -> bool {
 }
 
 /// Those among these lives, as a greeting has them.
-pub(crate) fn among(met: &[(String, ReplicaId)]) -> Vec<MetLife> {
+pub(crate) fn among(met: &[(String, ReplicaId)]) -> Vec<KnownMember> {
     let mark = |(name, mark): &(String, ReplicaId)| {
-        Some(MetLife { name: name.strip_prefix(PREFIX)?.to_owned(), replica: mark.0 })
+        Some(KnownMember { name: name.strip_prefix(PREFIX)?.to_owned(), replica: mark.0 })
     };
     met.iter().filter_map(mark).collect()
 }

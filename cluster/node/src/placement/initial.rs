@@ -8,7 +8,7 @@ use crate::context::PLACEMENT_GROUP;
 use crate::error::NodeError;
 
 /// A founder's identity; never zero.
-pub(crate) fn founder_id(cluster: u64, name: &str) -> ReplicaId {
+pub(crate) fn initial_replica_id(cluster: u64, name: &str) -> ReplicaId {
     // FNV-1a, 64 bits. It must never change: members work out each other's identities with it.
     let bytes = cluster.to_le_bytes().into_iter().chain(name.bytes());
     let mixed = bytes.fold(0xcbf2_9ce4_8422_2325, |state: u64, byte| {
@@ -18,9 +18,9 @@ pub(crate) fn founder_id(cluster: u64, name: &str) -> ReplicaId {
 }
 
 /// The map that every founder begins with.
-pub(crate) fn founding_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeError> {
+pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeError> {
     let nodes = cluster.members.iter().map(|member| NodeInfo {
-        replica: founder_id(cluster.id, &member.name),
+        replica: initial_replica_id(cluster.id, &member.name),
         name: member.name.clone(),
         peer_address: member.peer.at_first(),
         client_address: member.client.at_first(),
@@ -39,16 +39,16 @@ pub(crate) fn placement_voters(map: &PlacementMap) -> Configuration {
 
 /// Who votes in a group until its log says otherwise, as far as this node may know.
 pub(crate) fn first_voters(
-    genesis: &PlacementMap,
-    founder: bool,
+    bootstrap_map: &PlacementMap,
+    is_initial_member: bool,
     replica: ReplicaId,
     number: u32,
 ) -> Configuration {
     let mut voters = match number {
-        PLACEMENT_GROUP => placement_voters(genesis),
-        shard => genesis.shards()[shard as usize - 1].voters.clone(),
+        PLACEMENT_GROUP => placement_voters(bootstrap_map),
+        shard => bootstrap_map.shards()[shard as usize - 1].voters.clone(),
     };
-    if !founder {
+    if !is_initial_member {
         voters.voters.retain(|voter| *voter != replica); // It waits to be added.
     }
     voters

@@ -15,7 +15,7 @@ use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::Peers;
 
-pub(crate) use self::initial::{founder_id, founding_map, placement_voters};
+pub(crate) use self::initial::{initial_replica_id, initial_map, placement_voters};
 pub(crate) use self::members::KnownMembers;
 
 pub(crate) mod bootstrap_token;
@@ -31,9 +31,9 @@ pub(crate) struct Placement {
     peers: Rc<Peers>,
     map: RefCell<PlacementMap>,
     /// The map with which this node began.
-    genesis: PlacementMap,
+    bootstrap_map: PlacementMap,
     /// Whether this node is an initial member of the cluster.
-    founder: bool,
+    is_initial_member: bool,
 }
 
 impl Placement {
@@ -41,26 +41,26 @@ impl Placement {
         context: &Rc<NodeContext>,
         peers: &Rc<Peers>,
         map: PlacementMap,
-        genesis: PlacementMap,
-        founder: bool,
+        bootstrap_map: PlacementMap,
+        is_initial_member: bool,
     ) -> Rc<Placement> {
         Rc::new(Placement {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
             map: RefCell::new(map),
-            genesis,
-            founder,
+            bootstrap_map,
+            is_initial_member,
         })
     }
 
-    pub(crate) fn is_heard(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
         let map = self.map();
         let name = map.node(replica).map(|node| &node.name);
         self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
     }
 
     /// Applies a decided placement command; says what came of it.
-    pub(crate) fn placement_decided(&self, command: &[u8]) -> Reply {
+    pub(crate) fn apply_command(&self, command: &[u8]) -> Reply {
         let mut map = self.map.borrow_mut();
         match apply(&mut map, command) {
             Ok(()) => {
@@ -83,7 +83,7 @@ impl Placement {
         }
     }
 
-    pub(crate) fn map_received(&self, reply: &MapReply) {
+    pub(crate) fn on_map_reply(&self, reply: &MapReply) {
         match PlacementMap::decode(&reply.placement) {
             Ok(map) => self.adopt_map(map),
             Err(error) => tracing::warn!(%error, "a peer sent a placement map that is none"),
@@ -97,10 +97,10 @@ impl Placement {
             // By name: a life that began while this node was away is in the newer map only.
             self.peers.ask(name, &Frame::MapRequest(MapRequest { epoch }));
         }
-        self.tell_removed(from, name, theirs);
+        self.notify_if_removed(from, name, theirs);
     }
 
-    pub(crate) fn map_requested(&self, from: ReplicaId, request: MapRequest) {
+    pub(crate) fn on_map_request(&self, from: ReplicaId, request: MapRequest) {
         let map = self.map();
         if request.epoch < map.epoch() {
             let reply = MapReply { epoch: map.epoch(), placement: map.encode().into() };
@@ -114,7 +114,7 @@ impl Placement {
     }
 
     /// A replica that is in the map no more learns it from whomever it talks to.
-    pub(crate) fn tell_removed(&self, from: ReplicaId, name: &str, epoch: u64) {
+    pub(crate) fn notify_if_removed(&self, from: ReplicaId, name: &str, epoch: u64) {
         let map = self.map();
         if epoch < map.epoch() && map.node(from).is_none() {
             let reply = MapReply { epoch: map.epoch(), placement: map.encode().into() };
@@ -122,7 +122,7 @@ impl Placement {
         }
     }
 
-    pub(crate) fn group_numbered(&self, shard: u16) -> Result<u32, String> {
+    pub(crate) fn group_of_shard(&self, shard: u16) -> Result<u32, String> {
         let count = self.map().shards().len();
         if usize::from(shard) < count {
             Ok(u32::from(shard) + 1)
@@ -167,13 +167,13 @@ impl Placement {
 
     /// Somebody who may know a group's leader, another one each time: its voters by the map, and between two
     /// rounds of them one of the other members. Who is to vote may have to learn first, and know nobody.
-    pub(crate) fn somebody_of(&self, number: u32, tries: usize) -> Option<ReplicaId> {
+    pub(crate) fn node_to_ask(&self, number: u32, tries: usize) -> Option<ReplicaId> {
         let map = self.map();
         let shard = (number as usize).checked_sub(1).and_then(|shard| map.shards().get(shard));
         let votes = |replica: &ReplicaId| shard.is_none_or(|shard| shard.voters.contains(*replica));
         let everybody = map.nodes().iter().map(|node| node.replica);
         let there = everybody
-            .filter(|replica| !self.context.is_self(*replica) && self.peers.is_heard(*replica));
+            .filter(|replica| !self.context.is_self(*replica) && self.peers.is_responsive(*replica));
         let (voters, others): (Vec<_>, Vec<_>) = there.partition(votes);
         let (round, place) = (tries / (voters.len() + 1), tries % (voters.len() + 1));
         voters.get(place).or_else(|| others.get(round % others.len().max(1))).copied()
@@ -185,17 +185,17 @@ impl Placement {
 
     /// The map with which this node began.
     pub(crate) fn initial_map(&self) -> &PlacementMap {
-        &self.genesis
+        &self.bootstrap_map
     }
 
     /// Whether this node is an initial member of the cluster.
-    pub(crate) fn is_founder(&self) -> bool {
-        self.founder
+    pub(crate) fn is_initial_member(&self) -> bool {
+        self.is_initial_member
     }
 
     /// The voters of a group until its log names others.
     pub(crate) fn first_voters(&self, number: u32) -> Configuration {
-        first_voters(&self.genesis, self.founder, self.context.replica(), number)
+        first_voters(&self.bootstrap_map, self.is_initial_member, self.context.replica(), number)
     }
 }
 

@@ -20,8 +20,8 @@ use crate::context::NodeContext;
 use crate::error::NodeError;
 use crate::placement::Placement;
 use crate::recovery::replay::RecoveredGroup;
-use crate::recovery::restore::revive;
-use crate::replication::{Groups, UNKNOWN};
+use crate::recovery::restore::restore_group;
+use crate::replication::{Groups, UNKNOWN_LOSS};
 use crate::storage::{KeySpill, Quota, RETRY_COUNT_MAX, RETRY_PAUSE, Storage, payload};
 
 /// So many pages that were not kept are read side by side.
@@ -35,12 +35,12 @@ pub(crate) struct Loader {
     spill: Rc<KeySpill>,
     placement: Rc<Placement>,
     groups: Rc<Groups>,
-    sleepers: Sleepers,
+    pending_shards: PendingShards,
 }
 
 /// See the module's text.
 
-pub(crate) struct Sleepers {
+pub(crate) struct PendingShards {
     groups: RefCell<BTreeMap<u32, RecoveredGroup>>,
 
     /// Until all shards are awake, the segments with the checkpoint's pages, and with the values of each shard as it
@@ -56,7 +56,7 @@ impl Loader {
         spill: &Rc<KeySpill>,
         placement: &Rc<Placement>,
         groups: &Rc<Groups>,
-        sleepers: Sleepers,
+        pending_shards: PendingShards,
     ) -> Rc<Loader> {
         Rc::new(Loader {
             context: Rc::clone(context),
@@ -65,24 +65,24 @@ impl Loader {
             spill: Rc::clone(spill),
             placement: Rc::clone(placement),
             groups: Rc::clone(groups),
-            sleepers,
+            pending_shards,
         })
     }
 
     /// Wakes all shards, in small steps, with requests in between. Then it is known what of the log is needed.
-    pub(crate) async fn wake_all(&self) {
+    pub(crate) async fn load_all(&self) {
         self.wake_each(false).await;
     }
 
     /// The same before the node runs.
-    pub(crate) async fn wake_all_alone(&self) {
+    pub(crate) async fn load_all_before_start(&self) {
         self.wake_each(true).await;
     }
 
     async fn wake_each(&self, is_alone: bool) {
         let (count, begun_us) = (self.storage.loading().count(), runtime::clock::monotonic_us());
         while let Some(number) = self.storage.loading().next() {
-            if !self.sleepers.pages_to_read(number).is_empty() {
+            if !self.pending_shards.pages_to_read(number).is_empty() {
                 match is_alone {
                     true => drop(
                         runtime::either(
@@ -98,7 +98,7 @@ impl Loader {
                 }
                 continue;
             }
-            let awake = self.sleepers.step(
+            let awake = self.pending_shards.step(
                 number,
                 &mut self.storage.store_mut(),
                 self.context.history_max(),
@@ -117,7 +117,7 @@ impl Loader {
                 return;
             }
         }
-        let Some(needed) = self.sleepers.needed.take() else { return };
+        let Some(needed) = self.pending_shards.needed.take() else { return };
         let store = self.storage.store();
         self.storage.engine_mut().give_up_unneeded(|segment| {
             needed.contains(&segment) || store.live().contains_key(&segment)
@@ -134,7 +134,7 @@ impl Loader {
     /// start knows what to do.
     async fn read_again(&self, number: u32) {
         for _ in 0..RETRY_COUNT_MAX {
-            let wanted = self.sleepers.pages_to_read(number);
+            let wanted = self.pending_shards.pages_to_read(number);
             let reads: Vec<_> = wanted.iter().map(|page| self.storage.begin_read(*page)).collect();
             let mut pages = Vec::new();
             for read in reads {
@@ -144,12 +144,12 @@ impl Loader {
             // Two tasks may wake shards.
             if self.context.is_closing()
                 || wanted.is_empty()
-                || wanted != self.sleepers.pages_to_read(number)
+                || wanted != self.pending_shards.pages_to_read(number)
             {
                 return;
             }
             if !pages.is_empty() {
-                let mut groups = self.sleepers.groups.borrow_mut();
+                let mut groups = self.pending_shards.groups.borrow_mut();
                 return groups.get_mut(&number).expect("it has pages").take_pages(pages);
             }
             runtime::sleep(RETRY_PAUSE).await;
@@ -164,7 +164,7 @@ impl Loader {
     fn take_part(&self, number: u32, awake: RecoveredGroup) {
         let voters = self.placement.first_voters(number);
         let total = self.storage.unapplied_counter();
-        let group = revive(
+        let group = restore_group(
             number,
             self.context.replica(),
             voters,
@@ -181,24 +181,24 @@ impl Loader {
     }
 
     /// The unloaded groups that do not know what they have lost.
-    pub(crate) fn with_amnesia(&self) -> Vec<u32> {
-        self.sleepers.with_amnesia()
+    pub(crate) fn groups_with_unknown_loss(&self) -> Vec<u32> {
+        self.pending_shards.groups_with_unknown_loss()
     }
 }
 
-impl Sleepers {
+impl PendingShards {
     pub(crate) fn new(
         groups: BTreeMap<u32, RecoveredGroup>,
         page_segments: BTreeSet<u32>,
-    ) -> Sleepers {
+    ) -> PendingShards {
         let needed = RefCell::new(Some(page_segments));
-        Sleepers { groups: RefCell::new(groups), needed }
+        PendingShards { groups: RefCell::new(groups), needed }
     }
 
     /// Those of them that do not know what they have lost.
-    pub(crate) fn with_amnesia(&self) -> Vec<u32> {
+    pub(crate) fn groups_with_unknown_loss(&self) -> Vec<u32> {
         let groups = self.groups.borrow();
-        let forgetful = groups.iter().filter(|(_, group)| group.machine.given_up == UNKNOWN);
+        let forgetful = groups.iter().filter(|(_, group)| group.machine.discarded_upto == UNKNOWN_LOSS);
         forgetful.map(|(number, _)| *number).collect()
     }
 

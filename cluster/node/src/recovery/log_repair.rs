@@ -25,7 +25,7 @@ use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::recovery::lazy_load::Loader;
 use crate::recovery::replay::Recovery;
-use crate::replication::{Group, Groups, Told};
+use crate::replication::{Group, Groups, ReadIndex};
 use crate::router::GroupClient;
 use crate::snapshot::SnapshotReceiver;
 use crate::storage::{Quota, Storage};
@@ -36,7 +36,7 @@ pub(crate) mod salvage;
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 
 /// So often it is said what a repair waits for.
-const TELLS_EVERY_US: u64 = 10_000_000;
+const REPORT_INTERVAL_US: u64 = 10_000_000;
 
 /// Restores from other replicas what a corrupt log has lost.
 pub(crate) struct LogRepair {
@@ -76,12 +76,12 @@ impl LogRepair {
 
     /// How many groups lack this replica's vote until it has from others what it has lost.
     pub(crate) fn repair_count(&self) -> usize {
-        let asleep = self
+        let placeholder = self
             .loader
-            .with_amnesia()
+            .groups_with_unknown_loss()
             .into_iter()
             .filter(|number| self.placement.is_voter(*number));
-        self.count_votes(Group::is_short_of_what_it_had) + asleep.count()
+        self.count_votes(Group::is_missing_accepted_entries) + placeholder.count()
     }
 
     /// Those groups in which this replica has a vote, and of which something is true.
@@ -93,7 +93,7 @@ impl LogRepair {
     }
 
     /// Asks leaders, where that can bring a group a step further.
-    pub(crate) fn remember(self: &Rc<Self>) {
+    pub(crate) fn query_leaders(self: &Rc<Self>) {
         for number in 0..self.context.group_count() {
             if !self.groups.get_mut(number).begin_repair_query() {
                 continue;
@@ -101,8 +101,8 @@ impl LogRepair {
             let this = Rc::clone(self);
             drop(runtime::spawn(async move {
                 let answer = this.client.ask(number, Task::Progress).await;
-                match answer.ok().and_then(|reply| Told::read(&reply)) {
-                    Some(told) => this.groups.hear_leader(number, told),
+                match answer.ok().and_then(|reply| ReadIndex::read(&reply)) {
+                    Some(told) => this.groups.advance_repair(number, told),
                     None => runtime::sleep(ASK_PAUSE).await,
                 }
                 this.groups.get_mut(number).end_repair_query();
@@ -114,16 +114,16 @@ impl LogRepair {
     pub(crate) async fn wait_for_repair(&self) {
         let mut told_us = runtime::clock::monotonic_us();
         while !self.context.is_closing() {
-            let count = self.count_votes(Group::is_deaf);
-            let needs_room = self.quota.is_low_on_room()
-                || self.snapshot_receiver.is_making_way()
+            let count = self.count_votes(Group::awaits_fence);
+            let needs_room = self.quota.is_low_on_space()
+                || self.snapshot_receiver.needs_space()
                 || self.storage.store().wants_pages();
             if self.repair_count() == 0 {
                 return tracing::info!("the log is repaired: this node votes again");
             } else if count == 0 && needs_room {
                 return;
             }
-            if count != 0 && told_us + TELLS_EVERY_US < runtime::clock::monotonic_us() {
+            if count != 0 && told_us + REPORT_INTERVAL_US < runtime::clock::monotonic_us() {
                 told_us = runtime::clock::monotonic_us();
                 tracing::error!(
                     groups = count,
@@ -137,7 +137,7 @@ impl LogRepair {
 }
 
 /// Says what is damaged, and has every group begin as one that may have forgotten.
-pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
+pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
     for range in damaged {
         tracing::warn!("the log is damaged, and will be repaired from other nodes: {range}");
     }

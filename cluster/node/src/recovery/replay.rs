@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Ballot, Configuration, Entry, HardState, Recovered, ReplicaId, Slot, SnapshotMark,
+    Ballot, Configuration, Entry, HardState, Recovered, ReplicaId, LogIndex, SnapshotMark,
 };
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Folded, Location, Record, RecordKind, Replay};
 
 use crate::context::{PLACEMENT_GROUP, slots_of};
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::placement;
-use crate::replication::{History, RETAINED_BYTES_MAX, fencing};
-use crate::state_machine::{Arrivals, CheckpointState, Machine, Outcome, Parts, State};
+use crate::replication::{EntryLocations, RETAINED_BYTES_MAX, fencing};
+use crate::state_machine::{SnapshotItems, CheckpointState, StateMachine, Outcome, Parts, MetaRecord};
 
 /// How many applied entries a group keeps at hand, so that a peer a little behind needs no snapshot; they have
 /// `RETAINED_BYTES_MAX` bytes at most.
@@ -48,7 +48,7 @@ const VOTERS_TO_SPARE_ONE: usize = 3;
 pub(crate) struct Recovery<'a> {
     pub(crate) groups: BTreeMap<u32, RecoveredGroup>,
     /// Whether this node is a founder, and the map it began with.
-    pub(crate) genesis: Option<(bool, PlacementMap)>,
+    pub(crate) bootstrap_map: Option<(bool, PlacementMap)>,
     pub(crate) map: Option<PlacementMap>,
     /// Lives of members that this node has met: (name, replica).
     pub(crate) met: Vec<(String, ReplicaId)>,
@@ -84,8 +84,8 @@ pub(crate) struct Recovery<'a> {
 /// One group, as far as the log has been read.
 #[derive(Default)]
 pub(crate) struct RecoveredGroup {
-    pub(crate) machine: Machine,
-    pub(crate) history: History,
+    pub(crate) machine: StateMachine,
+    pub(crate) entry_locations: EntryLocations,
     /// Its part of the checkpoint has been read.
     begun: bool,
     /// The checkpoint's bytes so far.
@@ -100,17 +100,17 @@ pub(crate) struct RecoveredGroup {
     parts: Parts,
     promised: Ballot,
     /// The voters, by the slot that named them.
-    configurations: BTreeMap<Slot, Configuration>,
-    entries: BTreeMap<Slot, (Ballot, Bytes, Location)>,
+    configurations: BTreeMap<LogIndex, Configuration>,
+    entries: BTreeMap<LogIndex, (Ballot, Bytes, Location)>,
     /// Those that were read since `sort_in`, in the log's order: to put them in order can wait for the shard's turn.
-    unsorted: Vec<(Slot, (Ballot, Bytes, Location))>,
+    unsorted: Vec<(LogIndex, (Ballot, Bytes, Location))>,
     /// Those of the entries that are applied.
     applied_bytes: usize,
-    commit: Slot,
+    commit: LogIndex,
     /// Items of a snapshot that is still arriving.
-    items: Arrivals,
+    items: SnapshotItems,
     items_of: u64,
-    /// See `pass_holes`.
+    /// See `skip_corrupt_ranges`.
     passes_holes: bool,
 }
 
@@ -121,8 +121,8 @@ impl<'a> Recovery<'a> {
         let page_room = KEPT_BYTES_MIN.max(store.memory_bytes_max() / KEPT_PARTS);
         Recovery {
             groups: groups.collect(),
-            page_room: if whim(Whim::ShelveAll) { 0 } else { page_room },
-            genesis: None,
+            page_room: if buggify(BuggifyPoint::SpillAll) { 0 } else { page_room },
+            bootstrap_map: None,
             map: None,
             met: Vec::new(),
             store,
@@ -150,8 +150,8 @@ impl<'a> Recovery<'a> {
 
     /// Those of which a checkpoint should have said something, and did not.
     pub(crate) fn shards_without_checkpoint(&self) -> impl Iterator<Item = u32> {
-        let lacking = self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.begun);
-        lacking.filter_map(|(number, _)| number.checked_sub(1))
+        let missing = self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.begun);
+        missing.filter_map(|(number, _)| number.checked_sub(1))
     }
 
     /// Every group may have lost anything; one with a damaged page has nothing left.
@@ -168,7 +168,7 @@ impl<'a> Recovery<'a> {
                 *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
             }
             if !planted(Bug::LeaderDespiteHoles) {
-                group.machine.given_up = fencing::UNKNOWN;
+                group.machine.discarded_upto = fencing::UNKNOWN_LOSS;
             }
         }
     }
@@ -177,7 +177,7 @@ impl<'a> Recovery<'a> {
     /// of a checkpoint, which may be of one that never came into effect.
     fn record_behind_hole(&mut self, record: &Record<'_>) {
         if record.kind == RecordKind::State
-            && let Some(State::Met { name, replica }) = State::decode(record.payload)
+            && let Some(MetaRecord::Met { name, replica }) = MetaRecord::decode(record.payload)
         {
             self.met.push((name, replica));
         }
@@ -191,7 +191,7 @@ impl<'a> Recovery<'a> {
         let ballot = Ballot { round: record.stamp[0], replica: ReplicaId(record.stamp[1]) };
         let group = self.groups.entry(record.stream).or_default();
         group.promised = group.promised.max(ballot);
-        let slot = Slot(record.position);
+        let slot = LogIndex(record.position);
         if slot <= group.machine.applied && !group.entries.contains_key(&slot) {
             return Some(()); // A checkpoint that never came into effect appended it again.
         }
@@ -203,33 +203,33 @@ impl<'a> Recovery<'a> {
 
     fn state(&mut self, stream: u32, payload: &[u8]) -> Option<()> {
         let group = self.groups.entry(stream).or_default();
-        match State::decode(payload)? {
-            State::Promised(ballot) => group.promised = group.promised.max(ballot),
-            State::Checkpoint { index, count, bytes } => {
+        match MetaRecord::decode(payload)? {
+            MetaRecord::Promised(ballot) => group.promised = group.promised.max(ballot),
+            MetaRecord::Checkpoint { index, count, bytes } => {
                 if self.from_checkpoint && !group.begun {
                     return self.checkpoint_part(stream, index, count, &bytes);
                 }
             }
-            State::Part { index, count, bytes } => {
+            MetaRecord::Part { index, count, bytes } => {
                 if let Some(whole) = group.parts.add(index, count, &bytes)? {
                     // A part of a part would be one too many.
                     let nested = whole.first() == payload.first();
                     return if nested { None } else { self.state(stream, &whole) };
                 }
             }
-            State::Met { name, replica } => self.met.push((name, replica)),
-            State::Genesis { founder, map } => {
+            MetaRecord::Met { name, replica } => self.met.push((name, replica)),
+            MetaRecord::Bootstrap { is_initial_member, map } => {
                 let map = PlacementMap::decode(&map).ok()?;
-                self.genesis = Some((founder, map.clone()));
+                self.bootstrap_map = Some((is_initial_member, map.clone()));
                 self.map = Some(map);
             }
             // What the checkpoint says of the group comes later, and counts. If that is damaged, the group has nothing:
             // of this snapshot, what came before the checkpoint is not here.
-            State::Snapshot { promised, machine, .. } if self.from_checkpoint && !group.begun => {
+            MetaRecord::Snapshot { promised, machine, .. } if self.from_checkpoint && !group.begun => {
                 group.promised = group.promised.max(promised);
-                group.machine.given_up = group.machine.given_up.max(machine.given_up);
+                group.machine.discarded_upto = group.machine.discarded_upto.max(machine.discarded_upto);
             }
-            State::Snapshot { id, configuration, machine, map, promised } => {
+            MetaRecord::Snapshot { id, configuration, machine, map, promised } => {
                 group.sort_in();
                 let mut items = std::mem::take(&mut group.items);
                 (group.listed, group.pages) = Default::default(); // It takes the place of all that was before.
@@ -240,14 +240,14 @@ impl<'a> Recovery<'a> {
                 if group.items_of == id {
                     while items.install_piece(self.store) {}
                 }
-                if machine.applied == Slot(0) {
+                if machine.applied == LogIndex(0) {
                     // This replica gave up what it had: see `leftovers`.
-                    (group.entries, group.commit) = (BTreeMap::new(), Slot(0));
+                    (group.entries, group.commit) = (BTreeMap::new(), LogIndex(0));
                 }
                 group.promised = group.promised.max(promised);
                 group.configurations = BTreeMap::from([(machine.applied, configuration)]);
                 group.commit = group.commit.max(machine.applied);
-                group.entries = group.entries.split_off(&Slot(machine.applied.0 + 1));
+                group.entries = group.entries.split_off(&LogIndex(machine.applied.0 + 1));
                 group.applied_bytes = 0;
                 group.machine = machine;
                 if let Some(map) = map {
@@ -270,8 +270,8 @@ impl<'a> Recovery<'a> {
         group.configurations.insert(applied, state.configuration);
         group.commit = applied;
         if stream == PLACEMENT_GROUP {
-            let genesis = PlacementMap::decode(&state.genesis).ok()?;
-            self.genesis = Some((state.founder, genesis));
+            let bootstrap_map = PlacementMap::decode(&state.bootstrap_map).ok()?;
+            self.bootstrap_map = Some((state.is_initial_member, bootstrap_map));
             self.map = Some(PlacementMap::decode(&state.map).ok()?);
             self.met = state.met;
         } else {
@@ -290,7 +290,7 @@ impl<'a> Recovery<'a> {
 
     /// So much of a group is known to be chosen. The map is needed at once; keys can wait, as long as there is
     /// memory for what they wait in.
-    fn advance(&mut self, stream: u32, commit: Slot) {
+    fn advance(&mut self, stream: u32, commit: LogIndex) {
         let Some(group) = self.groups.get_mut(&stream) else { return };
         group.commit = group.commit.max(commit);
         if stream != PLACEMENT_GROUP && self.waiting_bytes <= self.waiting_bytes_max {
@@ -380,16 +380,16 @@ impl Replay for Recovery<'_> {
             RecordKind::Item => {
                 let group = self.groups.entry(record.stream).or_default();
                 if group.items_of != record.stamp[0] {
-                    group.items = Arrivals::default(); // An older stream broke off; this one starts over.
+                    group.items = SnapshotItems::default(); // An older stream broke off; this one starts over.
                     group.items_of = record.stamp[0];
                 }
-                group.items.add(record.payload, Slot(record.position), location)
+                group.items.add(record.payload, LogIndex(record.position), location)
             }
         };
         if understood.is_none() {
             self.foreign.get_or_insert(location);
         }
-        self.advance(record.stream, Slot(record.commit));
+        self.advance(record.stream, LogIndex(record.commit));
     }
 }
 
@@ -437,9 +437,9 @@ impl RecoveredGroup {
     }
 
     /// The log has holes, and this replica is the only one: all that it has is chosen, and what it lacks nobody has.
-    pub(crate) fn pass_holes(&mut self) {
+    pub(crate) fn skip_corrupt_ranges(&mut self) {
         self.sort_in();
-        self.commit = self.entries.keys().copied().fold(self.commit, Slot::max);
+        self.commit = self.entries.keys().copied().fold(self.commit, LogIndex::max);
         self.passes_holes = true;
     }
 
@@ -460,12 +460,12 @@ impl RecoveredGroup {
         }
         let slot = self.machine.applied.next();
         let (_, payload, location) = self.entries.get(&slot).filter(|_| slot <= self.commit)?;
-        self.history.push(slot, *location, history_count, None);
+        self.entry_locations.push(slot, *location, history_count, None);
         let outcome = self.machine.apply(slot, payload, *location, store);
         if let Some(voters) = entry::voters_in(payload) {
             self.configurations.insert(slot, voters);
         }
-        let kept_max = if whim(Whim::NothingKept) { 0 } else { APPLIED_KEPT_MAX as u64 };
+        let kept_max = if buggify(BuggifyPoint::NothingKept) { 0 } else { APPLIED_KEPT_MAX as u64 };
         let kept = slot.0.saturating_sub(kept_max);
         self.applied_bytes += payload.len();
         while let Some(first) = self.entries.first_entry()
@@ -478,17 +478,17 @@ impl RecoveredGroup {
 
     /// What the core takes over, and where those of its entries lie in the log that are not applied yet.
     ///
-    /// `genesis` are the voters if the log never named any.
+    /// `bootstrap_map` are the voters if the log never named any.
     pub(crate) fn into_core(
         mut self,
-        genesis: &Configuration,
-    ) -> (Recovered, Machine, BTreeMap<Slot, Location>) {
+        bootstrap_map: &Configuration,
+    ) -> (Recovered, StateMachine, BTreeMap<LogIndex, Location>) {
         self.sort_in();
         let applied = self.machine.applied;
         let first = self.entries.keys().next().map_or(applied.0, |slot| slot.0 - 1);
-        let mark = Slot(first.min(applied.0));
+        let mark = LogIndex(first.min(applied.0));
         let voters = self.configurations.range(..=mark).next_back().map(|(_, voters)| voters);
-        let configuration = voters.unwrap_or(genesis).clone();
+        let configuration = voters.unwrap_or(bootstrap_map).clone();
         let mut locations = BTreeMap::new();
         let mut entries = Vec::new();
         for (slot, (ballot, payload, location)) in self.entries {
@@ -501,7 +501,7 @@ impl RecoveredGroup {
         let snapshot = SnapshotMark { slot: mark, configuration };
         let hard_state = HardState { promised: self.promised };
         let recovered = Recovered { hard_state, snapshot, entries, commit: applied };
-        (recovered, Machine { lost: Slot(0), ..self.machine }, locations)
+        (recovered, StateMachine { lost: LogIndex(0), ..self.machine }, locations)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::consensus::{Configuration, Consensus, Entry, Input, ReplicaId, Slot};
+use evenkeel_core::consensus::{Configuration, Consensus, Entry, Input, ReplicaId, LogIndex};
 use evenkeel_runtime as runtime;
 
 use crate::config::NodeConfig;
@@ -11,12 +11,12 @@ use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry;
 use crate::placement::Placement;
 use crate::recovery::replay::RecoveredGroup;
-use crate::replication::{Group, History, Unapplied, core_of, fencing};
-use crate::state_machine::Machine;
+use crate::replication::{Group, EntryLocations, Unapplied, build_core, fencing};
+use crate::state_machine::StateMachine;
 use crate::storage::{Storage, UnappliedBytes};
 
 /// A group as the log has it, or one that never was.
-pub(crate) fn revive(
+pub(crate) fn restore_group(
     number: u32,
     replica: ReplicaId,
     voters: Configuration,
@@ -25,33 +25,33 @@ pub(crate) fn revive(
     unapplied_bytes: UnappliedBytes,
 ) -> Group {
     let seed = replica.0 ^ (u64::from(number) << 32) ^ runtime::random_u64();
-    let mut history = History::default();
+    let mut entry_locations = EntryLocations::default();
     let (recovered, machine, places) = match recovered {
         Some(mut group) => {
-            history = std::mem::take(&mut group.history);
+            entry_locations = std::mem::take(&mut group.entry_locations);
             let (recovered, machine, places) = group.into_core(&voters);
             (Some(recovered), machine, places)
         }
-        None => (None, Machine::default(), BTreeMap::new()),
+        None => (None, StateMachine::default(), BTreeMap::new()),
     };
-    let mut core = core_of(replica, voters, config, seed, recovered);
+    let mut core = build_core(replica, voters, config, seed, recovered);
     let applied = machine.applied;
     let mut effects = Vec::new();
     core.step(now(), Input::Applied(applied), &mut effects);
     assert!(effects.is_empty(), "a replica does nothing before it is asked to");
     let promised = core.status().promised;
-    if machine.given_up == fencing::UNKNOWN {
+    if machine.discarded_upto == fencing::UNKNOWN_LOSS {
         observe(replica, number, || Fact::Forgot);
     }
     observe(replica, number, || Fact::Restarted { applied, state: machine.digest, promised });
     observe(replica, number, || {
         let slots = applied.next().0..=core.status().last.0;
-        let entries = slots.filter_map(|slot| core.entry(Slot(slot)));
+        let entries = slots.filter_map(|slot| core.entry(LogIndex(slot)));
         let digest = |entry: &Entry| digest(0, &entry::encode(&entry.payload));
         Fact::Recovered(entries.map(|entry| (entry.slot, entry.ballot, digest(entry))).collect())
     });
     let unapplied = Unapplied::new(places, unapplied_bytes);
-    Group::new(number, core, machine, unapplied).with_history(history)
+    Group::new(number, core, machine, unapplied).with_entry_locations(entry_locations)
 }
 
 /// Builds all groups at startup. The placement group is restored at once. A shard that has state in
@@ -67,8 +67,8 @@ pub(crate) fn restore_groups(
         let (voters, total) = (placement.first_voters(number), storage.unapplied_counter());
         let state = if number == PLACEMENT_GROUP { recovered.remove(&number) } else { None };
         match recovered.contains_key(&number) {
-            true => Group::asleep(number, core_of(replica, voters, config, 0, None), total),
-            false => revive(number, replica, voters, config, state, total),
+            true => Group::placeholder(number, build_core(replica, voters, config, 0, None), total),
+            false => restore_group(number, replica, voters, config, state, total),
         }
     };
     (0..context.group_count()).map(restore).collect()

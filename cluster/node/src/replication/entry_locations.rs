@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::Location;
 
 /// For somebody who will need them, more are remembered than usual, but of all groups of a node no more than this:
@@ -14,19 +14,19 @@ pub(crate) const HELD_COUNT_MAX: usize = 16 << 20;
 
 /// See the module's text. The places are those of consecutive slots.
 #[derive(Debug, Default)]
-pub(crate) struct History {
-    first: Slot,
+pub(crate) struct EntryLocations {
+    first: LogIndex,
     places: VecDeque<Location>,
 }
 
-impl History {
+impl EntryLocations {
     /// The entry of a slot was applied; of so many it is remembered where they are, and of all from `held` on.
     pub(crate) fn push(
         &mut self,
-        slot: Slot,
+        slot: LogIndex,
         place: Location,
         count_max: usize,
-        held: Option<Slot>,
+        held: Option<LogIndex>,
     ) {
         if slot.0 != self.first.0 + self.places.len() as u64 {
             self.places.clear(); // A snapshot took the place of what came between.
@@ -40,7 +40,7 @@ impl History {
             }
         }
         self.places.push_back(place);
-        self.first = Slot(slot.0 + 1 - self.places.len() as u64);
+        self.first = LogIndex(slot.0 + 1 - self.places.len() as u64);
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -56,7 +56,7 @@ impl History {
     }
 
     /// Those of a slot and of the ones behind it; none, if it is not known where the first one is.
-    pub(crate) fn places_from(&self, slot: Slot) -> impl Iterator<Item = Location> {
+    pub(crate) fn locations_from(&self, slot: LogIndex) -> impl Iterator<Item = Location> {
         let count = self.places.len();
         let skipped = slot.0.checked_sub(self.first.0).map_or(count, |skipped| skipped as usize);
         self.places.range(skipped.min(count)..).copied()
@@ -71,28 +71,28 @@ mod tests {
         Location { segment: 1, offset: slot as u32, size: 64 }
     }
 
-    fn offsets(history: &History, slot: u64) -> Vec<u32> {
-        history.places_from(Slot(slot)).map(|place| place.offset).collect()
+    fn offsets(entry_locations: &EntryLocations, slot: u64) -> Vec<u32> {
+        entry_locations.locations_from(LogIndex(slot)).map(|place| place.offset).collect()
     }
 
     /// Goal: a place is that of its slot, whatever was forgotten. Method: room for three; then slots that
     /// a snapshot has passed over.
     #[test]
     fn places_are_those_of_their_slots() {
-        let mut history = History::default();
-        assert_eq!(offsets(&history, 0), []);
+        let mut entry_locations = EntryLocations::default();
+        assert_eq!(offsets(&entry_locations, 0), []);
         for slot in 1..=5 {
-            history.push(Slot(slot), place(slot), 3, None);
+            entry_locations.push(LogIndex(slot), place(slot), 3, None);
         }
-        assert_eq!(offsets(&history, 2), [], "forgotten");
-        assert_eq!(offsets(&history, 3), [3, 4, 5]);
-        assert_eq!(offsets(&history, 5), [5]);
-        assert_eq!(offsets(&history, 6), [], "not there yet");
-        history.push(Slot(9), place(9), 3, None);
-        assert_eq!(offsets(&history, 5), []);
-        assert_eq!(offsets(&history, 9), [9]);
-        history.push(Slot(10), place(10), 0, None);
-        assert_eq!(offsets(&history, 9), [], "nothing is to be remembered");
+        assert_eq!(offsets(&entry_locations, 2), [], "forgotten");
+        assert_eq!(offsets(&entry_locations, 3), [3, 4, 5]);
+        assert_eq!(offsets(&entry_locations, 5), [5]);
+        assert_eq!(offsets(&entry_locations, 6), [], "not there yet");
+        entry_locations.push(LogIndex(9), place(9), 3, None);
+        assert_eq!(offsets(&entry_locations, 5), []);
+        assert_eq!(offsets(&entry_locations, 9), [9]);
+        entry_locations.push(LogIndex(10), place(10), 0, None);
+        assert_eq!(offsets(&entry_locations, 9), [], "nothing is to be remembered");
     }
 
     /// Goal: what is written while somebody takes a state is there when he asks for it. Method: room for two, and
@@ -100,19 +100,19 @@ mod tests {
     #[test]
     fn what_somebody_will_need_is_held() {
         for count_max in [2, 0] {
-            let mut history = History::default();
+            let mut entry_locations = EntryLocations::default();
             for slot in 1..=3 {
-                history.push(Slot(slot), place(slot), count_max, None);
+                entry_locations.push(LogIndex(slot), place(slot), count_max, None);
             }
             for slot in 4..=6 {
-                history.push(Slot(slot), place(slot), count_max, Some(Slot(4)));
+                entry_locations.push(LogIndex(slot), place(slot), count_max, Some(LogIndex(4)));
             }
-            assert_eq!(offsets(&history, 4), [4, 5, 6]);
-            history.push(Slot(7), place(7), count_max, Some(Slot(6)));
-            assert_eq!(offsets(&history, 5), [], "he has that");
-            assert_eq!(offsets(&history, 6), [6, 7]);
-            history.release(count_max);
-            assert_eq!(offsets(&history, 6).len(), count_max);
+            assert_eq!(offsets(&entry_locations, 4), [4, 5, 6]);
+            entry_locations.push(LogIndex(7), place(7), count_max, Some(LogIndex(6)));
+            assert_eq!(offsets(&entry_locations, 5), [], "he has that");
+            assert_eq!(offsets(&entry_locations, 6), [6, 7]);
+            entry_locations.release(count_max);
+            assert_eq!(offsets(&entry_locations, 6).len(), count_max);
         }
     }
 }

@@ -18,12 +18,12 @@ use crate::command::{
 use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
-use crate::encoding::entry::{CONDITION_COUNT_MAX, Conditions, SessionStamp, WriteContext};
+use crate::encoding::entry::{CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
 use crate::state_machine::{
-    Fetched, GroupView, Lacking, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan, use_keys,
+    Fetched, GroupView, Missing, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan, touch_keys,
 };
 use crate::storage::{Quota, Storage};
 
@@ -48,7 +48,7 @@ pub(crate) struct Evaluated {
     conditions: Vec<(Bytes, u64)>,
     pub(crate) speculative: bool,
     /// Some key is over, and no entry has said so yet.
-    pub(crate) sees_an_end: bool,
+    pub(crate) sees_unlogged_expiry: bool,
 }
 
 /// What the commands of one request write and rely on, so far.
@@ -96,7 +96,7 @@ impl Evaluator {
         request: &Request,
         fetched: &Fetched,
         now_ms: u64,
-    ) -> Result<Evaluated, Lacking> {
+    ) -> Result<Evaluated, Missing> {
         let store = self.storage.store();
         let overlay = request.stamp.is_some().then_some(&group.overlay);
         let view = GroupView::new(&store, overlay, fetched);
@@ -110,8 +110,8 @@ impl Evaluator {
         // Of one key what was relied on first counts, and of its watches the last.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
-        let (speculative, sees_an_end) = (view.was_speculative(), view.saw_an_end());
-        Ok(Evaluated { reply, writes, conditions, speculative, sees_an_end })
+        let (speculative, sees_unlogged_expiry) = (view.was_speculative(), view.saw_unlogged_expiry());
+        Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry })
     }
 
     /// `Err`: the refusal of what does not fit an entry.
@@ -119,7 +119,7 @@ impl Evaluator {
         &self,
         group: &Group,
         evaluated: &'a Evaluated,
-        (stamp, is_copy): (SessionStamp, bool),
+        (stamp, is_copy): (RequestId, bool),
         now_ms: u64,
     ) -> Result<Proposal<'a>, Reply> {
         if CONDITION_COUNT_MAX < evaluated.conditions.len() {
@@ -134,7 +134,7 @@ impl Evaluator {
         // no longer kept.
         let is_short = encoded.len() <= SAVED_REPLY_SIZE_MAX;
         let context = WriteContext {
-            evaluated_in: group.leading,
+            term_of_evaluation: group.term,
             time_ms: now_ms,
             session: stamp,
             reply: if is_short { &encoded } else { &[] },
@@ -156,17 +156,17 @@ impl Evaluator {
             payload: batch.finish(),
             writes: &evaluated.writes,
             reply: (!is_short).then(|| encoded.into()),
-            is_sure: !is_copy, // Its original may have taken effect by then.
+            is_final: !is_copy, // Its original may have taken effect by then.
         })
     }
 
     /// Whether a reply holds whoever leads next. Where nothing can be written, this leader's clock must do.
-    pub(super) fn may_tell(&self, request: &Request, evaluated: &Evaluated) -> bool {
-        if evaluated.sees_an_end && self.quota.is_out_of_room() {
+    pub(super) fn is_valid_after_failover(&self, request: &Request, evaluated: &Evaluated) -> bool {
+        if evaluated.sees_unlogged_expiry && self.quota.is_out_of_space() {
             observe(self.context.replica(), request.group, || Fact::EndUnwritten);
             return true;
         }
-        !evaluated.sees_an_end || planted(Bug::EndNotKept)
+        !evaluated.sees_unlogged_expiry || planted(Bug::EndNotKept)
     }
 
     /// What the applied state says to a request that only reads, at this time. `None`: that a key is over by
@@ -177,21 +177,21 @@ impl Evaluator {
         request: &Request,
         fetched: &Fetched,
         now_ms: u64,
-    ) -> Result<Option<Reply>, Lacking> {
+    ) -> Result<Option<Reply>, Missing> {
         assert!(request.stamp.is_none(), "what is numbered may write");
         let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
-        Ok(self.may_tell(request, &evaluated).then_some(evaluated.reply))
+        Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
 
     /// A read has been answered: what it asked for had better stay in memory.
-    pub(crate) fn note_use(&self, request: &Request, fetched: &Fetched) {
+    pub(crate) fn record_access(&self, request: &Request, fetched: &Fetched) {
         let Task::Command(owned) = &request.task else { return };
         // What was fetched has just come into memory, and was counted then.
         if fetched.values.is_empty()
             && let Ok(command) = parse(&owned.arguments())
             && command::is_use(&command)
         {
-            use_keys(&mut self.storage.store_mut(), &command);
+            touch_keys(&mut self.storage.store_mut(), &command);
         }
     }
 }
@@ -202,7 +202,7 @@ impl Draft<'_> {
         group: &Group,
         task: &Task,
         view: &mut GroupView<'_>,
-    ) -> Result<Reply, Lacking> {
+    ) -> Result<Reply, Missing> {
         let now_ms = self.now_ms;
         let token = |key: &Bytes| view.token(&group.machine.vanished, key, now_ms);
         match task {
@@ -246,7 +246,7 @@ impl Draft<'_> {
         &mut self,
         commands: &[OwnedCommand],
         view: &mut GroupView<'_>,
-    ) -> Result<Reply, Lacking> {
+    ) -> Result<Reply, Missing> {
         let mut replies = Vec::with_capacity(commands.len());
         let (mut puts, mut missing) = (Puts::default(), BTreeSet::new());
         for owned in commands {
@@ -254,8 +254,8 @@ impl Draft<'_> {
             match self.run(owned, view) {
                 Ok(reply) => replies.push(reply),
                 // Going on finds out what else is missing: all of it is read side by side.
-                Err(Lacking::Values(keys)) => missing.extend(keys),
-                Err(lacking) => return Err(lacking),
+                Err(Missing::Values(keys)) => missing.extend(keys),
+                Err(missing) => return Err(missing),
             }
             view.write(&self.writes[earlier..], self.now_ms);
             match puts.add(&mut self.writes, earlier) {
@@ -276,7 +276,7 @@ impl Draft<'_> {
                  {FETCHED_BYTES_MAX} are possible: split it"
             ))));
         }
-        Err(Lacking::Values(missing.into_iter().collect()))
+        Err(Missing::Values(missing.into_iter().collect()))
     }
 
     /// Nothing is written, and nothing relied on.
@@ -287,13 +287,13 @@ impl Draft<'_> {
     }
 
     /// Evaluates one command.
-    fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Lacking> {
+    fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Missing> {
         let arguments = owned.arguments();
         let command = match parse(&arguments) {
             Ok(command) => command,
             Err(error) => return Ok(Reply::error(error.to_string())),
         };
-        if key_scan::is_sweep(&command) {
+        if key_scan::is_about_all_keys(&command) {
             let time_ms = view.time_for_all(&self.slots);
             let (slots, random) = (self.slots.clone(), self.fetched.random);
             let (reply, swept) = key_scan::evaluate(&command, self.store, slots, time_ms, random)?;
@@ -302,7 +302,7 @@ impl Draft<'_> {
         }
         match command::evaluate(&command, view, self.now_ms) {
             Evaluation::NeedValues { keys } => {
-                Err(Lacking::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
+                Err(Missing::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
             }
             Evaluation::Done { reply, writes, reads } => {
                 let relied_on = reads.into_iter().map(|(key, version)| (owned.share(key), version));

@@ -21,7 +21,7 @@ use evenkeel_engine::store::Due;
 
 use crate::context::{NodeContext, group_of};
 use crate::encoding::entry::{
-    CONDITION_COUNT_MAX, Conditions, Leading, SessionStamp, WriteContext,
+    CONDITION_COUNT_MAX, Conditions, LeaderTerm, RequestId, WriteContext,
 };
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
@@ -48,7 +48,7 @@ pub(crate) struct Expiry {
 
 /// Behind which deadlines the next looks begin. Both stay at the beginning while no others' keys are in the way.
 #[derive(Debug, Default)]
-pub(crate) struct Walk {
+pub(crate) struct ExpiryCursor {
     /// Goes on by one look a beat while it finds nothing, and begins anew at the end.
     round: Due,
     /// Goes on at once, and does not begin anew.
@@ -92,11 +92,11 @@ impl Expiry {
     }
 
     /// One turn. Whether the next one has something to do.
-    pub(crate) fn expire_default(&self, walk: &mut Walk) -> bool {
+    pub(crate) fn expire_keys(&self, walk: &mut ExpiryCursor) -> bool {
         let times_ms = self.times_of_led();
         let led = || times_ms.iter().flatten().copied();
         let Some((earliest_ms, latest_ms)) = led().min().zip(led().max()) else { return false };
-        if self.quota.is_out_of_room() {
+        if self.quota.is_out_of_space() {
             return false;
         }
         let mut look = self.look_at_deadlines(walk.round, latest_ms, &times_ms);
@@ -161,13 +161,13 @@ impl Expiry {
         if keys.is_empty() {
             return is_deleting(&group);
         }
-        let proposal = Proposal::of(expiry_payload(group.leading, keys, time_ms));
-        if let Attempt::Proposed { fate, .. } =
+        let proposal = Proposal::of(expiry_payload(group.term, keys, time_ms));
+        if let Attempt::Proposed { result, .. } =
             self.leader.propose_at(&mut group, time_ms, proposal)
-            && group.machine.applied < fate
+            && group.machine.applied < result
         {
-            group.expiring = fate;
-            keys.iter().for_each(|key| group.overlay.will_vanish(key, fate));
+            group.expiring = result;
+            keys.iter().for_each(|key| group.overlay.note_pending_delete(key, result));
         }
         true
     }
@@ -190,12 +190,12 @@ fn is_deleting(group: &Group) -> bool {
 /// One entry that deletes keys which are over by `now_ms`, each only if it still is what it was: an
 /// absent key has version 0, and so has one that is over. The entry's own time makes them absent, and
 /// the operations then remove what is left of them.
-fn expiry_payload(evaluated_in: Leading, keys: &[Bytes], now_ms: u64) -> Bytes {
+fn expiry_payload(term_of_evaluation: LeaderTerm, keys: &[Bytes], now_ms: u64) -> Bytes {
     let absent: Vec<_> = keys.iter().map(|key| (key.clone(), 0)).collect();
     let conditions = Conditions::Given(&absent);
-    let session = SessionStamp::default();
+    let session = RequestId::default();
     let context =
-        WriteContext { evaluated_in, time_ms: now_ms, session, reply: b"+OK\r\n", conditions };
+        WriteContext { term_of_evaluation, time_ms: now_ms, session, reply: b"+OK\r\n", conditions };
     let mut batch = BatchBuilder::new(&context.encode());
     keys.iter().for_each(|key| batch.delete(key));
     batch.finish()

@@ -1,12 +1,12 @@
 //! HEADER
 
-use evenkeel_core::consensus::{Input, Message, Slot};
+use evenkeel_core::consensus::{Input, Message, LogIndex};
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 
-/// As `Machine::given_up`: nobody knows how much.
-pub(crate) const UNKNOWN: Slot = Slot(u64::MAX);
+/// As `StateMachine::discarded_upto`: nobody knows how much.
+pub(crate) const UNKNOWN_LOSS: LogIndex = LogIndex(u64::MAX);
 
 /// How far a group has come in this life.
 #[derive(Default)]
@@ -19,20 +19,20 @@ pub(crate) struct Repair {
 
 impl Group {
     /// Whether this replica does not know what it has lost.
-    pub(crate) fn has_amnesia(&self) -> bool {
-        self.machine.given_up == UNKNOWN
+    pub(crate) fn has_unknown_loss(&self) -> bool {
+        self.machine.discarded_upto == UNKNOWN_LOSS
     }
 
     /// Whether a leader may be one to whom it must not listen any more.
-    pub(crate) fn is_deaf(&self) -> bool {
-        self.has_amnesia() && self.repair.fence.is_none()
+    pub(crate) fn awaits_fence(&self) -> bool {
+        self.has_unknown_loss() && self.repair.fence.is_none()
     }
 
     /// Whether log repair should ask the leader now. If so, `end_repair_query` must follow.
     pub(crate) fn begin_repair_query(&mut self) -> bool {
         // On a node that is no voter, no leader passes the fence until it becomes one.
         let is_passed = self.repair.fence.is_none_or(|fence| fence < self.core.promised().round);
-        let is_due = self.has_amnesia() && is_passed && !self.repair.is_asking;
+        let is_due = self.has_unknown_loss() && is_passed && !self.repair.is_asking;
         self.repair.is_asking |= is_due;
         is_due
     }
@@ -43,34 +43,34 @@ impl Group {
 
     /// Makes the replica vote again with what it has, on the operator's decision.
     pub(crate) fn abandon_repair(&mut self) {
-        self.machine.given_up = Slot(0);
+        self.machine.discarded_upto = LogIndex(0);
     }
 }
 
 impl Group {
     /// Whether this replica lacks what it had given up.
-    pub(crate) fn is_short_of_what_it_had(&self) -> bool {
-        self.machine.applied < self.machine.given_up
+    pub(crate) fn is_missing_accepted_entries(&self) -> bool {
+        self.machine.applied < self.machine.discarded_upto
     }
 
     /// Whether an input asks for a part in an election that this replica cannot take: see the module's text.
     pub(crate) fn must_ignore(&self, input: &Input) -> bool {
-        let given_up = self.machine.given_up;
-        if !self.is_short_of_what_it_had() {
+        let discarded_upto = self.machine.discarded_upto;
+        if !self.is_missing_accepted_entries() {
             return false;
         }
-        let nacks = self.has_amnesia() && planted(Bug::DamagedEntryNacked);
+        let nacks = self.has_unknown_loss() && planted(Bug::DamagedEntryNacked);
         match input {
             Input::Tick | Input::Transfer(_) => true,
             Input::Receive {
                 message: Message::PrePrepare { .. } | Message::Prepare { .. },
                 ..
             } if nacks => false,
-            Input::Receive { .. } if self.is_deaf() && !planted(Bug::LostPromiseBroken) => true,
+            Input::Receive { .. } if self.awaits_fence() && !planted(Bug::LostPromiseBroken) => true,
             Input::Receive { message, .. } => match message {
                 // Who knows chosen what is up to there asks for nothing of it.
-                Message::PrePrepare { commit, .. } => *commit < given_up,
-                Message::Prepare { from, .. } => *from <= given_up,
+                Message::PrePrepare { commit, .. } => *commit < discarded_upto,
+                Message::Prepare { from, .. } => *from <= discarded_upto,
                 Message::TakeOver { .. } => true,
                 _ => false,
             },

@@ -14,11 +14,11 @@ use evenkeel_runtime::Either;
 
 use self::repair::Asked;
 use crate::api::NodeStatus;
-use crate::command::NotHere;
+use crate::command::Unserved;
 use crate::context::{NodeContext, group_of};
 use crate::placement::Placement;
 use crate::replication::groups::Groups;
-use crate::state_machine::{Cut, Fetched, Frozen, Lacking};
+use crate::state_machine::{SnapshotView, Fetched, ViewEntry, Missing};
 use crate::storage::{Hold, KeySpill, Quota, Storage};
 use crate::transport::Forwarder;
 
@@ -69,23 +69,23 @@ impl ValueFetcher {
 
     /// The bytes of a key are damaged here, and no other replica has answered with them. One of them may
     /// have them all the same: let it lead.
-    pub(crate) fn damaged(&self, key: &[u8]) -> NotHere {
+    pub(crate) fn damaged(&self, key: &[u8]) -> Unserved {
         let slot = slots::slot(key);
         let group = group_of(slot, self.context.config().cluster.shard_count);
         self.groups.step(group, Input::Transfer(None));
-        NotHere::Damaged
+        Unserved::Damaged
     }
 
-    /// As `Cut::next`, which gets no further than names are in memory. `None` too if the node ends.
-    pub(crate) async fn next_of(&self, cut: &Cut, bytes_max: usize) -> Option<Vec<Frozen>> {
-        let nameless = cut.nameless(&self.storage.store());
-        if let Some(slot) = nameless {
-            cut.set_hold(Hold::default());
+    /// As `SnapshotView::next`, which gets no further than names are in memory. `None` too if the node ends.
+    pub(crate) async fn next_view_keys(&self, view: &SnapshotView, bytes_max: usize) -> Option<Vec<ViewEntry>> {
+        let spilled_slot = view.spilled_slot(&self.storage.store());
+        if let Some(slot) = spilled_slot {
+            view.set_hold(Hold::default());
             let mut hold = Hold::default();
-            self.spill.unshelve_around(slot, &mut hold).await?;
-            cut.set_hold(hold);
+            self.spill.reload_bucket(slot, &mut hold).await?;
+            view.set_hold(hold);
         }
-        cut.next(&self.storage.store(), bytes_max)
+        view.next(&self.storage.store(), bytes_max)
     }
 
     /// Hands the values that these keys had to `take`, in no particular order: from memory if they are
@@ -94,38 +94,38 @@ impl ValueFetcher {
     /// # Errors
     /// The first key of which the value is damaged here and no other replica has it, or the node is
     /// stopping.
-    pub(crate) async fn thaw(
+    pub(crate) async fn read_view_values(
         &self,
-        frozen: Vec<Frozen>,
-        mut take: impl FnMut(&Frozen, &[u8]),
+        view_entry: Vec<ViewEntry>,
+        mut take: impl FnMut(&ViewEntry, &[u8]),
     ) -> Result<(), Bytes> {
         let mut away = Vec::new();
         {
             let store = self.storage.store();
-            for frozen in frozen {
-                match store.peek_named(frozen.slot, &frozen.key) {
+            for view_entry in view_entry {
+                match store.peek_named(view_entry.slot, &view_entry.key) {
                     Some(Found { version, value: Value::Memory(value), .. })
-                        if version == frozen.version =>
+                        if version == view_entry.version =>
                     {
-                        take(&frozen, value);
+                        take(&view_entry, value);
                     }
-                    _ => away.push(frozen),
+                    _ => away.push(view_entry),
                 }
             }
         }
-        away.sort_unstable_by_key(|frozen| frozen.home);
-        let mut away = away.iter().map(|frozen| (frozen.home, frozen));
+        away.sort_unstable_by_key(|view_entry| view_entry.home);
+        let mut away = away.iter().map(|view_entry| (view_entry.home, view_entry));
         while away.len() != 0 {
             for read in self.storage.begin_reads(&mut away, READS_AHEAD_MAX) {
-                for (frozen, value) in read.values().await {
+                for (view_entry, value) in read.values().await {
                     let value = match value {
                         Some(value) => value,
-                        None => match self.value_from_others(frozen.wanted()).await {
+                        None => match self.fetch_from_replicas(view_entry.wanted()).await {
                             Asked::Value(value) => value,
-                            Asked::Nobody | Asked::Unsure => return Err(frozen.key.clone()),
+                            Asked::Nobody | Asked::Unsure => return Err(view_entry.key.clone()),
                         },
                     };
-                    take(frozen, &value);
+                    take(view_entry, &value);
                 }
             }
         }
@@ -136,26 +136,26 @@ impl ValueFetcher {
     pub(crate) async fn fetch_while_leading(
         &self,
         number: u32,
-        lacking: Lacking,
+        missing: Missing,
         fetched: &mut Fetched,
-    ) -> Result<(), NotHere> {
+    ) -> Result<(), Unserved> {
         // It may have been deposed between the first try and the task that goes on from it.
         let deposed = Some(self.groups.get(number))
             .filter(|group| group.is_leader())
             .map(|group| Rc::clone(&group.deposed));
-        let deposed = deposed.ok_or(NotHere::Leader(None))?;
-        match runtime::either(self.fetch(lacking, fetched), deposed.notified()).await {
+        let deposed = deposed.ok_or(Unserved::Leader(None))?;
+        match runtime::either(self.fetch(missing, fetched), deposed.notified()).await {
             Either::Left(result) => result,
-            Either::Right(()) => Err(NotHere::Leader(None)),
+            Either::Right(()) => Err(Unserved::Leader(None)),
         }
     }
 
     /// Reads what a request lacks from the log.
     pub(crate) async fn fetch(
         &self,
-        lacking: Lacking,
+        missing: Missing,
         fetched: &mut Fetched,
-    ) -> Result<(), NotHere> {
+    ) -> Result<(), Unserved> {
         let mut bytes = fetched.bytes();
         let Fetched { values, hold, random: drawn } = fetched;
         let mut take = |key: &[u8], version, value: &[u8]| {
@@ -166,18 +166,18 @@ impl ValueFetcher {
                     .insert(Bytes::copy_from_slice(key), (version, Bytes::copy_from_slice(value)));
             }
         };
-        let named = match lacking {
-            Lacking::Values(keys) => return self.fetch_values(keys, fetched).await,
-            Lacking::Names(keys) => self.spill.unshelve_keys(&keys, hold, &mut take).await,
-            Lacking::Bucket(slot) => Box::pin(self.spill.unshelve_around(slot, hold)).await,
-            Lacking::Drawn { random, slot, rank } => {
+        let named = match missing {
+            Missing::Values(keys) => return self.fetch_values(keys, fetched).await,
+            Missing::Names(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
+            Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
+            Missing::Drawn { random, slot, rank } => {
                 *drawn = Some(random);
                 self.spill
-                    .unshelve_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
+                    .reload_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
                     .await
             }
         };
-        named.ok_or(NotHere::Busy)
+        named.ok_or(Unserved::Busy)
     }
 
     /// Some of them side by side. Those that are in memory by now are left out.
@@ -185,7 +185,7 @@ impl ValueFetcher {
         &self,
         mut keys: Vec<Bytes>,
         fetched: &mut Fetched,
-    ) -> Result<(), NotHere> {
+    ) -> Result<(), Unserved> {
         keys.sort_by_cached_key(|key| self.storage.store().home(slots::slot(key), key));
         // Each is looked up when its turn has come: by then its segment may have been emptied.
         let mut away = keys.iter().filter_map(|key| self.away(key)).map(|lost| (lost.home, lost));
@@ -217,13 +217,13 @@ impl ValueFetcher {
         Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
     }
 
-    async fn fetch_from_others(&self, wanted: Lost) -> Result<Bytes, NotHere> {
+    async fn fetch_from_others(&self, wanted: Lost) -> Result<Bytes, Unserved> {
         let key = wanted.key.clone();
-        match self.value_from_others(wanted).await {
+        match self.fetch_from_replicas(wanted).await {
             Asked::Value(value) => Ok(value),
-            Asked::Nobody if self.placement.map().nodes().len() == 1 => Err(NotHere::Gone),
+            Asked::Nobody if self.placement.map().nodes().len() == 1 => Err(Unserved::Gone),
             // Several disks that are wrong at once may be right the next moment.
-            Asked::Nobody => Err(NotHere::Damaged),
+            Asked::Nobody => Err(Unserved::Damaged),
             Asked::Unsure => Err(self.damaged(&key)),
         }
     }

@@ -19,7 +19,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Ballot, Input, ReplicaId, Slot};
+use evenkeel_core::consensus::{Ballot, Input, ReplicaId, LogIndex};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::{Notify, oneshot};
@@ -27,10 +27,10 @@ use tokio::sync::{Notify, oneshot};
 use crate::api::NodeStatus;
 use crate::command::{Request, Task};
 use crate::context::NodeContext;
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
-use crate::pipeline::Order;
+use crate::pipeline::PipelineOrder;
 use crate::replication::evaluate::Evaluator;
 use crate::replication::fetch::ValueFetcher;
 use crate::replication::group::Group;
@@ -59,14 +59,14 @@ pub(crate) struct FollowerReads {
 
 /// How up to date a replica is, and who wants to know.
 #[derive(Debug, Default)]
-pub(crate) struct Following {
+pub(crate) struct FollowerState {
     known: Option<Freshness>,
     /// Reads that the next question is for. They are told the leader's time.
     waiting: Vec<oneshot::Sender<u64>>,
     /// Questions under way.
     asking: usize,
     /// A read has waited in vain for this slot: while it is missing, none other does.
-    missing: Slot,
+    missing: LogIndex,
     /// More has been applied.
     news: Rc<Notify>,
     /// When this replica last began or ceased to lead, on its monotonic clock: what it said meanwhile was by its
@@ -84,10 +84,10 @@ struct Freshness {
 
 /// What a leader says of itself, in the integers of an array: ballot, slot, time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReadIndex {
     pub(crate) ballot: Ballot,
     /// Every slot up to here is chosen.
-    pub(crate) chosen: Slot,
+    pub(crate) chosen: LogIndex,
     /// The time by which it judges expiry.
     pub(super) time_ms: u64,
 }
@@ -114,34 +114,34 @@ impl FollowerReads {
 
     /// The time by which this replica may answer a read at once, if its client takes that.
     #[cold]
-    pub(crate) fn time_as_replica(&self, group: &Group, order: &Order) -> Option<u64> {
+    pub(crate) fn time_as_replica(&self, group: &Group, order: &PipelineOrder) -> Option<u64> {
         let may = self.staleness_us_max() > 0 && order.reads_replicas();
-        may.then(|| self.time_if_known(group, order.heard_us())).flatten()
+        may.then(|| self.time_if_known(group, order.last_remote_reply_us())).flatten()
     }
 
     /// A read was answered at once.
     #[cold]
-    pub(crate) fn count_at_once(&self) {
+    pub(crate) fn count_local_read(&self) {
         count(&self.replica_reads);
         count(&self.replica_reads_at_once);
     }
 
-    /// Answers a read as a replica. `heard_us`: when its client was last answered by a leader elsewhere.
+    /// Answers a read as a replica. `last_remote_reply_us`: when its client was last answered by a leader elsewhere.
     /// `None`: something is in the way, and the leader must be asked.
     pub(crate) async fn read_as_replica(
         self: &Rc<Self>,
         request: &Request,
-        heard_us: u64,
+        last_remote_reply_us: u64,
         deadline_us: u64,
     ) -> Option<Reply> {
         // At most half of what is left: the other half is the leader's.
         let left_us = deadline_us.saturating_sub(runtime::clock::monotonic_us()) / 2;
-        let reading = pin!(self.read_up_to_date(request, heard_us));
+        let reading = pin!(self.read_up_to_date(request, last_remote_reply_us));
         runtime::timeout(PATIENCE.min(Duration::from_micros(left_us)), reading).await.ok()?
     }
 
-    async fn read_up_to_date(self: &Rc<Self>, request: &Request, heard_us: u64) -> Option<Reply> {
-        let known = self.time_if_known(&self.groups.get(request.group), heard_us);
+    async fn read_up_to_date(self: &Rc<Self>, request: &Request, last_remote_reply_us: u64) -> Option<Reply> {
+        let known = self.time_if_known(&self.groups.get(request.group), last_remote_reply_us);
         let time_ms = match known {
             Some(time_ms) => time_ms,
             None if planted(Bug::ReplicaAsksNobody) => 0,
@@ -149,35 +149,35 @@ impl FollowerReads {
         };
         let mut fetched = Fetched::default();
         let reply = loop {
-            let lacking = {
+            let missing = {
                 let group = self.groups.get(request.group);
-                if is_unsettled(&group) || group.is_short_of_what_it_had() {
+                if is_unsettled(&group) || group.is_missing_accepted_entries() {
                     return None; // What it had is gone, or will be.
                 }
                 // Never earlier than what is applied says that it is.
                 let now_ms = time_ms.max(group.machine.time_ms);
                 match self.evaluator.read(&group, request, &fetched, now_ms) {
                     Ok(reply) => break reply?,
-                    Err(lacking) => lacking,
+                    Err(missing) => missing,
                 }
             };
-            self.fetcher.fetch(lacking, &mut fetched).await.ok()?;
+            self.fetcher.fetch(missing, &mut fetched).await.ok()?;
         };
-        self.evaluator.note_use(request, &fetched);
+        self.evaluator.record_access(request, &fetched);
         if known.is_some() {
-            self.count_at_once();
+            self.count_local_read();
         } else {
             count(&self.replica_reads);
         }
         Some(reply)
     }
 
-    fn time_if_known(&self, group: &Group, heard_us: u64) -> Option<u64> {
+    fn time_if_known(&self, group: &Group, last_remote_reply_us: u64) -> Option<u64> {
         match self.staleness_us_max() {
             _ if is_unsettled(group) => None,
             0 => None,
             age_us_max => {
-                let time_ms = group.following.time_within(Moment::now(), age_us_max, heard_us)?;
+                let time_ms = group.following.time_within(Moment::now(), age_us_max, last_remote_reply_us)?;
                 Some(time_ms.max(group.machine.time_ms)) // An entry may have said that it is later.
             }
         }
@@ -225,7 +225,7 @@ impl FollowerReads {
             };
             let asked_us = runtime::clock::monotonic_us();
             if let Some(time_ms) = self.catch_up(number, leader).await {
-                if 1 < readers.len() && whim(Whim::FirstGivesUp) {
+                if 1 < readers.len() && buggify(BuggifyPoint::FirstReaderTimesOut) {
                     readers.remove(0);
                     // Until it has heard from the leader, about.
                     let took_us = runtime::clock::monotonic_us() - asked_us;
@@ -248,7 +248,7 @@ impl FollowerReads {
         else {
             return None;
         };
-        let Told { ballot, chosen, time_ms } = Told::read(&reply)?;
+        let ReadIndex { ballot, chosen, time_ms } = ReadIndex::read(&reply)?;
         self.groups.step(number, Input::Chosen { ballot, upto: chosen });
         let applied = pin!(self.applied(number, chosen));
         let in_time = runtime::timeout(PATIENCE, applied).await.is_ok();
@@ -262,7 +262,7 @@ impl FollowerReads {
     }
 
     /// Ends when this replica has applied what is up to there.
-    async fn applied(&self, number: u32, slot: Slot) {
+    async fn applied(&self, number: u32, slot: LogIndex) {
         loop {
             let news = {
                 let group = self.groups.get(number);
@@ -283,7 +283,7 @@ impl FollowerReads {
     }
 }
 
-impl Following {
+impl FollowerState {
     /// Something was applied.
     pub(crate) fn has_moved(&self) {
         if 1 < Rc::strong_count(&self.news) {
@@ -297,16 +297,16 @@ impl Following {
     }
 
     /// This replica begins or ceases to lead.
-    pub(crate) fn leads_or_not(&mut self) {
+    pub(crate) fn note_leadership_change(&mut self) {
         self.led_us = runtime::clock::monotonic_us();
     }
 
     /// The leader's time as of the newest question that was answered, if that is less than `age_us_max` ago and
-    /// later than `heard_us`.
-    fn time_within(&self, now: Moment, age_us_max: u64, heard_us: u64) -> Option<u64> {
+    /// later than `last_remote_reply_us`.
+    fn time_within(&self, now: Moment, age_us_max: u64, last_remote_reply_us: u64) -> Option<u64> {
         let Freshness { asked, time_ms } = self.known?;
         let is_young = now.since_us(asked) < age_us_max || planted(Bug::ReplicaNeverStale);
-        let said_us = heard_us.max(self.led_us);
+        let said_us = last_remote_reply_us.max(self.led_us);
         let unsays = asked.monotonic_us <= said_us && !planted(Bug::ReplicaUnsays);
         (is_young && !unsays).then_some(time_ms)
     }
@@ -319,8 +319,8 @@ impl Following {
     }
 }
 
-impl Told {
-    pub(crate) fn read(reply: &Reply) -> Option<Told> {
+impl ReadIndex {
+    pub(crate) fn read(reply: &Reply) -> Option<ReadIndex> {
         let Reply::Array(parts) = reply else { return None };
         let [
             Reply::Integer(round),
@@ -331,15 +331,15 @@ impl Told {
         else {
             return None;
         };
-        Some(Told {
+        Some(ReadIndex {
             ballot: Ballot { round: round as u64, replica: ReplicaId(replica as u64) },
-            chosen: Slot(chosen as u64),
+            chosen: LogIndex(chosen as u64),
             time_ms: time_ms as u64,
         })
     }
 
     pub(super) fn reply(self) -> Reply {
-        let Told { ballot, chosen, time_ms } = self;
+        let ReadIndex { ballot, chosen, time_ms } = self;
         let numbers = [ballot.round, ballot.replica.0, chosen.0, time_ms];
         Reply::Array(numbers.into_iter().map(|number| Reply::Integer(number as i64)).collect())
     }

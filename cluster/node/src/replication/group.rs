@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 use bytes::Bytes;
 use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{
-    Consensus, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Slot, Token,
+    Consensus, Message, Micros, ProposalId, ReadId, ReplicaId, Role, LogIndex, Token,
 };
 use evenkeel_core::paxos::Paxos;
 use evenkeel_engine::batch::Batch;
@@ -18,26 +18,26 @@ use evenkeel_runtime as runtime;
 use tokio::sync::{Notify, oneshot};
 
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::encoding::entry::Leading;
-use crate::replication::entry_locations::History;
+use crate::encoding::entry::LeaderTerm;
+use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
-use crate::replication::follower_read::Following;
-use crate::replication::lagging::Laggard;
+use crate::replication::follower_read::FollowerState;
+use crate::replication::lagging::LaggingFollower;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
-use crate::state_machine::{Clock, Cut, Machine, Moment, Outcome, Overlay};
+use crate::state_machine::{Clock, SnapshotView, StateMachine, Moment, Outcome, Overlay};
 use crate::storage::UnappliedBytes;
 
 /// One replica of one group.
 pub(crate) struct Group {
     pub(super) number: u32,
     pub(super) core: Paxos,
-    pub(super) machine: Machine,
+    pub(super) machine: StateMachine,
     pub(super) clock: Clock,
     pub(super) overlay: Overlay,
     pub(super) role: Role,
     /// This replica's last time as leader.
-    pub(super) leading: Leading,
+    pub(super) term: LeaderTerm,
     /// Where the log keeps the entries that are not applied yet.
     pub(super) unapplied: Unapplied,
     pub(super) stall: Stall,
@@ -47,25 +47,25 @@ pub(crate) struct Group {
     /// Proposals that the core has not answered yet (it does so within the same step).
     pub(super) proposed: Option<Proposed>,
     /// Up to this slot there is a proposal that may come to nothing.
-    pub(super) doubt: Slot,
+    pub(super) speculative_index: LogIndex,
     /// One has: up to this slot others may rely on it, and `overlay` on them.
-    pub(super) muddle: Slot,
+    pub(super) barrier: LogIndex,
     /// Who waits until that is over.
     pub(super) behind: Vec<oneshot::Sender<()>>,
     /// Tells that this replica leads no more; held by each request that waits for the disk meanwhile.
     pub(super) deposed: Rc<Notify>,
     /// Here is the last entry that deletes keys which are over.
-    pub(super) expiring: Slot,
+    pub(super) expiring: LogIndex,
     /// Who waits for which slot to be applied.
     pub(super) waiting: Ascending<Waiter>,
     pub(super) reads: BTreeMap<ReadId, oneshot::Sender<ReadOutcome>>,
     pub(super) next_id: u64,
     /// Where the log has what was applied last.
-    pub(super) history: History,
+    pub(super) entry_locations: EntryLocations,
     /// Peers that lack what the core has no more.
-    pub(super) laggards: BTreeMap<ReplicaId, Rc<Laggard>>,
+    pub(super) lagging_followers: BTreeMap<ReplicaId, Rc<LaggingFollower>>,
     /// Of this replica, as it was, while somebody wants them.
-    pub(super) cuts: Vec<Weak<Cut>>,
+    pub(super) views: Vec<Weak<SnapshotView>>,
     /// A snapshot is being made durable, or the group sleeps: until then nothing else may happen to it.
     pub(super) installing: bool,
     /// Of a replica whose log was damaged.
@@ -73,13 +73,13 @@ pub(crate) struct Group {
     /// How many checkpoints have been taken of this group since the process began.
     pub(super) checkpoints: u64,
     /// How up to date this replica is, while it does not lead.
-    pub(super) following: Following,
+    pub(super) following: FollowerState,
 }
 
 /// The core's answer to a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Proposed {
-    At(Slot),
+    At(LogIndex),
     Refused { leader: Option<ReplicaId>, busy: bool },
 }
 
@@ -90,35 +90,35 @@ pub(crate) struct Waiter {
     pub(super) reply: Option<Bytes>,
     /// Keys are expected to change by it.
     pub(super) changes: bool,
-    pub(super) asker: Asker,
+    pub(super) recipient: Recipient,
 }
 
 /// Who waits.
-pub(crate) enum Asker {
+pub(crate) enum Recipient {
     /// Nobody has said so yet.
     Nobody,
     /// A task of this node.
-    Task(oneshot::Sender<Fate>),
+    Task(oneshot::Sender<ProposalResult>),
     /// Another node. The function sends it the answer, so that no task has to wait.
-    Peer(Box<dyn FnOnce(Fate)>),
+    Peer(Box<dyn FnOnce(ProposalResult)>),
 }
 
-impl Asker {
+impl Recipient {
     /// Reports the result of the proposal.
-    pub(super) fn tell(self, fate: Fate) {
+    pub(super) fn tell(self, result: ProposalResult) {
         match self {
-            Asker::Nobody => (),
-            Asker::Task(sender) => {
-                let _gone = sender.send(fate);
+            Recipient::Nobody => (),
+            Recipient::Task(sender) => {
+                let _gone = sender.send(result);
             }
-            Asker::Peer(answer) => answer(fate),
+            Recipient::Peer(answer) => answer(result),
         }
     }
 }
 
 /// What became of a proposal.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum ProposalResult {
     /// It was applied, with this outcome.
     Settled(Outcome),
     /// Another payload took the slot: this one had no effect.
@@ -138,31 +138,31 @@ pub(crate) enum ReadOutcome {
 
 impl Group {
     /// This entry is about to be applied.
-    pub(crate) fn note_for_cuts(&mut self, payload: &[u8], store: &Store) {
-        if self.cuts.is_empty() {
+    pub(crate) fn copy_on_write(&mut self, payload: &[u8], store: &Store) {
+        if self.views.is_empty() {
             return;
         }
-        self.cuts.retain(|cut| cut.strong_count() != 0);
+        self.views.retain(|view| view.strong_count() != 0);
         let batch = Batch::decode(payload).expect("checked when it entered the log");
-        for cut in &self.cuts {
-            if let Some(cut) = cut.upgrade() {
-                cut.note(&batch, store);
+        for view in &self.views {
+            if let Some(view) = view.upgrade() {
+                view.note(&batch, store);
             }
         }
     }
 
     /// All keys are about to be replaced by others.
-    pub(crate) fn break_cuts(&mut self) {
-        for cut in self.cuts.drain(..) {
-            if let Some(cut) = cut.upgrade() {
-                cut.break_off();
+    pub(crate) fn invalidate_views(&mut self) {
+        for view in self.views.drain(..) {
+            if let Some(view) = view.upgrade() {
+                view.invalidate();
             }
         }
     }
 
     /// Replaces the empty index of entry locations by one that recovery has rebuilt.
-    pub(crate) fn with_history(self, history: History) -> Group {
-        Group { history, ..self }
+    pub(crate) fn with_entry_locations(self, entry_locations: EntryLocations) -> Group {
+        Group { entry_locations, ..self }
     }
 
     pub(crate) fn number(&self) -> u32 {
@@ -173,25 +173,25 @@ impl Group {
         &self.core
     }
 
-    pub(crate) fn machine(&self) -> &Machine {
+    pub(crate) fn machine(&self) -> &StateMachine {
         &self.machine
     }
 
     /// This replica's current or latest term as leader.
-    pub(crate) fn leading(&self) -> Leading {
-        self.leading
+    pub(crate) fn term(&self) -> LeaderTerm {
+        self.term
     }
 
     pub(crate) fn unapplied(&self) -> &Unapplied {
         &self.unapplied
     }
 
-    pub(crate) fn history(&self) -> &History {
-        &self.history
+    pub(crate) fn entry_locations(&self) -> &EntryLocations {
+        &self.entry_locations
     }
 
     /// The highest index that is applied or known to be committed.
-    pub(crate) fn committed(&self) -> Slot {
+    pub(crate) fn committed(&self) -> LogIndex {
         self.machine.applied.max(self.stall.chosen)
     }
 
@@ -214,31 +214,31 @@ impl Group {
     }
 
     /// Whether the proposal at this index is still waiting to be applied.
-    pub(crate) fn is_pending(&self, slot: Slot) -> bool {
+    pub(crate) fn is_pending(&self, slot: LogIndex) -> bool {
         self.waiting.get(slot.0).is_some()
     }
 
-    /// Sets the recipient of a pending proposal's result. If it is not pending, `asker` is dropped.
-    pub(crate) fn set_asker(&mut self, slot: Slot, asker: Asker) {
+    /// Sets the recipient of a pending proposal's result. If it is not pending, `recipient` is dropped.
+    pub(crate) fn set_recipient(&mut self, slot: LogIndex, recipient: Recipient) {
         if let Some(waiter) = self.waiting.get_mut(slot.0) {
-            waiter.asker = asker;
+            waiter.recipient = recipient;
         }
     }
 
-    pub(crate) fn laggard(&self, follower: ReplicaId) -> Option<&Laggard> {
-        self.laggards.get(&follower).map(Rc::as_ref)
+    pub(crate) fn lagging_follower(&self, follower: ReplicaId) -> Option<&LaggingFollower> {
+        self.lagging_followers.get(&follower).map(Rc::as_ref)
     }
 
     /// Opens a snapshot view of these hash slots at the applied index.
-    pub(crate) fn open_cut(&mut self, slots: Range<u16>, note_bytes_max: usize) -> Rc<Cut> {
-        let cut = Rc::new(Cut::new(self.machine.applied, slots, note_bytes_max));
-        self.cuts.push(Rc::downgrade(&cut));
-        cut
+    pub(crate) fn open_view(&mut self, slots: Range<u16>, note_bytes_max: usize) -> Rc<SnapshotView> {
+        let view = Rc::new(SnapshotView::new(self.machine.applied, slots, note_bytes_max));
+        self.views.push(Rc::downgrade(&view));
+        view
     }
 
     /// Whether a snapshot view is open or a follower is being brought up to date.
     pub(crate) fn has_readers(&self) -> bool {
-        self.cuts.iter().any(|cut| 0 < cut.strong_count()) || !self.laggards.is_empty()
+        self.views.iter().any(|view| 0 < view.strong_count()) || !self.lagging_followers.is_empty()
     }
 
     /// Whether the group's keys are being loaded or replaced. It ignores all input meanwhile.
@@ -251,7 +251,7 @@ impl Group {
     }
 
     /// Adopts the state machine of a snapshot whose keys are all in the store.
-    pub(crate) fn finish_install(&mut self, machine: Machine) {
+    pub(crate) fn finish_install(&mut self, machine: StateMachine) {
         self.installing = false;
         self.unapplied.forget_up_to(machine.applied);
         self.clock.hear(machine.time_ms, runtime::clock::monotonic_us());
@@ -269,7 +269,7 @@ impl Group {
     }
 
     #[cfg(test)]
-    pub(crate) fn machine_mut(&mut self) -> &mut Machine {
+    pub(crate) fn machine_mut(&mut self) -> &mut StateMachine {
         &mut self.machine
     }
 
@@ -280,7 +280,7 @@ impl Group {
 }
 
 impl Group {
-    pub(crate) fn new(number: u32, core: Paxos, machine: Machine, unapplied: Unapplied) -> Group {
+    pub(crate) fn new(number: u32, core: Paxos, machine: StateMachine, unapplied: Unapplied) -> Group {
         let role = core.status().role;
         let mut clock = Clock::default();
         clock.hear(machine.time_ms, runtime::clock::monotonic_us());
@@ -291,45 +291,45 @@ impl Group {
             clock,
             overlay: Overlay::default(),
             role,
-            leading: Leading::default(),
+            term: LeaderTerm::default(),
             unapplied,
             stall: Stall::default(),
             held: VecDeque::new(),
             persisted: Token::default(),
             proposed: None,
-            doubt: Slot(0),
-            muddle: Slot(0),
+            speculative_index: LogIndex(0),
+            barrier: LogIndex(0),
             behind: Vec::new(),
             deposed: Rc::default(),
-            expiring: Slot(0),
+            expiring: LogIndex(0),
             waiting: Ascending::default(),
             reads: BTreeMap::new(),
             next_id: 0,
-            history: History::default(),
-            laggards: BTreeMap::new(),
-            cuts: Vec::new(),
+            entry_locations: EntryLocations::default(),
+            lagging_followers: BTreeMap::new(),
+            views: Vec::new(),
             installing: false,
             repair: Repair::default(),
             checkpoints: 0,
-            following: Following::default(),
+            following: FollowerState::default(),
         }
     }
 
     /// What stands in a group's place while its keys are not in memory yet: see `waking`.
-    pub(crate) fn asleep(number: u32, core: Paxos, total: UnappliedBytes) -> Group {
+    pub(crate) fn placeholder(number: u32, core: Paxos, total: UnappliedBytes) -> Group {
         let unapplied = Unapplied::new(BTreeMap::new(), total);
-        Group { installing: true, ..Group::new(number, core, Machine::default(), unapplied) }
+        Group { installing: true, ..Group::new(number, core, StateMachine::default(), unapplied) }
     }
 
     /// Another core and another state, before the first entry; nobody may be waiting for anything.
-    pub(crate) fn begin_again(&mut self, core: Paxos, machine: Machine) {
+    pub(crate) fn reset(&mut self, core: Paxos, machine: StateMachine) {
         assert!(
             self.waiting.is_empty() && self.held.is_empty(),
             "it was no leader, and all is on disk"
         );
         self.unapplied.forget_all();
-        self.stall.chosen = Slot(0);
-        self.break_cuts();
+        self.stall.chosen = LogIndex(0);
+        self.invalidate_views();
         self.following.forget();
         self.role = core.status().role;
         (self.core, self.machine) = (core, machine);
@@ -356,7 +356,7 @@ impl Group {
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         match self.role {
             // Time means nothing to one that gave its keys up: it would know its last leader for ever.
-            Role::Follower { leader } if !self.is_short_of_what_it_had() => leader,
+            Role::Follower { leader } if !self.is_missing_accepted_entries() => leader,
             Role::Follower { .. } | Role::Candidate | Role::Leader => None,
         }
     }
@@ -380,19 +380,19 @@ impl Group {
     }
 
     /// Whether nothing is under way that may come to nothing: what is proposed now may rely on it.
-    pub(crate) fn is_clear(&self) -> bool {
-        self.doubt <= self.machine.applied || planted(Bug::UnsurePlaceCounts)
+    pub(crate) fn has_no_speculation(&self) -> bool {
+        self.speculative_index <= self.machine.applied || planted(Bug::UnsurePlaceCounts)
     }
 
     /// A proposal has come to nothing. What was evaluated on top of it will too: if more was evaluated on top of that,
     /// there would be no end to it.
-    pub(crate) fn came_to_nothing(&mut self) {
-        self.muddle = self.core.status().last;
+    pub(crate) fn invalidate_speculation(&mut self) {
+        self.barrier = self.core.status().last;
     }
 
     /// Comes when all that may rely on something that came to nothing is applied. `None`: it is.
-    pub(crate) fn wait_for_sense(&mut self) -> Option<oneshot::Receiver<()>> {
-        if self.muddle <= self.machine.applied {
+    pub(crate) fn wait_for_barrier(&mut self) -> Option<oneshot::Receiver<()>> {
+        if self.barrier <= self.machine.applied {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
@@ -404,7 +404,7 @@ impl Group {
     pub(crate) fn has_moved(&mut self) {
         self.following.has_moved();
         self.release_reads();
-        if self.muddle <= self.machine.applied {
+        if self.barrier <= self.machine.applied {
             for sender in self.behind.drain(..) {
                 let _gone = sender.send(());
             }
@@ -418,7 +418,7 @@ impl Group {
         self.overlay.clear();
         self.behind.clear();
         self.deposed.notify_waiters();
-        (self.doubt, self.muddle) = (Slot(0), Slot(0));
+        (self.speculative_index, self.barrier) = (LogIndex(0), LogIndex(0));
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);
         }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Configuration, Consensus, Effect, Input, Micros, ReplicaId, Slot};
+use evenkeel_core::consensus::{Configuration, Consensus, Effect, Input, Micros, ReplicaId, LogIndex};
 use evenkeel_engine::Histogram;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
@@ -18,7 +18,7 @@ use crate::diagnostics::counters::quantiles;
 use crate::diagnostics::observe::Fact;
 use crate::placement::Placement;
 use crate::replication::group::Group;
-use crate::replication::lagging::Laggard;
+use crate::replication::lagging::LaggingFollower;
 use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Forwarder, Peers};
 
@@ -28,7 +28,7 @@ mod driver;
 mod log_repair;
 
 /// Starts to bring a follower up to date. Takes the group's number and the follower.
-type LaggardHandler = dyn Fn(u32, ReplicaId, Rc<Laggard>);
+type CatchUpHandler = dyn Fn(u32, ReplicaId, Rc<LaggingFollower>);
 
 /// This node's replicas of all consensus groups, and the driver that executes their effects.
 pub(crate) struct Groups {
@@ -48,7 +48,7 @@ pub(crate) struct Groups {
     unflushed_facts: RefCell<VecDeque<Fact>>,
     /// Signalled when this node becomes the leader of a group.
     elected: Notify,
-    on_laggard: OnceCell<Box<LaggardHandler>>,
+    on_lagging_follower: OnceCell<Box<CatchUpHandler>>,
     /// Leaderships that this node won or lost.
     leader_changes: Cell<u64>,
     /// Changes of any group's role or known leader.
@@ -84,7 +84,7 @@ impl Groups {
             unflushed: RefCell::default(),
             unflushed_facts: RefCell::default(),
             elected: Notify::default(),
-            on_laggard: OnceCell::default(),
+            on_lagging_follower: OnceCell::default(),
             leader_changes: Cell::default(),
             role_changes: Cell::default(),
             stalls: Cell::default(),
@@ -93,39 +93,39 @@ impl Groups {
     }
 
     /// Those with entries that are not applied yet.
-    pub(crate) fn open_segments(&self) -> BTreeSet<u32> {
+    pub(crate) fn unapplied_segments(&self) -> BTreeSet<u32> {
         let mut segments = BTreeSet::new();
         self.groups.iter().for_each(|group| segments.extend(group.borrow().unapplied.segments()));
         segments
     }
 
     /// The core has no more what this peer lacks, from a slot on.
-    pub(crate) fn help_laggard(&self, group: &mut Group, to: ReplicaId, first: Slot) {
-        if let Some(laggard) = group.laggards.get(&to) {
-            return laggard.lacks(first);
+    pub(crate) fn start_catch_up(&self, group: &mut Group, to: ReplicaId, first: LogIndex) {
+        if let Some(lagging_follower) = group.lagging_followers.get(&to) {
+            return lagging_follower.lacks(first);
         }
-        let laggard = Rc::new(Laggard::default());
-        laggard.lacks(first);
-        group.laggards.insert(to, Rc::clone(&laggard));
-        self.on_laggard.get().expect("registered before the node runs")(group.number, to, laggard);
+        let lagging_follower = Rc::new(LaggingFollower::default());
+        lagging_follower.lacks(first);
+        group.lagging_followers.insert(to, Rc::clone(&lagging_follower));
+        self.on_lagging_follower.get().expect("registered before the node runs")(group.number, to, lagging_follower);
     }
 
     /// Up to where a peer's disk has all entries of a group that this node leads. `None`: it leads nobody of that name.
-    pub(crate) fn vouched(&self, number: u32, peer: ReplicaId) -> Option<Slot> {
+    pub(crate) fn acknowledged(&self, number: u32, peer: ReplicaId) -> Option<LogIndex> {
         let progress = self.get(number).core.status().progress;
-        let vouched = progress.into_iter().find(|(replica, _)| *replica == peer);
-        vouched.map(|(_, vouched)| vouched)
+        let acknowledged = progress.into_iter().find(|(replica, _)| *replica == peer);
+        acknowledged.map(|(_, acknowledged)| acknowledged)
     }
 
     /// If the histories of all groups with laggards have more than so many places, the longest is given up: without its
     /// beginning none of it is of use.
-    pub(crate) fn bound_histories(&self, count_max: usize) {
-        let lagging = || self.groups.iter().filter(|group| !group.borrow().laggards.is_empty());
-        let len = |group: &&RefCell<Group>| group.borrow().history.len();
+    pub(crate) fn limit_entry_locations(&self, count_max: usize) {
+        let lagging = || self.groups.iter().filter(|group| !group.borrow().lagging_followers.is_empty());
+        let len = |group: &&RefCell<Group>| group.borrow().entry_locations.len();
         if count_max < lagging().map(|group| len(&group)).sum() {
             let mut group = lagging().max_by_key(len).expect("one has places").borrow_mut();
-            group.laggards.values().for_each(|laggard| laggard.hold_from(None));
-            group.history.release(self.context.history_max());
+            group.lagging_followers.values().for_each(|lagging_follower| lagging_follower.hold_from(None));
+            group.entry_locations.release(self.context.history_max());
         }
     }
 
@@ -148,16 +148,16 @@ impl Groups {
     }
 
     /// Registers the function that is called when a follower needs entries that are no longer in memory.
-    pub(crate) fn on_laggard(&self, handler: impl Fn(u32, ReplicaId, Rc<Laggard>) + 'static) {
-        assert!(self.on_laggard.set(Box::new(handler)).is_ok(), "registered once");
+    pub(crate) fn on_lagging_follower(&self, handler: impl Fn(u32, ReplicaId, Rc<LaggingFollower>) + 'static) {
+        assert!(self.on_lagging_follower.set(Box::new(handler)).is_ok(), "registered once");
     }
 
     /// A follower has caught up or is gone: the entry locations that were kept for it are released.
-    pub(crate) fn forget_laggard(&self, number: u32, follower: ReplicaId) {
+    pub(crate) fn forget_lagging_follower(&self, number: u32, follower: ReplicaId) {
         let mut group = self.get_mut(number);
-        group.laggards.remove(&follower);
-        if group.laggards.is_empty() {
-            group.history.release(self.context.history_max());
+        group.lagging_followers.remove(&follower);
+        if group.lagging_followers.is_empty() {
+            group.entry_locations.release(self.context.history_max());
         }
     }
 

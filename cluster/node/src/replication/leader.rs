@@ -10,24 +10,24 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Input, ReplicaId, Slot};
+use evenkeel_core::consensus::{Consensus, Input, ReplicaId, LogIndex};
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::{NotHere, Request, Task};
+use crate::command::{Unserved, Request, Task};
 use crate::context::{NodeContext, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
-use crate::encoding::entry::{self, Conditions, SessionStamp, WriteContext};
+use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::replication::evaluate::{Evaluated, Evaluator};
-use crate::replication::follower_read::Told;
-use crate::replication::group::{Asker, Fate, Group, Proposed, ReadOutcome, Waiter};
+use crate::replication::follower_read::ReadIndex;
+use crate::replication::group::{Recipient, ProposalResult, Group, Proposed, ReadOutcome, Waiter};
 use crate::replication::groups::Groups;
-use crate::state_machine::{Fetched, Lacking, Outcome, PendingWrite, Seen, VERSION_OF_NONE, Write};
+use crate::state_machine::{Fetched, Missing, Outcome, PendingWrite, Seen, VERSION_OF_NONE, Write};
 use crate::storage::{Quota, Storage, WriteRefusal};
 
 mod range;
@@ -43,23 +43,23 @@ pub(crate) struct Leader {
 }
 
 /// One try at a request, as far as it gets without waiting.
-pub(crate) enum Attempt<P = oneshot::Receiver<Fate>> {
+pub(crate) enum Attempt<P = oneshot::Receiver<ProposalResult>> {
     Answered(Reply),
-    /// Proposed: the reply comes with its fate. If `is_sure`, it takes effect where it stands in the log, unless
+    /// Proposed: the reply comes with its fate. If `is_final`, it takes effect where it stands in the log, unless
     /// another node leads by then; else it may have to be tried again, behind what came after it.
     Proposed {
-        fate: P,
-        is_sure: bool,
+        result: P,
+        is_final: bool,
     },
     /// A quorum is being asked; then try again, `confirmed`.
     Confirming(oneshot::Receiver<ReadOutcome>),
     /// What others rely on has come to nothing, and so will they: try again when that is over.
     Later(oneshot::Receiver<()>),
     /// This is in the log: fetch it, then try again.
-    Fetch(Lacking),
+    Fetch(Missing),
     /// Something is being read from the log: it is the reply.
     Part(oneshot::Receiver<Reply>),
-    NotHere(NotHere),
+    Unserved(Unserved),
 }
 
 /// What a leader puts into the log, and what it remembers of that until it is applied.
@@ -69,7 +69,7 @@ pub(crate) struct Proposal<'a> {
     /// The reply, if it is too long for the log.
     pub(crate) reply: Option<Bytes>,
     /// Nothing but another leader can be in its way.
-    pub(crate) is_sure: bool,
+    pub(crate) is_final: bool,
 }
 
 /// What earlier tries of a request have come to.
@@ -101,7 +101,7 @@ impl Leader {
     }
 
     /// One try, without waiting.
-    pub(crate) fn try_with(&self, request: &Request, known: &Known) -> Attempt<Slot> {
+    pub(crate) fn try_with(&self, request: &Request, known: &Known) -> Attempt<LogIndex> {
         let Known { confirmed, ref fetched, since_ms } = *known;
         let mut group = self.groups.get_mut(request.group);
         let group = &mut *group;
@@ -113,9 +113,9 @@ impl Leader {
             return Attempt::Answered(reply);
         }
         if !group.is_leader() {
-            return Attempt::NotHere(NotHere::Leader(group.leader()));
+            return Attempt::Unserved(Unserved::Leader(group.leader()));
         }
-        if let Some(attempt) = self.attempt_order(group, &request.task) {
+        if let Some(attempt) = self.attempt_control(group, &request.task) {
             return attempt;
         }
         match request.task {
@@ -136,15 +136,15 @@ impl Leader {
         };
         let evaluated = match self.evaluator.evaluate_task(group, request, fetched, now_ms) {
             Ok(evaluated) => evaluated,
-            Err(lacking) => return Attempt::Fetch(lacking),
+            Err(missing) => return Attempt::Fetch(missing),
         };
         if evaluated.writes.is_empty() && !self.needs_log(request, &evaluated) {
-            if !self.evaluator.may_tell(request, &evaluated) {
-                return self.say_time(group, now_ms);
+            if !self.evaluator.is_valid_after_failover(request, &evaluated) {
+                return self.propose_time_advance(group, now_ms);
             }
             let attempt = self.answer_read(group, evaluated.reply, confirmed);
             if matches!(attempt, Attempt::Answered(_)) {
-                self.evaluator.note_use(request, fetched);
+                self.evaluator.record_access(request, fetched);
             }
             return attempt;
         }
@@ -164,7 +164,7 @@ impl Leader {
                 attempt
             }
             // Once those before it have ended, it may need no entry.
-            Err(_) if request.is_behind => Attempt::NotHere(NotHere::Busy),
+            Err(_) if request.is_behind => Attempt::Unserved(Unserved::Busy),
             Err(refusal) => Attempt::Answered(refusal),
         }
     }
@@ -173,7 +173,7 @@ impl Leader {
     fn needs_log(&self, request: &Request, evaluated: &Evaluated) -> bool {
         // What a key's end has made of a write keeps its place: others are behind it on its connection.
         let tells_an_end = request.stamp.is_some()
-            && !self.evaluator.may_tell(request, evaluated)
+            && !self.evaluator.is_valid_after_failover(request, evaluated)
             && !planted(Bug::UnsurePlaceCounts);
         let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
         let needs_log = evaluated.speculative || request.is_copy || is_behind || tells_an_end;
@@ -181,18 +181,18 @@ impl Leader {
     }
 
     /// What there is to say to these writes if the log has no room for them.
-    fn refused(&self, writes: &[Write]) -> Option<Attempt<Slot>> {
-        if writes.is_empty() && self.quota.is_out_of_room() {
+    fn refused(&self, writes: &[Write]) -> Option<Attempt<LogIndex>> {
+        if writes.is_empty() && self.quota.is_out_of_space() {
             // Only a reply would be written, as large as what was read. Once that is applied it need not be.
             self.quota.count_deferred(1);
-            return Some(Attempt::NotHere(NotHere::Busy));
+            return Some(Attempt::Unserved(Unserved::Busy));
         }
         if writes.is_empty() {
             return None;
         }
         let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
         self.quota.check_write(puts).map(|refusal| match refusal {
-            WriteRefusal::Wait => Attempt::NotHere(NotHere::Busy),
+            WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
             WriteRefusal::Error(error) => Attempt::Answered(error),
         })
     }
@@ -201,19 +201,19 @@ impl Leader {
     fn look_up(
         &self,
         group: &mut Group,
-        stamp: SessionStamp,
+        stamp: RequestId,
         confirmed: bool,
-    ) -> Option<Attempt<Slot>> {
+    ) -> Option<Attempt<LogIndex>> {
         // What earlier leaders have left is not applied yet: a write that relied on what is there now would have to be
         // evaluated again, and be overtaken by those behind it.
-        let is_early = !confirmed && group.machine.applied.0 < group.leading.opening;
+        let is_early = !confirmed && group.machine.applied.0 < group.term.opening;
         if is_early && !planted(Bug::EvaluatedTooEarly) {
             return Some(self.confirm(group));
         }
         match group.machine.sessions.look(stamp) {
-            Seen::New => group.wait_for_sense().map(Attempt::Later),
+            Seen::New => group.wait_for_barrier().map(Attempt::Later),
             Seen::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
-            Seen::NoSession => Some(Attempt::NotHere(NotHere::NoSession)),
+            Seen::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
         }
     }
 
@@ -222,11 +222,11 @@ impl Leader {
     /// A key is over by this leader's clock, and the next one may have another. Once a client has heard that
     /// it is gone it must not come back; so an entry says first that it is so late. That happens seldom:
     /// soon after its time, the key is deleted.
-    pub(crate) fn say_time(&self, group: &mut Group, now_ms: u64) -> Attempt<Slot> {
+    pub(crate) fn propose_time_advance(&self, group: &mut Group, now_ms: u64) -> Attempt<LogIndex> {
         let context = WriteContext {
-            evaluated_in: group.leading,
+            term_of_evaluation: group.term,
             time_ms: now_ms,
-            session: SessionStamp::default(),
+            session: RequestId::default(),
             reply: b"+OK\r\n",
             // It never holds, which is what has the request tried again.
             conditions: Conditions::Given(&[(Bytes::new(), VERSION_OF_NONE)]),
@@ -236,7 +236,7 @@ impl Leader {
     }
 
     /// A reply that rests on applied state alone: may it go out?
-    fn answer_read(&self, group: &mut Group, reply: Reply, confirmed: bool) -> Attempt<Slot> {
+    fn answer_read(&self, group: &mut Group, reply: Reply, confirmed: bool) -> Attempt<LogIndex> {
         if confirmed {
             return Attempt::Answered(reply);
         }
@@ -248,7 +248,7 @@ impl Leader {
     }
 
     /// Asks a quorum whether this node still leads.
-    pub(crate) fn confirm(&self, group: &mut Group) -> Attempt<Slot> {
+    pub(crate) fn confirm(&self, group: &mut Group) -> Attempt<LogIndex> {
         let id = group.next_read();
         let (sender, receiver) = oneshot::channel();
         group.reads.insert(id, sender);
@@ -268,50 +268,50 @@ impl Leader {
         group: &mut Group,
         time_ms: u64,
         proposal: Proposal<'_>,
-    ) -> Attempt<Slot> {
+    ) -> Attempt<LogIndex> {
         if !(planted(Bug::OwnTimeUnheard) && proposal.writes.is_empty()) {
             group.clock.hear(time_ms, now().0);
         }
         self.propose(group, proposal)
     }
 
-    pub(crate) fn propose(&self, group: &mut Group, proposal: Proposal<'_>) -> Attempt<Slot> {
-        let Proposal { payload, writes, reply, is_sure } = proposal;
+    pub(crate) fn propose(&self, group: &mut Group, proposal: Proposal<'_>) -> Attempt<LogIndex> {
+        let Proposal { payload, writes, reply, is_final } = proposal;
         // The others may be a quorum without this node's disk, and would go on until its memory is full.
         if self.storage.is_backlogged() || self.groups.is_far_behind(group) {
-            if self.groups.disk_hangs() {
+            if self.groups.is_disk_stalled() {
                 // Without a write of its own the group would not notice.
                 self.groups.step_group(group, Input::Transfer(None));
             }
-            return Attempt::NotHere(NotHere::Busy);
+            return Attempt::Unserved(Unserved::Busy);
         }
         count(&self.proposals);
         let id = group.next_proposal();
         self.groups.step_group(group, Input::Propose(vec![(id, payload.clone())]));
         match group.proposed.take().expect("the core answers a proposal within the step") {
-            Proposed::Refused { busy: true, .. } => Attempt::NotHere(NotHere::Busy),
-            Proposed::Refused { leader, .. } => Attempt::NotHere(NotHere::Leader(leader)),
+            Proposed::Refused { busy: true, .. } => Attempt::Unserved(Unserved::Busy),
+            Proposed::Refused { leader, .. } => Attempt::Unserved(Unserved::Leader(leader)),
             Proposed::At(slot) => {
-                let may_fail = !is_sure && !planted(Bug::UnsurePlaceCounts);
-                let is_sure = !may_fail && group.is_clear();
+                let may_fail = !is_final && !planted(Bug::UnsurePlaceCounts);
+                let is_final = !may_fail && group.has_no_speculation();
                 if may_fail && !writes.is_empty() {
-                    group.doubt = slot;
+                    group.speculative_index = slot;
                 }
                 if group.machine.applied < slot && group.is_leader() {
                     for write in writes {
                         let pending = PendingWrite { slot, value: write.value() };
                         group.overlay.push(write.key().clone(), pending);
                     }
-                    let (changes, asker) = (!writes.is_empty(), Asker::Nobody);
-                    group.waiting.insert(slot.0, Waiter { payload, reply, changes, asker });
+                    let (changes, recipient) = (!writes.is_empty(), Recipient::Nobody);
+                    group.waiting.insert(slot.0, Waiter { payload, reply, changes, recipient });
                 }
-                Attempt::Proposed { fate: slot, is_sure }
+                Attempt::Proposed { result: slot, is_final }
             }
         }
     }
 
     /// The leader's part: what is not evaluated on keys. `None`: something that is.
-    pub(crate) fn attempt_order(&self, group: &mut Group, task: &Task) -> Option<Attempt<Slot>> {
+    pub(crate) fn attempt_control(&self, group: &mut Group, task: &Task) -> Option<Attempt<LogIndex>> {
         match task {
             Task::OpenSession { nonce } => {
                 let payload = entry::open_session(group.time_ms(), *nonce);
@@ -340,7 +340,7 @@ impl Leader {
 
     fn description(&self, group: &Group) -> Reply {
         let status = group.core.status();
-        let lag = |(_, vouched): &(ReplicaId, Slot)| status.commit.0.saturating_sub(vouched.0);
+        let lag = |(_, acknowledged): &(ReplicaId, LogIndex)| status.commit.0.saturating_sub(acknowledged.0);
         let lag_max = status.progress.iter().map(lag).max().unwrap_or_default();
         let head =
             [self.context.replica().0, status.learner.map_or(0, |learner| learner.0), lag_max];
@@ -355,8 +355,8 @@ impl Leader {
 
     /// The leader's part: how far it is, and what time.
     pub(crate) fn told(&self, group: &Group) -> Reply {
-        let (ballot, chosen) = (group.leading.ballot, group.machine.applied);
-        Told { ballot, chosen, time_ms: group.time_ms() }.reply()
+        let (ballot, chosen) = (group.term.ballot, group.machine.applied);
+        ReadIndex { ballot, chosen, time_ms: group.time_ms() }.reply()
     }
 
     /// Fills in this module's fields of the node's status.
@@ -368,7 +368,7 @@ impl Leader {
 impl Proposal<'_> {
     /// Of an entry that changes no key.
     pub(crate) fn of(payload: Bytes) -> Proposal<'static> {
-        Proposal { payload, writes: &[], reply: None, is_sure: false }
+        Proposal { payload, writes: &[], reply: None, is_final: false }
     }
 }
 
@@ -380,16 +380,16 @@ impl Default for Known {
 }
 
 /// What its fate says of a proposal. `None`: it had no effect, and is to be tried again.
-pub(crate) fn verdict(fate: Fate) -> Option<Result<Reply, NotHere>> {
-    match fate {
-        Fate::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) => {
+pub(crate) fn to_response(result: ProposalResult) -> Option<Result<Reply, Unserved>> {
+    match result {
+        ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) => {
             Some(Ok(reply::decode(&bytes)))
         }
-        Fate::Settled(Outcome::SessionOpened(id)) => Some(Ok(Reply::Integer(id as i64))),
-        Fate::Settled(Outcome::NoSession) => Some(Err(NotHere::NoSession)),
-        Fate::Settled(Outcome::Placement(_) | Outcome::Nothing) => Some(Ok(Reply::OK)),
-        Fate::Settled(Outcome::ConditionFailed) | Fate::Displaced => None,
-        Fate::Unknown => Some(Err(NotHere::Unsure)),
+        ProposalResult::Settled(Outcome::SessionOpened(id)) => Some(Ok(Reply::Integer(id as i64))),
+        ProposalResult::Settled(Outcome::NoSession) => Some(Err(Unserved::NoSession)),
+        ProposalResult::Settled(Outcome::Placement(_) | Outcome::Nothing) => Some(Ok(Reply::OK)),
+        ProposalResult::Settled(Outcome::ConditionFailed) | ProposalResult::Displaced => None,
+        ProposalResult::Unknown => Some(Err(Unserved::Unsure)),
     }
 }
 

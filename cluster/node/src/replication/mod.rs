@@ -1,17 +1,17 @@
 //! HEADER
 
-pub(crate) use self::entry_locations::{HELD_COUNT_MAX, History};
+pub(crate) use self::entry_locations::{HELD_COUNT_MAX, EntryLocations};
 pub(crate) use self::evaluate::Evaluator;
-pub(crate) use self::expiry::{Expiry, Walk};
-pub(crate) use self::fencing::UNKNOWN;
+pub(crate) use self::expiry::{Expiry, ExpiryCursor};
+pub(crate) use self::fencing::UNKNOWN_LOSS;
 pub(crate) use self::fetch::ValueFetcher;
-pub(crate) use self::fetch::repair::Mend;
-pub(crate) use self::follower_read::{FollowerReads, Told};
-pub(crate) use self::group::{Asker, Fate, Group, ReadOutcome};
+pub(crate) use self::fetch::repair::RepairOutcome;
+pub(crate) use self::follower_read::{FollowerReads, ReadIndex};
+pub(crate) use self::group::{Recipient, ProposalResult, Group, ReadOutcome};
 pub(crate) use self::groups::Groups;
-pub(crate) use self::lagging::Laggard;
-pub(crate) use self::leader::{Attempt, Known, Leader, verdict};
-pub(crate) use self::restore::{RETAINED_BYTES_MAX, core_of};
+pub(crate) use self::lagging::LaggingFollower;
+pub(crate) use self::leader::{Attempt, Known, Leader, to_response};
+pub(crate) use self::restore::{RETAINED_BYTES_MAX, build_core};
 pub(crate) use self::unapplied::Unapplied;
 
 mod entry_locations;

@@ -6,7 +6,7 @@ use evenkeel_core::paxos::timing::Limits;
 
 use crate::config::NodeConfig;
 use crate::context::now;
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 
 /// How much of its log a group keeps in memory for followers a little behind, in bytes.
@@ -16,7 +16,7 @@ pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
 const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
 
 /// A group's core, within the bounds that this node has for it.
-pub(crate) fn core_of(
+pub(crate) fn build_core(
     replica: ReplicaId,
     voters: Configuration,
     config: &NodeConfig,
@@ -26,7 +26,7 @@ pub(crate) fn core_of(
     let share = RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count);
     let retained_count_max = match config.retained_max {
         _ if planted(Bug::TailKeptForEver) => u64::MAX,
-        max if whim(Whim::ShortTail) => max.min(64),
+        max if buggify(BuggifyPoint::ShortTail) => max.min(64),
         max => max,
     };
     let limits = Limits {

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use evenkeel_core::consensus::{ReadId, Slot};
+use evenkeel_core::consensus::{ReadId, LogIndex};
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::{Group, ReadOutcome};
@@ -17,9 +17,9 @@ use crate::replication::group::{Group, ReadOutcome};
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     /// So far the core has said that entries are chosen.
-    pub(super) chosen: Slot,
+    pub(super) chosen: LogIndex,
     /// Reads that may be answered when a slot is applied, in order.
-    reads: VecDeque<(Slot, ReadId)>,
+    reads: VecDeque<(LogIndex, ReadId)>,
     pub(super) is_fetching: bool,
 }
 
@@ -29,7 +29,7 @@ impl Group {
     }
 
     /// The core lets a read be answered once this slot is applied.
-    pub(crate) fn allow_read(&mut self, id: ReadId, slot: Slot) {
+    pub(crate) fn allow_read(&mut self, id: ReadId, slot: LogIndex) {
         self.stall.reads.push_back((slot, id));
         self.release_reads();
     }

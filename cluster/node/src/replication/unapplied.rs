@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::ascending::Ascending;
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::Location;
 
 use crate::storage::UnappliedBytes;
@@ -19,7 +19,7 @@ pub(crate) struct Unapplied {
 }
 
 impl Unapplied {
-    pub(crate) fn new(places: BTreeMap<Slot, Location>, total: UnappliedBytes) -> Unapplied {
+    pub(crate) fn new(places: BTreeMap<LogIndex, Location>, total: UnappliedBytes) -> Unapplied {
         let bytes: u64 = places.values().map(|place| u64::from(place.size)).sum();
         total.set(total.get() + bytes);
         let places = places.into_iter().map(|(slot, place)| (slot.0, place)).collect();
@@ -27,22 +27,22 @@ impl Unapplied {
     }
 
     /// An entry was appended; one that it replaces is not needed any more.
-    pub(crate) fn insert(&mut self, slot: Slot, place: Location) {
+    pub(crate) fn insert(&mut self, slot: LogIndex, place: Location) {
         let old = self.places.insert(slot.0, place).map_or(0, |old| old.size);
         self.total.set(self.total.get() + u64::from(place.size) - u64::from(old));
     }
 
     /// An entry is being applied. `None`: it was never appended.
-    pub(crate) fn remove(&mut self, slot: Slot) -> Option<Location> {
+    pub(crate) fn remove(&mut self, slot: LogIndex) -> Option<Location> {
         let place = self.places.remove(slot.0)?;
         self.total.set(self.total.get() - u64::from(place.size));
         Some(place)
     }
 
     /// A snapshot has taken the place of the entries up to here.
-    pub(crate) fn forget_up_to(&mut self, slot: Slot) {
+    pub(crate) fn forget_up_to(&mut self, slot: LogIndex) {
         let before = self.bytes();
-        self.places.forget_below(slot.next().0);
+        self.places.remove_below(slot.next().0);
         self.total.set(self.total.get() - (before - self.bytes()));
     }
 
@@ -62,7 +62,7 @@ impl Unapplied {
         self.places.values().map(|place| place.size)
     }
 
-    pub(crate) fn has(&self, slot: Slot) -> bool {
+    pub(crate) fn has(&self, slot: LogIndex) -> bool {
         self.places.get(slot.0).is_some()
     }
 
@@ -87,23 +87,23 @@ mod tests {
     #[test]
     fn bytes_are_those_of_what_is_there() {
         let total = UnappliedBytes::default();
-        let recovered = BTreeMap::from([(Slot(4), place(10)), (Slot(5), place(20))]);
+        let recovered = BTreeMap::from([(LogIndex(4), place(10)), (LogIndex(5), place(20))]);
         let mut one = Unapplied::new(recovered, Rc::clone(&total));
         let mut other = Unapplied::new(BTreeMap::new(), Rc::clone(&total));
         assert_eq!(total.get(), 30);
-        other.insert(Slot(1), place(100));
-        one.insert(Slot(5), place(25)); // In a higher ballot.
-        one.insert(Slot(6), place(1_000));
+        other.insert(LogIndex(1), place(100));
+        one.insert(LogIndex(5), place(25)); // In a higher ballot.
+        one.insert(LogIndex(6), place(1_000));
         assert_eq!(total.get(), 10 + 25 + 1_000 + 100);
         assert_eq!(one.segments().collect::<Vec<_>>(), [10, 25, 1_000]);
-        assert_eq!(one.remove(Slot(4)), Some(place(10)));
-        assert_eq!(one.remove(Slot(4)), None);
-        one.forget_up_to(Slot(5));
+        assert_eq!(one.remove(LogIndex(4)), Some(place(10)));
+        assert_eq!(one.remove(LogIndex(4)), None);
+        one.forget_up_to(LogIndex(5));
         assert_eq!(total.get(), 1_000 + 100);
         one.forget_all();
         assert_eq!(total.get(), 100);
-        one.forget_up_to(Slot(9));
-        assert_eq!(other.remove(Slot(1)), Some(place(100)));
+        one.forget_up_to(LogIndex(9));
+        assert_eq!(other.remove(LogIndex(1)), Some(place(100)));
         assert_eq!(total.get(), 0);
     }
 }

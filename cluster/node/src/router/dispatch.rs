@@ -21,10 +21,10 @@ use crate::command::{
 };
 use crate::config::ClusterMode;
 use crate::context::NodeContext;
-use crate::pipeline::{Caller, Entry, Kind, Order, Parts, Slots, Turn};
+use crate::pipeline::{Caller, Entry, Kind, PipelineOrder, Parts, Slots, Permit};
 use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::group_client::GroupClient;
-use crate::router::group_client::retry::{Errand, timed_out};
+use crate::router::group_client::retry::{RetryLoop, timed_out};
 use crate::router::reply_size::ReplySizes;
 use crate::state_machine::{key_scan, unordered};
 use crate::storage::Storage;
@@ -95,15 +95,15 @@ impl Router {
         keyspace: u8,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         match keyspace {
             // `FLUSHALL` is about both, wherever it is sent.
             KEYSPACE_CACHE if !matches!(command, Command::FlushAll) => {
-                self.cache.begin_cache(command, || OwnedCommand::new(arguments), order)
+                self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
             }
             KEYSPACE_DEFAULT | KEYSPACE_CACHE => {
-                let kind = match (is_write(command), key_scan::is_sweep(command)) {
+                let kind = match (is_write(command), key_scan::is_about_all_keys(command)) {
                     // FLUSHALL misses no write before it, and no read behind it overtakes it.
                     (true, true) => Kind::Alone,
                     (true, false) => Kind::Write,
@@ -132,7 +132,7 @@ impl Router {
         keyspace: u8,
         commands: Vec<OwnedCommand>,
         watches: &[Watched],
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         let watched = |of: u8| {
             let here = watches.iter().filter(move |watch| watch.keyspace == of);
@@ -144,7 +144,7 @@ impl Router {
             ));
         }
         if keyspace == KEYSPACE_CACHE {
-            return self.cache.begin_cache_transaction(commands, watched(keyspace), order);
+            return self.cache.execute_transaction(commands, watched(keyspace), order);
         }
         let watches = watched(keyspace);
         match transaction_slot(&commands, &watches) {
@@ -167,7 +167,7 @@ impl Router {
         self: Rc<Self>,
         keyspace: u8,
         keys: Vec<Bytes>,
-        order: Order,
+        order: PipelineOrder,
     ) -> Result<Vec<Watched>, Reply> {
         let mut watched = Vec::with_capacity(keys.len());
         // What its connection has written before, it sees.
@@ -180,7 +180,7 @@ impl Router {
         for key in keys {
             let version = if keyspace == KEYSPACE_CACHE {
                 self.cache.recall(&key).await;
-                self.cache.token_cache(&key)
+                self.cache.watch_token(&key)
             } else {
                 let group = self.context.group_of(slots::slot(&key));
                 let task = Task::Versions(vec![key.clone()]);
@@ -260,7 +260,7 @@ impl Router {
             }
             (Entry::Later(receiver), job) => {
                 let this = Rc::clone(self);
-                let caller = Caller { came_us: runtime::clock::monotonic_us(), ..caller };
+                let caller = Caller { queued_us: runtime::clock::monotonic_us(), ..caller };
                 Execution::Pending(Box::pin(async move {
                     let turn = receiver.await.ok();
                     this.perform(job, caller, turn).await
@@ -270,21 +270,21 @@ impl Router {
     }
 
     /// The common case: the first try happens at once, and a lease read is answered by it.
-    fn start_one(&self, request: Request, kind: Kind, caller: Caller, turn: Turn) -> Execution {
-        let mut errand = Errand::new(&self.client, request, kind == Kind::Write).of(caller);
-        errand.turn = Some(turn);
-        match errand.try_now() {
+    fn start_one(&self, request: Request, kind: Kind, caller: Caller, turn: Permit) -> Execution {
+        let mut retry_loop = RetryLoop::new(&self.client, request, kind == Kind::Write).of(caller);
+        retry_loop.turn = Some(turn);
+        match retry_loop.try_now() {
             Some(reply) => Execution::Done(reply),
-            None => Execution::Pending(Box::pin(errand.run())),
+            None => Execution::Pending(Box::pin(retry_loop.run())),
         }
     }
 
-    async fn perform(self: Rc<Self>, job: Job, caller: Caller, turn: Option<Turn>) -> Reply {
+    async fn perform(self: Rc<Self>, job: Job, caller: Caller, turn: Option<Permit>) -> Reply {
         if let Job::One(request) = job {
             let writes = request.needs_session();
-            let mut errand = Errand::new(&self.client, request, writes).of(caller);
-            errand.turn = turn;
-            return errand.run().await;
+            let mut retry_loop = RetryLoop::new(&self.client, request, writes).of(caller);
+            retry_loop.turn = turn;
+            return retry_loop.run().await;
         }
         let Some(turn) = turn else { return self.perform_parts(job, caller).await };
         if !turn.reads() {
@@ -319,8 +319,8 @@ impl Router {
                 let parts: Vec<_> = requests
                     .into_iter()
                     .map(|request| {
-                        let errand = Errand::new(&self.client, request, writes).of(caller.clone());
-                        runtime::spawn(errand.run())
+                        let retry_loop = RetryLoop::new(&self.client, request, writes).of(caller.clone());
+                        runtime::spawn(retry_loop.run())
                     })
                     .collect();
                 let mut replies = Vec::with_capacity(parts.len());
@@ -328,7 +328,7 @@ impl Router {
                     replies.push(part.await.unwrap_or_else(gone));
                 }
                 let is_begun = writes && !replies.iter().all(did_nothing);
-                said_of_all(scatter::merge(&plan, replies), is_begun)
+                combine_outcome(scatter::merge(&plan, replies), is_begun)
             }
             Job::Range(command) => self.range(command, caller).await,
             Job::Keys(pattern) => self.keys(&pattern, &caller).await,
@@ -338,12 +338,12 @@ impl Router {
 }
 
 /// Whoever watches keys, or changes several at once, is told what is so now.
-fn of_leaders(order: &Order) -> Caller {
-    Caller { order: order.clone(), reads_replicas: false, came_us: 0, parts: None }
+fn of_leaders(order: &PipelineOrder) -> Caller {
+    Caller { order: order.clone(), reads_replicas: false, queued_us: 0, parts: None }
 }
 
 /// What is said of one part of a write, as it is so of all: that nothing was changed may be true of that part alone.
-pub(super) fn said_of_all(reply: Reply, is_begun: bool) -> Reply {
+pub(super) fn combine_outcome(reply: Reply, is_begun: bool) -> Reply {
     if is_begun && did_nothing(&reply) { timed_out(true) } else { reply }
 }
 
@@ -380,7 +380,7 @@ pub(super) fn transaction_slot(
         let arguments = owned.arguments();
         let command = evenkeel_wire::command::parse(&arguments)
             .map_err(|error| Reply::error(error.to_string()))?;
-        if key_scan::is_sweep(&command) {
+        if key_scan::is_about_all_keys(&command) {
             return Err(Reply::error(
                 "ERR a command about all keys cannot be part of a transaction in the keyspace \
                  `default`",

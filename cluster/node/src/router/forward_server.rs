@@ -14,12 +14,12 @@ use evenkeel_wire::peer::messages::{
 use evenkeel_wire::reply::Reply;
 
 use self::admission::{Asked, Queue};
-use crate::command::{GONE, NotHere, Request, Task};
+use crate::command::{GONE, Unserved, Request, Task};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::encoding::reply;
-use crate::replication::{Asker, Attempt, Fate, Groups, verdict};
+use crate::replication::{Recipient, Attempt, ProposalResult, Groups, to_response};
 use crate::router::local::LocalExecutor;
-use crate::router::local::read_validation::Sight;
+use crate::router::local::read_validation::ReadSet;
 use crate::router::reply_size::ReplySizes;
 use crate::state_machine::{Outcome, Seen};
 use crate::transport::{Peers, decode_request};
@@ -90,51 +90,51 @@ impl ForwardServer {
 
     /// Leads a request of another node, which is told as soon as the fate of what was proposed is known:
     /// only what needs more than one try has a task that waits.
-    pub(crate) fn lead_for(self: &Rc<Self>, asked: Asked) {
+    pub(crate) fn serve_admitted(self: &Rc<Self>, asked: Asked) {
         let attempt = match self.local.first_try(&asked.request) {
             Attempt::Answered(reply) => return self.answer_forward(&asked, Ok(reply)),
-            Attempt::NotHere(not_here) => return self.answer_forward(&asked, Err(not_here)),
-            Attempt::Proposed { fate: slot, .. } => {
+            Attempt::Unserved(unserved) => return self.answer_forward(&asked, Err(unserved)),
+            Attempt::Proposed { result: slot, .. } => {
                 let mut group = self.groups.get_mut(asked.request.group);
                 if !group.is_pending(slot) {
                     // It was applied within the step, and its outcome is in the session table.
-                    return self.answer_forward(&asked, Err(NotHere::Unsure));
+                    return self.answer_forward(&asked, Err(Unserved::Unsure));
                 }
                 // Weak, because the group belongs to a module that this one holds.
                 let this = Rc::downgrade(self);
-                let answer = move |fate| {
+                let answer = move |result| {
                     if let Some(this) = this.upgrade() {
-                        this.tell_peer(asked, fate);
+                        this.answer_with_result(asked, result);
                     }
                 };
-                group.set_asker(slot, Asker::Peer(Box::new(answer)));
+                group.set_recipient(slot, Recipient::Peer(Box::new(answer)));
                 return;
             }
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
             Attempt::Later(receiver) => Attempt::Later(receiver),
-            Attempt::Fetch(lacking) => Attempt::Fetch(lacking),
+            Attempt::Fetch(missing) => Attempt::Fetch(missing),
             Attempt::Part(receiver) => Attempt::Part(receiver),
         };
-        let sight = self.local.sight(&asked.request, &attempt);
-        drop(runtime::spawn(Rc::clone(self).lead_at_length(asked, Some((attempt, sight)))));
+        let read_set = self.local.read_set(&asked.request, &attempt);
+        drop(runtime::spawn(Rc::clone(self).lead_at_length(asked, Some((attempt, read_set)))));
     }
 
     /// The long way; `first` is the try that was made already.
-    async fn lead_at_length(self: Rc<Self>, mut asked: Asked, first: Option<(Attempt, Sight)>) {
-        let (first, sight) =
-            first.unwrap_or_else(|| (self.local.attempt(&asked.request), Sight::Unsure));
+    async fn lead_at_length(self: Rc<Self>, mut asked: Asked, first: Option<(Attempt, ReadSet)>) {
+        let (first, read_set) =
+            first.unwrap_or_else(|| (self.local.attempt(&asked.request), ReadSet::Unsure));
         let led = self.local.lead(&asked.request, first);
         let led = runtime::timeout(self.context.config().request_timeout, led).await;
-        asked.is_late = asked.request.stamp.is_none() && self.local.is_news(&asked.request, &sight);
-        self.answer_forward(&asked, led.unwrap_or(Err(NotHere::Unsure)));
+        asked.is_late = asked.request.stamp.is_none() && self.local.has_changed_since(&asked.request, &read_set);
+        self.answer_forward(&asked, led.unwrap_or(Err(Unserved::Unsure)));
     }
 
     /// What another node asked for has been proposed, and this became of it.
-    pub(crate) fn tell_peer(self: &Rc<Self>, mut asked: Asked, fate: Fate) {
-        if let Fate::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = fate {
+    pub(crate) fn answer_with_result(self: &Rc<Self>, mut asked: Asked, result: ProposalResult) {
+        if let ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = result {
             return self.send_outcome(&asked, ForwardOutcome::Reply(bytes), false);
         }
-        match verdict(fate) {
+        match to_response(result) {
             Some(led) => self.answer_forward(&asked, led),
             None => {
                 // The sender of a write may have sent a copy by now, which may come first: then this one does nothing.
@@ -145,7 +145,7 @@ impl ForwardServer {
     }
 
     /// Says what became of a request that another node had us lead.
-    pub(crate) fn answer_forward(&self, asked: &Asked, led: Result<Reply, NotHere>) {
+    pub(crate) fn answer_forward(&self, asked: &Asked, led: Result<Reply, Unserved>) {
         let Request { group, stamp, is_copy, .. } = asked.request;
         let is_new = |stamp| {
             let group = self.groups.get(group);
@@ -154,14 +154,14 @@ impl ForwardServer {
         let may_still_come = led.is_ok() && !is_copy && stamp.is_some_and(is_new);
         let outcome = match led {
             Ok(answer) => ForwardOutcome::Reply(Bytes::from(reply::encode(&answer))),
-            Err(NotHere::Leader(leader)) => {
+            Err(Unserved::Leader(leader)) => {
                 let leader = leader.map(|leader| leader.0);
                 ForwardOutcome::NotLeader(NotLeader { leader })
             }
-            Err(NotHere::NoSession) => ForwardOutcome::UnknownSession(UnknownSession {}),
+            Err(Unserved::NoSession) => ForwardOutcome::UnknownSession(UnknownSession {}),
             // Not "not the leader": that would say that nothing was done.
-            Err(NotHere::Gone) => ForwardOutcome::Failed(GONE.to_string()),
-            Err(NotHere::Busy | NotHere::Damaged | NotHere::Unsure) => {
+            Err(Unserved::Gone) => ForwardOutcome::Failed(GONE.to_string()),
+            Err(Unserved::Busy | Unserved::Damaged | Unserved::Unsure) => {
                 ForwardOutcome::Busy(Busy {})
             }
         };

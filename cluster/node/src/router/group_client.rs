@@ -6,8 +6,8 @@ use std::rc::Rc;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::reply::Reply;
 
-use self::client_session::Origin;
-use self::retry::Errand;
+use self::client_session::ClientSession;
+use self::retry::RetryLoop;
 use crate::api::NodeStatus;
 use crate::command::{Request, Task};
 use crate::context::NodeContext;
@@ -30,7 +30,7 @@ pub(crate) struct GroupClient {
     follower_reads: Rc<FollowerReads>,
     local: Rc<LocalExecutor>,
     /// This node's session with each group.
-    origins: RefCell<Vec<Origin>>,
+    client_sessions: RefCell<Vec<ClientSession>>,
     forwarded: Cell<u64>,
 }
 
@@ -52,7 +52,7 @@ impl GroupClient {
             groups: Rc::clone(groups),
             follower_reads: Rc::clone(follower_reads),
             local: Rc::clone(local),
-            origins: RefCell::new((0..context.group_count()).map(|_| Origin::default()).collect()),
+            client_sessions: RefCell::new((0..context.group_count()).map(|_| ClientSession::default()).collect()),
             forwarded: Cell::default(),
         })
     }
@@ -65,25 +65,25 @@ impl GroupClient {
     }
 
     /// Whether this replica hears of a new leader as soon as anybody: it votes, is awake, and has its keys.
-    pub(crate) fn will_hear(&self, number: u32) -> bool {
+    pub(crate) fn learns_of_leader(&self, number: u32) -> bool {
         !self.storage.loading().prioritize(number)
             && self.placement.is_voter(number)
-            && !self.groups.get(number).is_short_of_what_it_had()
+            && !self.groups.get(number).is_missing_accepted_entries()
     }
 
     /// Sends a task that needs no session and returns the reply, which may be an error.
     pub(crate) async fn call(self: &Rc<Self>, number: u32, task: Task) -> Reply {
-        Errand::new(self, Request::new(number, task), false).run().await
+        RetryLoop::new(self, Request::new(number, task), false).run().await
     }
 
     /// The node that last answered for a group in which this node is no voter.
     pub(crate) fn last_leader(&self, number: u32) -> Option<ReplicaId> {
-        self.origins.borrow()[number as usize].leader
+        self.client_sessions.borrow()[number as usize].leader
     }
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.forwarded = self.forwarded.get();
-        status.writes_awaited = self.origins.borrow().iter().map(Origin::awaited).sum();
+        status.writes_awaited = self.client_sessions.borrow().iter().map(ClientSession::awaited).sum();
     }
 }

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{NotHere, Request, Task};
+use crate::command::{Unserved, Request, Task};
 use crate::context::NodeContext;
 use crate::replication::{
-    Asker, Attempt, Fate, Groups, Known, Leader, ReadOutcome, ValueFetcher, verdict,
+    Recipient, Attempt, ProposalResult, Groups, Known, Leader, ReadOutcome, ValueFetcher, to_response,
 };
 use crate::snapshot::Backups;
 use crate::storage::Storage;
@@ -46,7 +46,7 @@ impl LocalExecutor {
     }
 
     /// Answers a request as its group's leader, however long it takes.
-    pub(crate) async fn lead(&self, request: &Request, first: Attempt) -> Result<Reply, NotHere> {
+    pub(crate) async fn lead(&self, request: &Request, first: Attempt) -> Result<Reply, Unserved> {
         let mut attempt = first;
         let mut known = Known::default();
         if request.stamp.is_none() {
@@ -56,28 +56,28 @@ impl LocalExecutor {
             known.confirmed = false;
             match attempt {
                 Attempt::Answered(reply) => return Ok(reply),
-                Attempt::NotHere(not_here) => return Err(not_here),
-                Attempt::Fetch(lacking) => {
+                Attempt::Unserved(unserved) => return Err(unserved),
+                Attempt::Fetch(missing) => {
                     // On the heap: every request that waits would be as large.
                     Box::pin(self.fetcher.fetch_while_leading(
                         request.group,
-                        lacking,
+                        missing,
                         &mut known.fetched,
                     ))
                     .await?;
                 }
                 Attempt::Part(receiver) => {
-                    return receiver.await.map_err(|_| NotHere::Unsure);
+                    return receiver.await.map_err(|_| Unserved::Unsure);
                 }
                 Attempt::Confirming(receiver) => match receiver.await {
                     Ok(ReadOutcome::Ready) => known.confirmed = true,
-                    Ok(ReadOutcome::Refused) | Err(_) => return Err(NotHere::Leader(None)),
+                    Ok(ReadOutcome::Refused) | Err(_) => return Err(Unserved::Leader(None)),
                 },
                 // Whoever led may lead no more: the next try tells.
                 Attempt::Later(receiver) => drop(receiver.await),
-                Attempt::Proposed { fate, .. } => {
-                    if let Some(verdict) = verdict(fate.await.unwrap_or(Fate::Unknown)) {
-                        return verdict;
+                Attempt::Proposed { result, .. } => {
+                    if let Some(to_response) = to_response(result.await.unwrap_or(ProposalResult::Unknown)) {
+                        return to_response;
                     }
                 }
             }
@@ -91,36 +91,36 @@ impl LocalExecutor {
     }
 
     /// The same; nobody waits for what was proposed until somebody says so.
-    pub(crate) fn first_try(&self, request: &Request) -> Attempt<Slot> {
+    pub(crate) fn first_try(&self, request: &Request) -> Attempt<LogIndex> {
         self.try_with(request, &Known::default())
     }
 
     /// What was proposed is waited for by a task.
-    fn await_fate(&self, group: u32, attempt: Attempt<Slot>) -> Attempt {
+    fn await_fate(&self, group: u32, attempt: Attempt<LogIndex>) -> Attempt {
         match attempt {
-            Attempt::Proposed { fate: slot, is_sure } => {
+            Attempt::Proposed { result: slot, is_final } => {
                 let (sender, receiver) = oneshot::channel();
                 // Without a waiter it was settled within the step: its outcome is in the session table,
                 // and dropping the sender says that this task does not know it.
-                self.groups.get_mut(group).set_asker(slot, Asker::Task(sender));
-                Attempt::Proposed { fate: receiver, is_sure }
+                self.groups.get_mut(group).set_recipient(slot, Recipient::Task(sender));
+                Attempt::Proposed { result: receiver, is_final }
             }
             Attempt::Answered(reply) => Attempt::Answered(reply),
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
             Attempt::Later(receiver) => Attempt::Later(receiver),
-            Attempt::Fetch(lacking) => Attempt::Fetch(lacking),
+            Attempt::Fetch(missing) => Attempt::Fetch(missing),
             Attempt::Part(receiver) => Attempt::Part(receiver),
-            Attempt::NotHere(not_here) => Attempt::NotHere(not_here),
+            Attempt::Unserved(unserved) => Attempt::Unserved(unserved),
         }
     }
 
     /// One try, without waiting. Backups and value repair are served by any replica.
-    fn try_with(&self, request: &Request, known: &Known) -> Attempt<Slot> {
+    fn try_with(&self, request: &Request, known: &Known) -> Attempt<LogIndex> {
         if self.context.is_closing() {
-            return Attempt::NotHere(NotHere::Busy);
+            return Attempt::Unserved(Unserved::Busy);
         }
         if let Task::BackupBegin { id } = request.task {
-            return self.backups.take_backup(request.group, id, known.confirmed);
+            return self.backups.begin_backup(request.group, id, known.confirmed);
         }
         let by_any = self
             .backups

@@ -48,7 +48,7 @@ impl ReplySizes {
             return ANSWER_SIZE_MAX;
         }
         if !returns_values(command) {
-            return if keyspace == KEYSPACE_CACHE { self.cache.recall_size(command) } else { 0 };
+            return if keyspace == KEYSPACE_CACHE { self.cache.disk_read_size(command) } else { 0 };
         }
         let size = |key| self.value_size(keyspace, key).unwrap_or(VALUE_SIZE_MAX);
         command::keys(command).map(size).sum::<usize>().min(REPLY_SIZE_MAX)

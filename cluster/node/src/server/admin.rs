@@ -38,7 +38,7 @@ impl Node {
                 self.backup_client.begin_backup(shard).await.map(Operated::Begun)
             }
             Operation::SnapshotNext { token, index } => {
-                self.backup_client.next_of_backup(&token, index).await.map(|reply| match reply {
+                self.backup_client.next_backup_part(&token, index).await.map(|reply| match reply {
                     Reply::Bulk(part) => Operated::Part(Some(part)),
                     _ => Operated::Part(None),
                 })

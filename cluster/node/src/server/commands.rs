@@ -8,7 +8,7 @@ use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, Hint, Watched};
-use crate::pipeline::Order;
+use crate::pipeline::PipelineOrder;
 use crate::server::Node;
 
 impl Node {
@@ -20,7 +20,7 @@ impl Node {
         keyspace: u8,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         self.router.execute(keyspace, arguments, command, order)
     }
@@ -32,7 +32,7 @@ impl Node {
         keyspace: u8,
         commands: Vec<OwnedCommand>,
         watches: &[Watched],
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         self.router.transaction(keyspace, commands, watches, order)
     }
@@ -42,7 +42,7 @@ impl Node {
         self: Rc<Node>,
         keyspace: u8,
         keys: Vec<Bytes>,
-        order: Order,
+        order: PipelineOrder,
     ) -> Result<Vec<Watched>, Reply> {
         Rc::clone(&self.router).watch(keyspace, keys, order).await
     }
@@ -59,7 +59,7 @@ impl Node {
     pub fn mget_in_pieces(
         self: &Rc<Node>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Option<Execution> {
         self.router.mget_in_pieces(command, order)
     }
@@ -69,14 +69,14 @@ impl Node {
     pub fn cache_get<T>(
         &self,
         key: &[u8],
-        order: &Order,
+        order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
         self.cache.cache_get(key, order, take)
     }
 
     /// The common `SET` without a `Reply` in between. False: nothing was done, go the long way.
-    pub fn cache_set(&self, key: &[u8], value: &[u8], options: SetOptions, order: &Order) -> bool {
+    pub fn cache_set(&self, key: &[u8], value: &[u8], options: SetOptions, order: &PipelineOrder) -> bool {
         self.cache.cache_set(key, value, options, order)
     }
 
@@ -85,7 +85,7 @@ impl Node {
     pub fn get_now<T>(
         &self,
         key: &[u8],
-        order: &Order,
+        order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
         self.router.get_now(key, order, take)

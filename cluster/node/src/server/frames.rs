@@ -31,16 +31,16 @@ impl PeerHandler for Node {
         &self.peers
     }
 
-    fn is_of_another_founding(&self, hello: &Hello) -> bool {
-        self.members.is_of_another_founding(hello)
+    fn is_from_another_bootstrap(&self, hello: &Hello) -> bool {
+        self.members.is_from_another_bootstrap(hello)
     }
 
-    async fn meet(&self, name: &str, replica: ReplicaId) {
-        self.members.meet(name, replica).await;
+    async fn record_member(&self, name: &str, replica: ReplicaId) {
+        self.members.record_member(name, replica).await;
     }
 
-    fn note_birthmark(&self, hello: &Hello) {
-        self.members.note_birthmark(hello);
+    fn record_bootstrap_token(&self, hello: &Hello) {
+        self.members.record_bootstrap_token(hello);
     }
 
     fn answer_join(&self, join: &Join) -> JoinReply {
@@ -52,14 +52,14 @@ impl PeerHandler for Node {
             Frame::Consensus(batch) => self.receive_batch(from, name, batch),
             Frame::Forward(forward) => self.forward_server.serve_forward(from, *forward),
             Frame::ForwardReply(answer) => self.forwarder.forward_answered(answer),
-            Frame::SnapshotBegin(begin) => self.snapshot_receiver.snapshot_begins(from, begin),
-            Frame::SnapshotChunk(chunk) => self.snapshot_receiver.snapshot_chunk(from, chunk),
-            Frame::SnapshotEnd(end) => self.snapshot_receiver.snapshot_ends(from, end),
-            Frame::SnapshotAck(ack) => self.snapshot_sender.snapshot_acknowledged(ack),
-            Frame::MapRequest(request) => self.placement.map_requested(from, request),
-            Frame::MapReply(reply) => self.placement.map_received(&reply),
+            Frame::SnapshotBegin(begin) => self.snapshot_receiver.on_begin(from, begin),
+            Frame::SnapshotChunk(chunk) => self.snapshot_receiver.on_chunk(from, chunk),
+            Frame::SnapshotEnd(end) => self.snapshot_receiver.on_end(from, end),
+            Frame::SnapshotAck(ack) => self.snapshot_sender.on_ack(ack),
+            Frame::MapRequest(request) => self.placement.on_map_request(from, request),
+            Frame::MapReply(reply) => self.placement.on_map_reply(&reply),
             Frame::Hello(hello) => {
-                self.peers.hear_of_move(name, &hello);
+                self.peers.note_advertised_address(name, &hello);
                 self.placement.compare_maps(from, name, hello.map_epoch);
             }
             Frame::Join(_)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Micros, Role, Slot, Status};
+use evenkeel_core::consensus::{Consensus, Micros, Role, LogIndex, Status};
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::{Found, Named, Rank};
@@ -11,7 +11,7 @@ use evenkeel_engine::store::{Found, Named, Rank};
 use crate::diagnostics::observe::{Alike, KeyState, Memory, Queue};
 use crate::router::SERVED_COUNT_MAX;
 use crate::server::Node;
-use crate::transport::Outbox;
+use crate::transport::SendQueue;
 
 impl Node {
     /// How often it has found that a peer's clock and its own differ by more than leases allow for.
@@ -34,7 +34,7 @@ impl Node {
 
     /// All keys of a shard's group as this replica has them, and the last slot that it has applied. Replicas that
     /// have applied the same slots have the same keys. Costs a walk over all of them.
-    pub fn keys_of(&self, group: u32) -> (Slot, BTreeMap<(u16, Rank), Alike>) {
+    pub fn keys_of(&self, group: u32) -> (LogIndex, BTreeMap<(u16, Rank), Alike>) {
         let (applied, store) = (self.groups.get(group).machine().applied, self.storage.store());
         let mut keys: BTreeMap<(u16, Rank), Alike> = BTreeMap::new();
         for slot in self.context.slots_of(group) {
@@ -72,7 +72,7 @@ impl Node {
             queue(
                 "bytes that wait for one peer",
                 self.peers.waiting_bytes_max(),
-                Outbox::BYTES_MAX,
+                SendQueue::BYTES_MAX,
             ),
         ];
         for group in self.groups.iter() {
@@ -82,7 +82,7 @@ impl Node {
             queues.push(Queue { what: "applied entries of a group in memory", length, max });
             if role == Role::Leader {
                 // What it found when it was elected, it could not refuse.
-                let length = last.0.saturating_sub(commit.0.max(group.leading().opening));
+                let length = last.0.saturating_sub(commit.0.max(group.term().opening));
                 let max = Limits::default().window_count_max;
                 queues.push(Queue { what: "proposals of a group open", length, max });
             }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{ReplicaId, Slot};
+use evenkeel_core::consensus::{ReplicaId, LogIndex};
 use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::store::{Store, StoreOptions, Tier};
@@ -14,29 +14,29 @@ use evenkeel_engine::{DamagedRange, Engine, EngineError, Identity};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 
-use crate::cluster::{Birth, be_born};
+use crate::cluster::{Bootstrap, bootstrap_node};
 use crate::config::{CacheDisk, NodeConfig};
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::error::NodeError;
 use crate::maintenance::track_changes;
-use crate::placement::founding_map;
+use crate::placement::initial_map;
 use crate::recovery::log_repair::{self, salvage};
 use crate::recovery::{RecoveredGroup, Recovery};
 use crate::server::Node;
 use crate::server::wiring::assemble;
-use crate::state_machine::{State, meta_record};
-use crate::storage::state_record;
-use crate::transport::{Door, Introduction, Phase, run_listener};
+use crate::state_machine::{MetaRecord, meta_record};
+use crate::storage::to_log_record;
+use crate::transport::{ListenerState, NodeIdentity, Phase, run_listener};
 
 /// What a node has before it runs: an engine, and what the engine remembered.
-pub(super) struct Foundation {
+pub(super) struct StartupState {
     pub(super) engine: Engine,
     pub(super) replica: ReplicaId,
-    pub(super) founder: bool,
+    pub(super) is_initial_member: bool,
     /// The map the node began with, and the one it has now.
-    pub(super) genesis: PlacementMap,
+    pub(super) bootstrap_map: PlacementMap,
     pub(super) map: PlacementMap,
     pub(super) met: Vec<(String, ReplicaId)>,
     pub(super) recovered: BTreeMap<u32, RecoveredGroup>,
@@ -70,9 +70,9 @@ impl Node {
             .await
             .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
         let cluster = config.cluster.id;
-        let me = Introduction { cluster, replica: ReplicaId(0), name: config.name.clone() };
-        let door = Rc::new(Door::new(me));
-        drop(runtime::spawn(run_listener(Rc::clone(&door), listener)));
+        let me = NodeIdentity { cluster, replica: ReplicaId(0), name: config.name.clone() };
+        let listener_state = Rc::new(ListenerState::new(me));
+        drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
 
         let mut store = Store::new(StoreOptions {
             tier: Tier::BackedByLog,
@@ -87,26 +87,26 @@ impl Node {
         let areas = disk.areas().map_err(|source| NodeError::Config {
             problem: format!("the data directory cannot be listed: {source}"),
         })?;
-        let mut foundation = if areas.is_empty() {
-            let founding = founding_map(&config.cluster)?.encode().into();
-            door.set_phase(Phase::Forming(founding));
-            found(&config, disk, be_born(&config).await?).await?
+        let mut startup_state = if areas.is_empty() {
+            let founding = initial_map(&config.cluster)?.encode().into();
+            listener_state.set_phase(Phase::Forming(founding));
+            found(&config, disk, bootstrap_node(&config).await?).await?
         } else {
             recover(&config, disk, &mut store).await?
         };
-        let damaged = std::mem::take(&mut foundation.damaged);
-        let node = assemble(config, foundation, store);
+        let damaged = std::mem::take(&mut startup_state.damaged);
+        let node = assemble(config, startup_state, store);
         if node.storage.engine().room() != u64::MAX {
             // Before all keys are there, nobody knows what may still be written.
-            node.loader.wake_all_alone().await;
+            node.loader.load_all_before_start().await;
         }
         if let Some(cache_disk) = cache_disk {
             node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
         }
-        door.set_phase(Phase::Running(Rc::clone(&node)));
+        listener_state.set_phase(Phase::Running(Rc::clone(&node)));
         if node.context.config().engine.serve_with_holes {
             node.run(Vec::new());
-            node.log_repair.do_without(&damaged).await;
+            node.log_repair.accept_data_loss(&damaged).await;
         } else {
             node.run(damaged);
         }
@@ -118,31 +118,31 @@ impl Node {
 async fn found(
     config: &NodeConfig,
     disk: Box<dyn Disk>,
-    birth: Birth,
-) -> Result<Foundation, NodeError> {
-    let Birth { replica, founder, map, met } = birth;
+    birth: Bootstrap,
+) -> Result<StartupState, NodeError> {
+    let Bootstrap { replica, is_initial_member, map, met } = birth;
     let identity =
         Identity { cluster: config.cluster.id, node: replica.0, name: config.name.clone() };
     let mut engine = Engine::create(disk, config.engine.clone(), identity).await?;
-    let known = met.iter().cloned().map(|(name, replica)| State::Met { name, replica });
+    let known = met.iter().cloned().map(|(name, replica)| MetaRecord::Met { name, replica });
     // The map comes last: without it the node was never born, and asks again.
-    let states = known.chain([State::Genesis { founder, map: map.encode() }]);
+    let states = known.chain([MetaRecord::Bootstrap { is_initial_member, map: map.encode() }]);
     let part_size = meta_record::part_size(engine.segment_size());
     let mut sequence = engine.durable();
     for payload in states.flat_map(|state| state.payloads(part_size)) {
-        sequence = engine.append(&state_record(PLACEMENT_GROUP, Slot(0), &payload))?.0;
+        sequence = engine.append(&to_log_record(PLACEMENT_GROUP, LogIndex(0), &payload))?.0;
     }
     let mut events = Vec::new();
     while engine.durable() < sequence {
         std::future::poll_fn(|context| engine.poll(context, &mut events)).await?;
     }
-    let (recovered, page_segments, genesis) = (BTreeMap::new(), BTreeSet::new(), map.clone());
+    let (recovered, page_segments, bootstrap_map) = (BTreeMap::new(), BTreeSet::new(), map.clone());
     let damaged = Vec::new();
-    Ok(Foundation {
+    Ok(StartupState {
         engine,
         replica,
-        founder,
-        genesis,
+        is_initial_member,
+        bootstrap_map,
         map,
         met,
         recovered,
@@ -156,7 +156,7 @@ async fn recover(
     config: &NodeConfig,
     disk: Box<dyn Disk>,
     store: &mut Store,
-) -> Result<Foundation, NodeError> {
+) -> Result<StartupState, NodeError> {
     let mut recovery = Recovery::new(store, config.cluster.shard_count, config.history_max);
     recovery.repairs = !config.engine.serve_with_holes;
     let begun_us = runtime::clock::monotonic_us();
@@ -187,11 +187,11 @@ async fn recover(
     let damaged = opened.damaged;
     if !damaged.is_empty() {
         observe(replica, PLACEMENT_GROUP, || Fact::LogDamaged);
-        let take_stock =
-            if recovery.repairs { log_repair::take_stock } else { salvage::take_stock };
-        take_stock(&mut recovery, &damaged);
+        let assess_damage =
+            if recovery.repairs { log_repair::assess_damage } else { salvage::assess_damage };
+        assess_damage(&mut recovery, &damaged);
     }
-    let Recovery { groups: recovered, genesis, map, met, page_segments, lacks_shards, .. } =
+    let Recovery { groups: recovered, bootstrap_map, map, met, page_segments, lacks_shards, .. } =
         recovery;
     let page_segments = match lacks_shards {
         true => engine.segments().map(|(segment, _)| segment).chain(page_segments).collect(),
@@ -199,13 +199,13 @@ async fn recover(
     };
     // It comes with the first records of every log; without it the node died before it was born.
     let unborn = || if damaged.is_empty() { abandoned() } else { NodeError::MapLost };
-    let (founder, genesis) = genesis.ok_or_else(unborn)?;
-    let map = map.unwrap_or_else(|| genesis.clone());
-    Ok(Foundation {
+    let (is_initial_member, bootstrap_map) = bootstrap_map.ok_or_else(unborn)?;
+    let map = map.unwrap_or_else(|| bootstrap_map.clone());
+    Ok(StartupState {
         engine,
         replica,
-        founder,
-        genesis,
+        is_initial_member,
+        bootstrap_map,
         map,
         met,
         recovered,

@@ -13,7 +13,7 @@ use crate::api::{
 };
 use crate::config::ClusterMode;
 use crate::diagnostics::counters::quantiles;
-use crate::placement::{founder_id, placement_voters};
+use crate::placement::{initial_replica_id, placement_voters};
 use crate::server::Node;
 use crate::storage::Hold;
 
@@ -116,7 +116,7 @@ impl Node {
         }
         let node = Rc::clone(self);
         Execution::Pending(Box::pin(async move {
-            match node.spill.unshelve_around(slot, &mut Hold::default()).await {
+            match node.spill.reload_bucket(slot, &mut Hold::default()).await {
                 Some(()) => list(&node.storage.store()),
                 None => Reply::error("TRYAGAIN this node is stopping: ask another one"),
             }
@@ -143,8 +143,8 @@ impl Node {
     /// eight, clients tell its cluster from another.
     fn member_id(&self, name: &str) -> String {
         let cluster = self.context.config().cluster.id;
-        let id = founder_id(cluster, name).0;
-        let more = founder_id(id, name).0;
+        let id = initial_replica_id(cluster, name).0;
+        let more = initial_replica_id(id, name).0;
         format!("{id:016x}{more:016x}{:08x}", cluster as u32)
     }
 }

@@ -13,29 +13,29 @@ use crate::config::NodeConfig;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
-use crate::recovery::{Loader, LogRepair, Sleepers, restore_groups};
+use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
 use crate::replication::{Evaluator, Expiry, FollowerReads, Groups, Leader, ValueFetcher};
 use crate::router::{ForwardServer, GroupClient, LocalExecutor, ReplySizes, Router};
 use crate::server::Node;
-use crate::server::startup::Foundation;
+use crate::server::startup::StartupState;
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Loading, Quota, Storage};
-use crate::transport::{Forwarder, Introduction, Peers};
+use crate::transport::{Forwarder, NodeIdentity, Peers};
 
 /// Builds a node from what its data directory holds. Nothing runs yet.
 #[expect(clippy::too_many_lines, reason = "one statement for each module")]
-pub(super) fn assemble(config: NodeConfig, foundation: Foundation, store: Store) -> Rc<Node> {
-    let Foundation {
+pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: Store) -> Rc<Node> {
+    let StartupState {
         engine,
         replica,
-        founder,
-        genesis,
+        is_initial_member,
+        bootstrap_map,
         map,
         met,
         mut recovered,
         page_segments,
         ..
-    } = foundation;
+    } = startup_state;
     let context = NodeContext::new(config, replica);
     let shards = recovered.keys().copied().filter(|number| *number != PLACEMENT_GROUP);
     let loading = Loading::new(shards.collect());
@@ -44,7 +44,7 @@ pub(super) fn assemble(config: NodeConfig, foundation: Foundation, store: Store)
     let spill = KeySpill::new(&context, &storage);
     let peers = peers(context.config(), replica, &map);
     peers.set_durable(storage.engine().durable().0);
-    let placement = Placement::new(&context, &peers, map, genesis, founder);
+    let placement = Placement::new(&context, &peers, map, bootstrap_map, is_initial_member);
     let members = KnownMembers::new(&context, &storage, &peers, met);
     let cache = LocalCache::new(&context);
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
@@ -97,8 +97,8 @@ pub(super) fn assemble(config: NodeConfig, foundation: Foundation, store: Store)
         &reply_sizes,
         &client,
     );
-    let sleepers = Sleepers::new(recovered, page_segments);
-    let loader = Loader::new(&context, &storage, &quota, &spill, &placement, &groups, sleepers);
+    let pending_shards = PendingShards::new(recovered, page_segments);
+    let loader = Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);
     let log_repair = LogRepair::new(
         &context,
         &storage,
@@ -160,15 +160,15 @@ fn connect_callbacks(spill: &KeySpill, groups: &Rc<Groups>, catch_up: &Rc<CatchU
         }
     });
     let catch_up = Rc::downgrade(catch_up);
-    groups.on_laggard(move |number, follower, laggard| {
+    groups.on_lagging_follower(move |number, follower, lagging_follower| {
         if let Some(catch_up) = catch_up.upgrade() {
-            drop(runtime::spawn(catch_up.bring_up_to_date(number, follower, laggard)));
+            drop(runtime::spawn(catch_up.run_catch_up(number, follower, lagging_follower)));
         }
     });
 }
 
 fn peers(config: &NodeConfig, replica: ReplicaId, map: &PlacementMap) -> Rc<Peers> {
-    let me = Introduction { cluster: config.cluster.id, replica, name: config.name.clone() };
+    let me = NodeIdentity { cluster: config.cluster.id, replica, name: config.name.clone() };
     let peers = Rc::new(Peers::new(me, &config.cluster.members));
     peers.update(map);
     peers

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::{Pin, limits};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::backup::{BODY_SIZE_MAX, ENTRY_OVERHEAD, Entry, PART_SIZE, PartBuilder};
@@ -30,11 +30,11 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::{NotHere, Task};
+use crate::command::{Unserved, Task};
 use crate::context::{NodeContext, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
-use crate::state_machine::{Cut, Frozen, is_over};
+use crate::state_machine::{SnapshotView, ViewEntry, is_over};
 use crate::storage::{Quota, Storage};
 
 /// So many snapshots one replica hands out at a time.
@@ -68,9 +68,9 @@ pub(crate) struct Backups {
 /// A snapshot that a client fetches from this replica.
 pub(crate) struct Backup {
     group: u32,
-    cut: Rc<Cut>,
+    view: Rc<SnapshotView>,
     pin: Cell<Option<Pin>>,
-    position: Slot,
+    position: LogIndex,
     taken_ms: u64,
     asked_us: Cell<u64>,
     making: RefCell<Making>,
@@ -106,15 +106,15 @@ impl Backups {
     }
 
     /// The leader's part of `begin`. `confirmed`: a quorum has just confirmed it.
-    pub(crate) fn take_backup(
+    pub(crate) fn begin_backup(
         self: &Rc<Self>,
         number: u32,
         id: u64,
         confirmed: bool,
-    ) -> Attempt<Slot> {
+    ) -> Attempt<LogIndex> {
         let group = &mut *self.groups.get_mut(number);
         if !group.is_leader() {
-            return Attempt::NotHere(NotHere::Leader(group.leader()));
+            return Attempt::Unserved(Unserved::Leader(group.leader()));
         }
         let known = self.backups.borrow().get(&id).cloned();
         if let Some(backup) = known {
@@ -126,7 +126,7 @@ impl Backups {
                  hands out at a time: try again later"
             )));
         }
-        if !self.quota.has_room_to_put() {
+        if !self.quota.has_space_for_put() {
             return Attempt::Answered(Reply::error(
                 "BUSY the disk of the node that leads this shard is short of room, which a snapshot would \
                  hold back: try again later",
@@ -144,10 +144,10 @@ impl Backups {
             true => None,
             false => Some(self.storage.engine_mut().pin()),
         };
-        let cut = group.open_cut(self.context.slots_of(number), NOTE_BYTES_MAX);
+        let view = group.open_view(self.context.slots_of(number), NOTE_BYTES_MAX);
         let backup = Rc::new(Backup {
             group: group.number(),
-            cut,
+            view,
             pin: Cell::new(pin),
             position: group.machine().applied,
             taken_ms: group.time_ms(),
@@ -165,7 +165,7 @@ impl Backups {
     }
 
     /// What only the holder can do, whoever leads. `None`: something else was asked for.
-    pub(crate) fn attempt_backup(self: &Rc<Self>, task: &Task) -> Option<Attempt<Slot>> {
+    pub(crate) fn attempt_backup(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
         match *task {
             Task::BackupNext { id, index } => Some(match self.part_of_backup(id, index) {
                 Ok(attempt) => attempt,
@@ -179,7 +179,7 @@ impl Backups {
         }
     }
 
-    fn part_of_backup(self: &Rc<Self>, id: u64, index: u64) -> Result<Attempt<Slot>, String> {
+    fn part_of_backup(self: &Rc<Self>, id: u64, index: u64) -> Result<Attempt<LogIndex>, String> {
         let backup = self.backups.borrow().get(&id).cloned();
         let backup = backup.ok_or_else(|| {
             gone(
@@ -227,20 +227,20 @@ impl Backups {
     async fn next_part(&self, backup: &Backup) -> Result<Reply, String> {
         let mut part = PartBuilder::new(backup.group - 1);
         while part.count() == 0 {
-            let Some(frozen) = self.fetcher.next_of(&backup.cut, PART_SIZE).await else {
+            let Some(view_entry) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await else {
                 return Err(gone("the shard has changed too much since it was begun"));
             };
-            if frozen.is_empty() && backup.cut.is_over() {
+            if view_entry.is_empty() && backup.view.is_over() {
                 return Ok(Reply::Null);
             }
-            let take = |frozen: &Frozen, value: &[u8]| {
-                if !is_over(frozen.expires_at_ms, backup.taken_ms) {
-                    let Frozen { key, expires_at_ms, .. } = frozen;
+            let take = |view_entry: &ViewEntry, value: &[u8]| {
+                if !is_over(view_entry.expires_at_ms, backup.taken_ms) {
+                    let ViewEntry { key, expires_at_ms, .. } = view_entry;
                     part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
                 }
             };
-            if let Err(key) = self.fetcher.thaw(frozen, take).await {
-                if backup.cut.is_broken() || self.context.is_closing() {
+            if let Err(key) = self.fetcher.read_view_values(view_entry, take).await {
+                if backup.view.is_broken() || self.context.is_closing() {
                     // It was given up meanwhile, and its pin with it: nothing is known of the value.
                     return Err(gone("it is not held any more"));
                 }
@@ -264,8 +264,8 @@ impl Backups {
             let is_silent =
                 SILENCE_MAX.as_micros() as u64 <= silent_us && !planted(Bug::BackupHeldForEver);
             if is_silent
-                || backup.cut.is_broken()
-                || self.quota.is_held_up()
+                || backup.view.is_broken()
+                || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {
                 let shard = backup.group - 1;
@@ -278,7 +278,7 @@ impl Backups {
     fn give_up_backup(&self, id: u64) {
         let backup = self.backups.borrow_mut().remove(&id);
         if let Some(backup) = backup {
-            backup.cut.break_off();
+            backup.view.invalidate();
             if let Some(pin) = backup.pin.take() {
                 self.storage.engine_mut().unpin(pin);
             }

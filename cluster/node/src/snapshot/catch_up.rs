@@ -14,14 +14,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, Input, Payload, ReplicaId, Slot};
+use evenkeel_core::consensus::{Consensus, Input, Payload, ReplicaId, LogIndex};
 use evenkeel_engine::{Location, Pin};
 use evenkeel_runtime as runtime;
 use tokio::sync::Semaphore;
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
-use crate::replication::{Groups, Laggard};
+use crate::replication::{Groups, LaggingFollower};
 use crate::snapshot::send::SnapshotSender;
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, payload_size};
@@ -31,7 +31,7 @@ use crate::transport::{Peers, payload_size};
 pub(crate) const SNAPSHOT_COUNT_MAX: usize = 2;
 
 /// For so many groups a node reads entries back at a time: who was away lacks those of all shards.
-pub(crate) const RECALL_COUNT_MAX: usize = 4;
+pub(crate) const LOG_FETCH_COUNT_MAX: usize = 4;
 
 /// What is read back at a time: so many entries, and so many bytes, unless one has more.
 const RECALLED_COUNT_MAX: usize = 1_024;
@@ -69,7 +69,7 @@ struct Hold<'a> {
     older: Pin,
     /// Holds all entries behind `applied`.
     newer: Pin,
-    applied: Slot,
+    applied: LogIndex,
 }
 
 impl CatchUp {
@@ -87,23 +87,23 @@ impl CatchUp {
             groups: Rc::clone(groups),
             snapshot_sender: Rc::clone(snapshot_sender),
             snapshot_turns: Semaphore::new(SNAPSHOT_COUNT_MAX),
-            recall_turns: Semaphore::new(RECALL_COUNT_MAX),
+            recall_turns: Semaphore::new(LOG_FETCH_COUNT_MAX),
         })
     }
 
-    pub(crate) async fn bring_up_to_date(
+    pub(crate) async fn run_catch_up(
         self: Rc<Self>,
         number: u32,
         to: ReplicaId,
-        laggard: Rc<Laggard>,
+        lagging_follower: Rc<LaggingFollower>,
     ) {
         let mut hold = Hold::new(&self, number);
         // Where it began to ask, and where it will go on if all that was read arrives.
         let (mut start, mut end) = (None, None);
         let (mut pause, mut is_retry) = (Duration::ZERO, false);
-        while let Some(first) = laggard.next(&self.quota, || self.awaits(number, to, end)).await {
-            let needed = first.min(self.groups.vouched(number, to).unwrap_or_default().next());
-            laggard.hold_from(Some(needed));
+        while let Some(first) = lagging_follower.next(&self.quota, || self.awaits(number, to, end)).await {
+            let needed = first.min(self.groups.acknowledged(number, to).unwrap_or_default().next());
+            lagging_follower.hold_from(Some(needed));
             hold.move_to(needed);
             if end != Some(first) {
                 // Once the network may have lost it. Twice, its log is full: others' disks must not fill up for
@@ -120,21 +120,21 @@ impl CatchUp {
                     hold = Hold::new(&self, number);
                 }
             }
-            if self.quota.is_starved() {
+            if self.quota.is_blocked_by_pins() {
                 hold = Hold::new(&self, number); // Clients go first.
             }
             let goes_on = end == Some(first) || self.has_entries(number, first);
             if goes_on && let Some(payloads) = self.read_entries(number, first).await {
-                end = Some(Slot(first.0 + payloads.len() as u64));
+                end = Some(LogIndex(first.0 + payloads.len() as u64));
                 self.groups.step(number, Input::Recalled { to, after: first.previous(), payloads });
                 continue;
             }
             drop(hold); // Who waits for its turn needs nothing yet.
-            laggard.hold_from(None);
+            lagging_follower.hold_from(None);
             let turn = self.snapshot_turns.acquire().await;
             hold = Hold::new(&self, number);
             let is_installed = !planted(Bug::StateNeverSent)
-                && self.snapshot_sender.hand_over_state(number, to, is_retry).await;
+                && self.snapshot_sender.send_state(number, to, is_retry).await;
             is_retry = !is_installed;
             drop(turn);
             if !is_installed {
@@ -143,39 +143,39 @@ impl CatchUp {
                 hold = Hold::new(&self, number);
             }
             // Whoever was elected meanwhile may have asked for what it lacked before that.
-            laggard.clear_request();
+            lagging_follower.clear_request();
             self.groups.step(number, Input::SnapshotEnded { to });
         }
         drop(hold);
-        self.groups.forget_laggard(number, to);
+        self.groups.forget_lagging_follower(number, to);
     }
 
     /// Whether a peer has yet to vouch for entries that it was sent, up to before `end`, and it costs little to wait.
-    fn awaits(&self, number: u32, peer: ReplicaId, end: Option<Slot>) -> bool {
+    fn awaits(&self, number: u32, peer: ReplicaId, end: Option<LogIndex>) -> bool {
         let is_behind = end.is_some_and(|end| {
-            self.groups.vouched(number, peer).is_some_and(|has| has.next() < end)
+            self.groups.acknowledged(number, peer).is_some_and(|has| has.next() < end)
         });
-        is_behind && self.peers.is_heard(peer) && !self.quota.is_held_up()
+        is_behind && self.peers.is_responsive(peer) && !self.quota.is_pressed_by_pins()
     }
 
     /// Whether the log has all entries from a slot on. A beginning is of no use if a state has to follow; and who has
     /// given up its keys to make room for that state would get them back.
-    fn has_entries(&self, number: u32, first: Slot) -> bool {
+    fn has_entries(&self, number: u32, first: LogIndex) -> bool {
         let (group, engine) = (self.groups.get(number), self.storage.engine());
         let mut before = None;
-        let lacking = group.core().status().first.0.saturating_sub(first.0); // The core has the rest.
+        let missing = group.core().status().first.0.saturating_sub(first.0); // The core has the rest.
         let segments =
-            group.history().places_from(first).take(lacking as usize).map(|place| place.segment);
+            group.entry_locations().locations_from(first).take(missing as usize).map(|place| place.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
         segments.all(|segment| engine.has_segment(segment)) || planted(Bug::ReplayedInVain)
     }
 
     /// Entries out of the log, from a slot on. `None`: the first one is not there any more.
-    async fn read_entries(&self, number: u32, first: Slot) -> Option<Vec<Payload>> {
+    async fn read_entries(&self, number: u32, first: LogIndex) -> Option<Vec<Payload>> {
         let _turn = self.recall_turns.acquire().await;
         let places = {
             let (group, engine) = (self.groups.get(number), self.storage.engine());
-            let places = group.history().places_from(first).take(RECALLED_COUNT_MAX);
+            let places = group.entry_locations().locations_from(first).take(RECALLED_COUNT_MAX);
             to_be_read(places.take_while(|place| engine.has_segment(place.segment)))
         };
         let (mut payloads, mut bytes) = (Vec::new(), 0);
@@ -206,7 +206,7 @@ impl<'a> Hold<'a> {
     }
 
     /// Nothing before this slot is needed any more.
-    fn move_to(&mut self, first: Slot) {
+    fn move_to(&mut self, first: LogIndex) {
         if self.applied < first {
             let mut next = Hold::new(self.catch_up, self.number);
             std::mem::swap(&mut next.older, &mut self.newer);

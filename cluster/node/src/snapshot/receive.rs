@@ -1,6 +1,6 @@
 //! Handing a group's whole state to a replica whose next entries are gone from memory.
 //!
-//! The sender takes a cut of the keys at one slot (see `cut`) and streams it in chunks, a few ahead of the
+//! The sender takes a cut of the keys at one slot (see `view`) and streams it in chunks, a few ahead of the
 //! receiver's acknowledgements; so is the rest of the state if it is large. The receiver writes every item
 //! to its own log at once, acknowledges a chunk when that is done, so that no network outruns its disk, and
 //! keeps in memory where the items are. One last record makes all of them valid together with the group's
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, Input, ReplicaId, Slot, SnapshotMark};
+use evenkeel_core::consensus::{Consensus, Input, ReplicaId, LogIndex, SnapshotMark};
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::{Record, RecordKind, Sequence};
@@ -23,10 +23,10 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{SnapshotAck, SnapshotBegin, SnapshotChunk, SnapshotEnd};
 
-use self::space::Crowding;
+use self::space::SpaceReservation;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
@@ -34,7 +34,7 @@ use crate::encoding::Reader;
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::snapshot::send::{ACK_TIMEOUT, PATIENCE};
-use crate::state_machine::{Arrivals, Machine, State};
+use crate::state_machine::{SnapshotItems, StateMachine, MetaRecord};
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, codec};
 
@@ -56,7 +56,7 @@ pub(crate) struct SnapshotReceiver {
     inbound: RefCell<BTreeMap<u32, Inbound>>,
     /// A checkpoint waits for those, so no other may begin.
     awaits_snapshots: Cell<bool>,
-    crowding: Crowding,
+    reservation: SpaceReservation,
     snapshots_installed: Cell<u64>,
 }
 
@@ -66,10 +66,10 @@ pub(crate) struct Inbound {
     pub(crate) begin: SnapshotBegin,
     /// The group's state, as far as it has arrived.
     state: Vec<u8>,
-    items: Arrivals,
+    items: SnapshotItems,
     chunks: u64,
     /// When something of it came last, on this node's monotonic clock.
-    heard_us: u64,
+    last_remote_reply_us: u64,
     /// How many checkpoints there were of the group when it began.
     checkpoints: u64,
     /// What its items take in the log.
@@ -81,9 +81,9 @@ struct Sealed {
     /// Of its last record.
     sequence: Sequence,
     mark: SnapshotMark,
-    machine: Machine,
+    machine: StateMachine,
     map: Option<PlacementMap>,
-    items: Arrivals,
+    items: SnapshotItems,
 }
 
 /// Tells the sender now and then that a state is being installed: if he hears nothing for a while he gives it up, and
@@ -113,12 +113,12 @@ impl SnapshotReceiver {
             groups: Rc::clone(groups),
             inbound: RefCell::default(),
             awaits_snapshots: Cell::default(),
-            crowding: Crowding::default(),
+            reservation: SpaceReservation::default(),
             snapshots_installed: Cell::default(),
         })
     }
 
-    pub(crate) fn snapshot_begins(&self, from: ReplicaId, begin: SnapshotBegin) {
+    pub(crate) fn on_begin(&self, from: ReplicaId, begin: SnapshotBegin) {
         let number = begin.shard;
         let wanted = begin.to == self.context.replica().0
             && number < self.context.group_count()
@@ -131,14 +131,14 @@ impl SnapshotReceiver {
         if self.awaits_snapshots.get() {
             return self.refuse_snapshot(from, begin.id, "a checkpoint has to be taken first");
         }
-        if !self.lets_arrive(number) {
+        if !self.admits_snapshot(number) {
             return self.refuse_snapshot(from, begin.id, "room is short: it has to wait");
         }
         let checkpoints = self.groups.get(number).checkpoints();
-        let (state, items) = (begin.state.to_vec(), Arrivals::default());
-        let heard_us = runtime::clock::monotonic_us();
+        let (state, items) = (begin.state.to_vec(), SnapshotItems::default());
+        let last_remote_reply_us = runtime::clock::monotonic_us();
         let inbound =
-            Inbound { from, begin, state, items, chunks: 0, heard_us, checkpoints, bytes: 0 };
+            Inbound { from, begin, state, items, chunks: 0, last_remote_reply_us, checkpoints, bytes: 0 };
         // With the bug, a checkpoint does not find it here, and so does not give it up.
         let place = if planted(Bug::SnapshotAcrossCheckpoint) { !number } else { number };
         self.inbound.borrow_mut().insert(place, inbound);
@@ -150,7 +150,7 @@ impl SnapshotReceiver {
         self.peers.send(to, &Frame::SnapshotAck(ack));
     }
 
-    pub(crate) fn snapshot_chunk(self: &Rc<Self>, from: ReplicaId, chunk: SnapshotChunk) {
+    pub(crate) fn on_chunk(self: &Rc<Self>, from: ReplicaId, chunk: SnapshotChunk) {
         if self.context.is_closing() {
             return;
         }
@@ -158,9 +158,9 @@ impl SnapshotReceiver {
         let Some(inbound) = all.values_mut().find(|inbound| inbound.begin.id == chunk.id) else {
             return self.refuse_snapshot(from, chunk.id, "it has been given up, or is there");
         };
-        if !self.has_room_for_snapshot(inbound.begin.shard) {
-            if self.quota.is_out_of_room() {
-                self.note_crowded_out(inbound);
+        if !self.has_space_for_snapshot(inbound.begin.shard) {
+            if self.quota.is_out_of_space() {
+                self.note_abandoned(inbound);
             }
             all.retain(|_, inbound| inbound.begin.id != chunk.id);
             return self.refuse_snapshot(from, chunk.id, "there is no room for it now");
@@ -169,8 +169,8 @@ impl SnapshotReceiver {
         if inbound.from != from || inbound.chunks != chunk.index || STATE_SIZE_MAX < state_size {
             return; // A piece is missing: the sender will give up and start over.
         }
-        inbound.heard_us = runtime::clock::monotonic_us();
-        self.crowding.note_arrival();
+        inbound.last_remote_reply_us = runtime::clock::monotonic_us();
+        self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
         let mut written = None;
         for item in chunk.items {
@@ -188,7 +188,7 @@ impl SnapshotReceiver {
             let (sequence, location) = self.storage.append(&record);
             written = Some(sequence);
             inbound.bytes += u64::from(location.size);
-            let understood = inbound.items.add(&payload, Slot(item.version), location);
+            let understood = inbound.items.add(&payload, LogIndex(item.version), location);
             understood.expect("made just now");
         }
         inbound.chunks += 1;
@@ -210,11 +210,11 @@ impl SnapshotReceiver {
         let now_us = runtime::clock::monotonic_us();
         let patience_us = 2 * ACK_TIMEOUT.as_micros() as u64;
         let mut all = self.inbound.borrow_mut();
-        all.retain(|_, inbound| now_us.saturating_sub(inbound.heard_us) < patience_us);
+        all.retain(|_, inbound| now_us.saturating_sub(inbound.last_remote_reply_us) < patience_us);
         !all.is_empty()
     }
 
-    pub(crate) fn snapshot_ends(self: &Rc<Self>, from: ReplicaId, end: SnapshotEnd) {
+    pub(crate) fn on_end(self: &Rc<Self>, from: ReplicaId, end: SnapshotEnd) {
         let mut all = self.inbound.borrow_mut();
         let found = all.iter().find(|(_, inbound)| inbound.begin.id == end.id);
         let Some(place) = found.map(|(place, _)| *place) else { return };
@@ -251,8 +251,8 @@ impl SnapshotReceiver {
         }
         let Inbound { begin, state, items, checkpoints, .. } = inbound;
         let mut reader = Reader::new(&state);
-        let given_up = self.groups.get(number).machine().given_up; // Not the sender's.
-        let machine = Machine { given_up, ..Machine::decode(&mut Reader::new(reader.sized()?))? };
+        let discarded_upto = self.groups.get(number).machine().discarded_upto; // Not the sender's.
+        let machine = StateMachine { discarded_upto, ..StateMachine::decode(&mut Reader::new(reader.sized()?))? };
         let map = Some(reader.sized()?.to_vec()).filter(|map| !map.is_empty());
         let decoded = match &map {
             Some(bytes) => Some(PlacementMap::decode(bytes).ok()?),
@@ -263,7 +263,7 @@ impl SnapshotReceiver {
             true => self.groups.get(number).core().configuration().clone(),
             false => configuration,
         };
-        let mark = SnapshotMark { slot: Slot(begin.slot), configuration: configuration.clone() };
+        let mark = SnapshotMark { slot: LogIndex(begin.slot), configuration: configuration.clone() };
         if machine.applied != mark.slot {
             return None;
         }
@@ -277,7 +277,7 @@ impl SnapshotReceiver {
         }
         group.begin_install();
         let (id, promised) = (begin.id, group.core().status().promised);
-        let state = State::Snapshot { id, promised, configuration, machine: machine.clone(), map };
+        let state = MetaRecord::Snapshot { id, promised, configuration, machine: machine.clone(), map };
         let sequence = state.append(&self.storage, number);
         Some(Sealed { sequence, mark, machine, map: decoded, items })
     }
@@ -312,7 +312,7 @@ impl SnapshotReceiver {
     async fn replace_keys(
         &self,
         number: u32,
-        mut items: Arrivals,
+        mut items: SnapshotItems,
         mut sign: SignOfLife<'_>,
     ) -> Option<()> {
         if !planted(Bug::SnapshotKeepsOldKeys) {
@@ -333,7 +333,7 @@ impl SnapshotReceiver {
 
     async fn clear_keys(&self, number: u32, mut after_each: impl FnMut()) -> Option<()> {
         let mut slots = self.context.slots_of(number);
-        self.groups.get_mut(number).break_cuts();
+        self.groups.get_mut(number).invalidate_views();
         while !slots.is_empty() {
             self.storage.store_mut().clear_some(&mut slots);
             after_each();
@@ -344,7 +344,7 @@ impl SnapshotReceiver {
 
     /// `None`: the node ends.
     async fn let_others_run(&self) -> Option<()> {
-        match whim(Whim::KeyByKey) {
+        match buggify(BuggifyPoint::KeyByKey) {
             true => runtime::sleep(Duration::from_millis(1)).await, // As if there were many keys.
             false => runtime::yield_now().await,
         }
@@ -359,7 +359,7 @@ impl SnapshotReceiver {
     /// Abandons the snapshot that is arriving for a group, if there is one.
     pub(crate) fn abandon(self: &Rc<Self>, number: u32) {
         if let Some(inbound) = self.inbound.borrow_mut().remove(&number) {
-            self.note_crowded_out(&inbound);
+            self.note_abandoned(&inbound);
         }
     }
 

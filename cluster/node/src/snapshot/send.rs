@@ -17,12 +17,12 @@ use tokio::sync::Notify;
 
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::counters::count;
 use crate::encoding::entry::put_bytes;
 use crate::placement::Placement;
 use crate::replication::{Groups, ValueFetcher};
-use crate::state_machine::{Cut, Frozen, meta_record};
+use crate::state_machine::{SnapshotView, ViewEntry, meta_record};
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, codec};
 
@@ -104,18 +104,18 @@ impl SnapshotSender {
     /// Sends a group's state to a replica that lags, unless that is another's task by now, or it has gone.
     /// Whether it is installed there. To be called with a pin: what the keys are now must stay readable
     /// until all of it has been sent. `is_retry`: the last one was not installed, for all that is known here.
-    pub(crate) async fn hand_over_state(
+    pub(crate) async fn send_state(
         self: &Rc<Self>,
         number: u32,
         to: ReplicaId,
         is_retry: bool,
     ) -> bool {
         let leads = self.groups.get(number).is_leader();
-        if !leads || !self.peers.is_heard(to) {
+        if !leads || !self.peers.is_responsive(to) {
             return false;
         }
         count(&self.snapshots_sent);
-        if !is_retry && whim(Whim::SentTwice) {
+        if !is_retry && buggify(BuggifyPoint::SentTwice) {
             drop(self.send_snapshot(number, to).await);
         }
         let installed = match self.send_snapshot(number, to).await {
@@ -129,7 +129,7 @@ impl SnapshotSender {
     /// Sends all of it. `None`: the receiver did not take it.
     async fn send_snapshot(self: &Rc<Self>, number: u32, to: ReplicaId) -> Option<Stream<'_>> {
         let id = runtime::random_u64().max(1);
-        let (mut begin, cut) = self.begin_snapshot(number, to, id)?;
+        let (mut begin, view) = self.begin_snapshot(number, to, id)?;
         let mut stream = Stream::new(self, to, id);
         let part_size =
             meta_record::part_size(self.storage.engine().segment_size()).min(CHUNK_BYTES);
@@ -140,18 +140,18 @@ impl SnapshotSender {
             stream.send(SnapshotChunk { state, ..SnapshotChunk::default() }).await?;
         }
         loop {
-            let size = if whim(Whim::KeyByKey) { 1 } else { CHUNK_BYTES };
-            let frozen = stream.keep_alive(self.fetcher.next_of(&cut, size)).await??;
-            if frozen.is_empty() {
-                if cut.is_over() {
+            let size = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_BYTES };
+            let view_entry = stream.keep_alive(self.fetcher.next_view_keys(&view, size)).await??;
+            if view_entry.is_empty() {
+                if view.is_over() {
                     break;
                 }
                 runtime::yield_now().await;
                 continue;
             }
-            let mut items = Vec::with_capacity(frozen.len());
-            let take = |frozen: &Frozen, value: &[u8]| items.push(item(frozen, value));
-            if let Err(key) = stream.keep_alive(self.fetcher.thaw(frozen, take)).await? {
+            let mut items = Vec::with_capacity(view_entry.len());
+            let take = |view_entry: &ViewEntry, value: &[u8]| items.push(item(view_entry, value));
+            if let Err(key) = stream.keep_alive(self.fetcher.read_view_values(view_entry, take)).await? {
                 let key = key.escape_ascii();
                 tracing::error!(%key, "a value cannot be read, so that its shard cannot be sent: write it anew, or delete it");
                 self.groups.step(number, Input::Unreadable);
@@ -168,14 +168,14 @@ impl SnapshotSender {
         number: u32,
         to: ReplicaId,
         id: u64,
-    ) -> Option<(SnapshotBegin, Rc<Cut>)> {
+    ) -> Option<(SnapshotBegin, Rc<SnapshotView>)> {
         let mut group = self.groups.get_mut(number);
         if group.is_installing() {
             return None; // Its keys are of no one slot.
         }
         let slot = group.machine().applied;
-        if let Some(laggard) = group.laggard(to) {
-            laggard.takes_state(slot);
+        if let Some(lagging_follower) = group.lagging_follower(to) {
+            lagging_follower.note_snapshot(slot);
         }
         let configuration = group.core().configuration_at(slot)?;
         let mut state = Vec::new();
@@ -196,11 +196,11 @@ impl SnapshotSender {
         let slots = if number == PLACEMENT_GROUP { 0..0 } else { self.context.slots_of(number) };
         // Without a limit: who lags must be brought up to date, whatever is written meanwhile. (There is a
         // note at most for each key that the shard has now.)
-        let cut = group.open_cut(slots, usize::MAX);
-        Some((begin, cut))
+        let view = group.open_view(slots, usize::MAX);
+        Some((begin, view))
     }
 
-    pub(crate) fn snapshot_acknowledged(&self, ack: SnapshotAck) {
+    pub(crate) fn on_ack(&self, ack: SnapshotAck) {
         if let Some(outbound) = self.outbound.borrow().get(&ack.id) {
             outbound.taken.set(outbound.taken.get().max(ack.chunks_taken));
             outbound.ended.set(outbound.ended.get() || ack.installed);
@@ -249,7 +249,7 @@ impl Stream<'_> {
         let mut waited = Duration::ZERO;
         // Others' messages may fill the link for a moment: that is no reason to begin anew.
         while !self.sender.peers.send(self.to, &frame) {
-            if ACK_TIMEOUT <= waited || !self.sender.peers.is_heard(self.to) {
+            if ACK_TIMEOUT <= waited || !self.sender.peers.is_responsive(self.to) {
                 return None;
             }
             runtime::sleep(SEND_PAUSE).await;
@@ -269,7 +269,7 @@ impl Stream<'_> {
                 Ok(()) => silent = Duration::ZERO,
                 Err(_) => silent += PATIENCE,
             }
-            let is_idle = SILENCE <= silent && self.sender.quota.is_held_up();
+            let is_idle = SILENCE <= silent && self.sender.quota.is_pressed_by_pins();
             if self.is_over() || is_idle || ACK_TIMEOUT <= silent {
                 return None;
             }
@@ -278,15 +278,15 @@ impl Stream<'_> {
     }
 
     fn is_over(&self) -> bool {
-        self.outbound.refused.get() || self.sender.quota.is_starved()
+        self.outbound.refused.get() || self.sender.quota.is_blocked_by_pins()
     }
 }
 
-fn item(frozen: &Frozen, value: &[u8]) -> SnapshotItem {
+fn item(view_entry: &ViewEntry, value: &[u8]) -> SnapshotItem {
     SnapshotItem {
-        key: frozen.key.clone(),
+        key: view_entry.key.clone(),
         value: Bytes::copy_from_slice(value),
-        version: frozen.version,
-        expires_at_ms: frozen.expires_at_ms,
+        version: view_entry.version,
+        expires_at_ms: view_entry.expires_at_ms,
     }
 }

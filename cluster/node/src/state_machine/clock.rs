@@ -33,7 +33,7 @@ pub(crate) struct Clock {
     /// The latest time that an entry has said, in Unix milliseconds.
     said_ms: u64,
     /// When that was, on this node's monotonic clock.
-    heard_us: u64,
+    last_remote_reply_us: u64,
 }
 
 impl Moment {
@@ -70,7 +70,7 @@ impl Clock {
     /// An entry says that it is so late.
     pub(crate) fn hear(&mut self, said_ms: u64, now_us: u64) {
         if self.runs_on_ms(now_us) < said_ms {
-            *self = Clock { said_ms, heard_us: now_us };
+            *self = Clock { said_ms, last_remote_reply_us: now_us };
         }
     }
 
@@ -78,7 +78,7 @@ impl Clock {
         if planted(Bug::TimeStandsStill) {
             return self.said_ms;
         }
-        let since_us = now_us.saturating_sub(self.heard_us);
+        let since_us = now_us.saturating_sub(self.last_remote_reply_us);
         self.said_ms + (since_us - since_us / SLOWER_PARTS) / 1000
     }
 }

@@ -12,17 +12,17 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Place};
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::state_machine::key_scan::{invalid_cursor, named};
 use crate::state_machine::overlay::Overlay;
-use crate::state_machine::view::{Lacking, Write};
+use crate::state_machine::view::{Missing, Write};
 
 /// How many keys one entry deletes at most.
 const COUNT_MAX: usize = 2048;
@@ -35,9 +35,9 @@ pub(crate) fn step(
     store: &Store,
     overlay: &Overlay,
     slots: Range<u16>,
-    upto: Slot,
+    upto: LogIndex,
     from: Option<u64>,
-) -> Result<(Reply, Vec<Write>), Lacking> {
+) -> Result<(Reply, Vec<Write>), Missing> {
     let mut old = Deletes::default();
     let is_full = from.is_none_or(|from| from == 0) && !old.take_old(store, slots.clone(), upto)?;
     let Some(from) = from else { return Ok((old.count(), old.writes)) };
@@ -57,7 +57,7 @@ fn from_place(
     overlay: &Overlay,
     slots: Range<u16>,
     start: Place,
-) -> Result<(Deletes, Option<u64>), Lacking> {
+) -> Result<(Deletes, Option<u64>), Missing> {
     let mut proposed: Vec<(u16, &[u8])> =
         overlay.puts().map(|key| (slots::slot(key), key)).collect();
     proposed.sort_unstable();
@@ -88,7 +88,7 @@ struct Deletes {
 impl Deletes {
     /// Whether it fits.
     fn take(&mut self, key: &[u8]) -> bool {
-        let count_max = if whim(Whim::KeyByKey) { 1 } else { COUNT_MAX };
+        let count_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { COUNT_MAX };
         let fits = self.writes.len() < count_max && self.bytes + key.len() <= BYTES_MAX;
         if fits {
             self.bytes += key.len();
@@ -98,7 +98,7 @@ impl Deletes {
     }
 
     /// The keys that were written up to a slot of the log; whether all of them fit.
-    fn take_old(&mut self, store: &Store, slots: Range<u16>, upto: Slot) -> Result<bool, Lacking> {
+    fn take_old(&mut self, store: &Store, slots: Range<u16>, upto: LogIndex) -> Result<bool, Missing> {
         for slot in slots {
             named(store, slot)?;
             let mut old = store.keys_in(slot).filter(|(_, found)| found.version <= upto.0);

@@ -5,23 +5,23 @@
 
 use std::collections::VecDeque;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
 
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 
 /// So many keys are put into the index before others have their turn.
 const PIECE_LEN: usize = 256;
 
 /// See the module's text. In pieces: one list of millions would be copied whenever it grows, and all would wait.
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals(VecDeque<Vec<Arrival>>);
+pub(crate) struct SnapshotItems(VecDeque<Vec<PendingItem>>);
 
 #[derive(Debug)]
-struct Arrival {
+struct PendingItem {
     key: Box<[u8]>,
     value_size: u32,
     version: u64,
@@ -29,21 +29,21 @@ struct Arrival {
     home: (Location, u32),
 }
 
-impl Arrivals {
+impl SnapshotItems {
     /// Takes note of an item that is in the log. `None`: it is not one.
-    pub(crate) fn add(&mut self, payload: &[u8], version: Slot, place: Location) -> Option<()> {
+    pub(crate) fn add(&mut self, payload: &[u8], version: LogIndex, place: Location) -> Option<()> {
         let batch = Batch::decode(payload).ok()?;
         for (index, operation) in (0..).zip(batch.operations()) {
             let Operation::Put { key, value, expires_at_ms } = operation else { return None };
             let (key, value_size) = (key.into(), value.len() as u32);
             let home = (place, index);
-            self.push(Arrival { key, value_size, version: version.0, expires_at_ms, home });
+            self.push(PendingItem { key, value_size, version: version.0, expires_at_ms, home });
         }
         Some(())
     }
 
-    fn push(&mut self, arrival: Arrival) {
-        let len_max = if whim(Whim::KeyByKey) { 1 } else { PIECE_LEN };
+    fn push(&mut self, arrival: PendingItem) {
+        let len_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { PIECE_LEN };
         match self.0.back_mut().filter(|piece| piece.len() < len_max) {
             Some(piece) => piece.push(arrival),
             None => self.0.push_back(vec![arrival]),
@@ -53,7 +53,7 @@ impl Arrivals {
     /// They are all there: a piece more counts from now on. False: there was none left.
     pub(crate) fn install_piece(&mut self, store: &mut Store) -> bool {
         let Some(piece) = self.0.pop_front() else { return false };
-        for Arrival { key, value_size, version, expires_at_ms, home } in piece {
+        for PendingItem { key, value_size, version, expires_at_ms, home } in piece {
             store.put_away(slots::slot(&key), &key, value_size, version, expires_at_ms, home);
         }
         true

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::store::{Due, Named, Rank, Shelved, Store};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::Command;
@@ -15,11 +15,11 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Filter, Place};
 use crate::command::{REPLY_SIZE_MAX, value_size};
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
-use crate::state_machine::view::{Lacking, Write, is_over};
+use crate::state_machine::view::{Missing, Write, is_over};
 
 /// The most slots that one call of `SCAN` looks at: an empty keyspace must not take a second.
 const SCANNED_SLOTS_MAX: u16 = 1024;
@@ -37,7 +37,7 @@ const SHOWN_BYTES_MAX: usize = 1024 * 1024;
 const MATCHING_STEPS_MAX: usize = 8 << 20;
 
 /// Whether `evaluate` is the one to ask.
-pub(crate) fn is_sweep(command: &Command<'_>) -> bool {
+pub(crate) fn is_about_all_keys(command: &Command<'_>) -> bool {
     matches!(
         command,
         Command::Scan { .. }
@@ -57,7 +57,7 @@ pub(crate) fn evaluate(
     slots: Range<u16>,
     now_ms: u64,
     random: Option<u64>,
-) -> Result<(Reply, Vec<Write>), Lacking> {
+) -> Result<(Reply, Vec<Write>), Missing> {
     let reply = match *command {
         Command::Scan { cursor, pattern, count, kind } => {
             walk(store, slots, cursor, Filter::new(pattern, kind), count, now_ms)?
@@ -74,7 +74,7 @@ pub(crate) fn evaluate(
             match random_key(store, slots, now_ms, random) {
                 Some(Ok(Named { key, .. })) => Reply::bulk(key),
                 Some(Err(Shelved { slot, rank, .. })) => {
-                    return Err(Lacking::Drawn { random, slot, rank });
+                    return Err(Missing::Drawn { random, slot, rank });
                 }
                 None => Reply::Null,
             }
@@ -87,7 +87,7 @@ pub(crate) fn evaluate(
         }
         // Asked by an older release.
         Command::FlushDb | Command::FlushAll => {
-            return flushdb::step(store, &Overlay::default(), slots, Slot(u64::MAX), None);
+            return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
         }
         _ => Reply::error("ERR not a command about all keys"),
     };
@@ -95,8 +95,8 @@ pub(crate) fn evaluate(
 }
 
 /// `Err`: the keys of this slot cannot be walked through yet.
-pub(crate) fn named(store: &Store, slot: u16) -> Result<(), Lacking> {
-    if store.shelved_around(slot) == 0 { Ok(()) } else { Err(Lacking::Bucket(slot)) }
+pub(crate) fn named(store: &Store, slot: u16) -> Result<(), Missing> {
+    if store.shelved_around(slot) == 0 { Ok(()) } else { Err(Missing::Bucket(slot)) }
 }
 
 fn walk(
@@ -106,7 +106,7 @@ fn walk(
     filter: Filter<'_>,
     count: u64,
     now_ms: u64,
-) -> Result<Reply, Lacking> {
+) -> Result<Reply, Missing> {
     let Some(start) = Place::of(cursor) else { return Ok(invalid_cursor()) };
     let start = start.max(Place::start(slots.start)); // It may have skipped other nodes' shards.
     let end = slots.end.min(start.slot.saturating_add(SCANNED_SLOTS_MAX)).max(start.slot);
@@ -118,11 +118,11 @@ fn walk(
         match named(store, slot) {
             Ok(()) => (),
             Err(_) if planted(Bug::ShelvedNotScanned) => continue,
-            Err(lacking) if looked_at == 0 => return Err(lacking),
+            Err(missing) if looked_at == 0 => return Err(missing),
             // One bucket's names at a time.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
         }
-        let enough = if whim(Whim::KeyByKey) { 1 } else { count.max(looked_at + SCANNED_TOGETHER) };
+        let enough = if buggify(BuggifyPoint::KeyByKey) { 1 } else { count.max(looked_at + SCANNED_TOGETHER) };
         let mut last = None;
         for (rank, key, found) in store.keys_from(slot, std::mem::take(&mut first)) {
             let is_full =

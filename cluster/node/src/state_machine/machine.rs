@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Slot};
+use evenkeel_core::consensus::{Ballot, LogIndex};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
@@ -15,11 +15,11 @@ use evenkeel_engine::store::Store;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
-use crate::encoding::entry::{Context, Leading, WriteContext, ballot, context, put_ballot};
+use crate::encoding::entry::{Context, LeaderTerm, WriteContext, ballot, context, put_ballot};
 use crate::state_machine::sessions::{Seen, Sessions};
 
 /// Hash slot → the log slot that last took a key of it away.
-pub(crate) type Vanished = BTreeMap<u16, u64>;
+pub(crate) type DeleteWatermarks = BTreeMap<u16, u64>;
 
 /// Marks a token of a key that is not there.
 pub(crate) const ABSENT: u64 = 1 << 62;
@@ -29,24 +29,24 @@ pub(crate) const VERSION_OF_NONE: u64 = ABSENT - 1;
 
 /// The state of one group, as of `applied`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Machine {
-    pub(crate) applied: Slot,
+pub(crate) struct StateMachine {
+    pub(crate) applied: LogIndex,
     /// The highest time in any applied entry: what has expired by then is gone for good.
     pub(crate) time_ms: u64,
     pub(crate) sessions: Sessions,
     /// Per hash slot, when a key of it last vanished; see `token_of`.
-    pub(crate) vanished: Vanished,
+    pub(crate) vanished: DeleteWatermarks,
     /// The ballot in which the last write was evaluated that took effect, and its slot.
     pub(crate) ballot: Ballot,
     pub(crate) wrote: u64,
     /// Rolls over every effect; equal at equal slots, or replicas have diverged.
     pub(crate) digest: u64,
     /// Of this replica alone: it had everything up to here, and gave it up or lost it. See `leftovers` and `amnesia`.
-    pub(crate) given_up: Slot,
+    pub(crate) discarded_upto: LogIndex,
     /// Where a leader last began.
-    pub(crate) opened: Slot,
+    pub(crate) opened: LogIndex,
     /// Only while a log with holes is replayed: the last slot that it lacks. See `salvage`.
-    pub(crate) lost: Slot,
+    pub(crate) lost: LogIndex,
 }
 
 /// What became of an entry.
@@ -68,11 +68,11 @@ pub(crate) enum Outcome {
     Nothing,
 }
 
-impl Machine {
+impl StateMachine {
     /// Applies the entry at the next slot. `home` is where the log keeps it.
     pub(crate) fn apply(
         &mut self,
-        slot: Slot,
+        slot: LogIndex,
         payload: &Bytes,
         home: Location,
         store: &mut Store,
@@ -106,7 +106,7 @@ impl Machine {
     /// `None`: it took effect now.
     fn write(
         &mut self,
-        slot: Slot,
+        slot: LogIndex,
         write: &WriteContext<'_>,
         batch: &Batch<'_>,
         home: Location,
@@ -132,10 +132,10 @@ impl Machine {
             wanted != VERSION_OF_NONE && (holds(condition) || may_hold(condition))
         };
         let is_sound = write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
-        if !is_sound || self.is_ghost(write.evaluated_in) {
+        if !is_sound || self.is_ghost(write.term_of_evaluation) {
             return Some(Outcome::ConditionFailed);
         }
-        (self.ballot, self.wrote) = (write.evaluated_in.ballot, slot.0);
+        (self.ballot, self.wrote) = (write.term_of_evaluation.ballot, slot.0);
         for (index, operation) in batch.operations().enumerate() {
             if perform(&operation, slot, (home, index as u32), self.time_ms, store) {
                 let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
@@ -150,13 +150,13 @@ impl Machine {
     /// among them may hold another leader's entry, of the same key even: then the version is the slot that was
     /// expected, and the value is not. And of two writes of one pipeline the first may be lost, which is repeated, and
     /// would follow the second. So a write takes effect only if nobody else's entry came since its leader began.
-    fn is_ghost(&self, Leading { ballot, opening }: Leading) -> bool {
+    fn is_ghost(&self, LeaderTerm { ballot, opening }: LeaderTerm) -> bool {
         let others_wrote = self.ballot != ballot && opening < self.wrote;
         let is_late = others_wrote || opening < self.opened.0;
         ballot.round != 0 && is_late && !planted(Bug::GhostChainApplied)
     }
 
-    fn roll_digest(&mut self, slot: Slot, payload: &[u8], outcome: &Outcome) {
+    fn roll_digest(&mut self, slot: LogIndex, payload: &[u8], outcome: &Outcome) {
         let word = match outcome {
             Outcome::Applied(_) | Outcome::Repeated(_) => 1u8,
             Outcome::ConditionFailed => 2,
@@ -184,15 +184,15 @@ impl Machine {
         }
         put_ballot(&mut target, self.ballot);
         target.extend_from_slice(&self.wrote.to_le_bytes());
-        target.extend_from_slice(&self.given_up.0.to_le_bytes());
+        target.extend_from_slice(&self.discarded_upto.0.to_le_bytes());
         target.extend_from_slice(&self.opened.0.to_le_bytes());
         target
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Option<Machine> {
-        let applied = Slot(reader.u64()?);
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Option<StateMachine> {
+        let applied = LogIndex(reader.u64()?);
         let (time_ms, digest) = (reader.u64()?, reader.u64()?);
-        let mut vanished = Vanished::new();
+        let mut vanished = DeleteWatermarks::new();
         for _ in 0..reader.u32()? {
             let slot = u16::try_from(reader.u32()?).ok()?;
             vanished.insert(slot, reader.u64()?);
@@ -201,9 +201,9 @@ impl Machine {
         // Earlier releases ended here, or some fields later.
         let ballot = ballot(reader).unwrap_or_default();
         let wrote = reader.u64().unwrap_or(0);
-        let given_up = Slot(reader.u64().unwrap_or(0));
-        let opened = Slot(reader.u64().unwrap_or(0));
-        Some(Machine {
+        let discarded_upto = LogIndex(reader.u64().unwrap_or(0));
+        let opened = LogIndex(reader.u64().unwrap_or(0));
+        Some(StateMachine {
             applied,
             time_ms,
             sessions,
@@ -211,9 +211,9 @@ impl Machine {
             ballot,
             wrote,
             digest,
-            given_up,
+            discarded_upto,
             opened,
-            lost: Slot(0),
+            lost: LogIndex(0),
         })
     }
 }
@@ -230,7 +230,7 @@ pub(crate) fn version_of(store: &Store, key: &[u8], time_ms: u64) -> u64 {
 /// What `WATCH` remembers of a key: its version, or, of one that is not there, since when at the
 /// earliest. Without the latter, a key that came and went between `WATCH` and `EXEC` would look
 /// untouched to a client that has seen it in between.
-pub(crate) fn token_of(store: &Store, vanished: &Vanished, key: &[u8], time_ms: u64) -> u64 {
+pub(crate) fn token_of(store: &Store, vanished: &DeleteWatermarks, key: &[u8], time_ms: u64) -> u64 {
     let slot = slots::slot(key);
     match store.peek(slot, key) {
         Some(found) if found.expires_at_ms != 0 && found.expires_at_ms <= time_ms => {
@@ -244,7 +244,7 @@ pub(crate) fn token_of(store: &Store, vanished: &Vanished, key: &[u8], time_ms: 
 /// Does one operation to the store, as of `time_ms`. Whether it took a key away.
 pub(crate) fn perform(
     operation: &Operation<'_>,
-    slot: Slot,
+    slot: LogIndex,
     home: (Location, u32),
     time_ms: u64,
     store: &mut Store,

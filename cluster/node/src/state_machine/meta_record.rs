@@ -1,4 +1,4 @@
-//! What a node must not forget beside its entries: the payloads of the log's `State` records.
+//! What a node must not forget beside its entries: the payloads of the log's `MetaRecord` records.
 //!
 //! ```text
 //! size  field
@@ -10,19 +10,19 @@
 //! kind 5:  4 index, 4 count, a part of these, put together in order of index:
 //!          8 round, 8 replica, 4 + voters, 4 + machine, 4 + list of pages; in the placement group:
 //!          4 + placement map, 4 + the map it began with, 1 founder, then 8 replica, 4 + name each
-//! kind 6:  4 index, 4 count, a part of the bytes of a `State` that is too large for one record
+//! kind 6:  4 index, 4 count, a part of the bytes of a `MetaRecord` that is too large for one record
 //! ```
 //!
 //! Integers are little-endian. A snapshot's record makes its items (which stand before it in the log)
 //! and its hard state valid in one stroke: a crash leaves either all of them or none.
 
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, LogIndex};
 use evenkeel_engine::Sequence;
 
 use crate::encoding::Reader;
 use crate::encoding::entry::{ballot, put_ballot, put_bytes, put_voters, voters};
-use crate::state_machine::machine::Machine;
-use crate::storage::{Storage, state_record};
+use crate::state_machine::machine::StateMachine;
+use crate::storage::{Storage, to_log_record};
 
 const KIND_PROMISED: u8 = 1;
 
@@ -40,9 +40,9 @@ const KIND_PART: u8 = 6;
 /// and what is remembered of clients has a larger one.
 const PART_SIZE_MAX: usize = 512 * 1024;
 
-/// One `State` record.
+/// One `MetaRecord` record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum MetaRecord {
     /// No ballot below this may be accepted in this group.
     Promised(Ballot),
     /// The group's state was replaced by a snapshot; its items stand before this record.
@@ -50,16 +50,16 @@ pub(crate) enum State {
         id: u64,
         promised: Ballot,
         configuration: Configuration,
-        machine: Machine,
+        machine: StateMachine,
         map: Option<Vec<u8>>,
     },
     /// This life of a member has been seen: it may have voted.
     Met { name: String, replica: ReplicaId },
     /// The placement map this node began with. A founder votes by it; who came later waits to be added.
-    Genesis { founder: bool, map: Vec<u8> },
+    Bootstrap { is_initial_member: bool, map: Vec<u8> },
     /// A part of a `CheckpointState`; those of one group follow each other.
     Checkpoint { index: u32, count: u32, bytes: Vec<u8> },
-    /// A part of another `State`; those of one group follow each other.
+    /// A part of another `MetaRecord`; those of one group follow each other.
     Part { index: u32, count: u32, bytes: Vec<u8> },
 }
 
@@ -95,13 +95,13 @@ impl Parts {
 pub(crate) struct CheckpointState {
     pub(crate) promised: Ballot,
     pub(crate) configuration: Configuration,
-    pub(crate) machine: Machine,
+    pub(crate) machine: StateMachine,
     /// See `Store::page_list`.
     pub(crate) pages: Vec<u8>,
     /// These four in the placement group only.
     pub(crate) map: Vec<u8>,
-    pub(crate) genesis: Vec<u8>,
-    pub(crate) founder: bool,
+    pub(crate) bootstrap_map: Vec<u8>,
+    pub(crate) is_initial_member: bool,
     pub(crate) met: Vec<(String, ReplicaId)>,
 }
 
@@ -113,8 +113,8 @@ impl CheckpointState {
         put_bytes(&mut target, &self.machine.encode());
         put_bytes(&mut target, &self.pages);
         put_bytes(&mut target, &self.map);
-        put_bytes(&mut target, &self.genesis);
-        target.push(u8::from(self.founder));
+        put_bytes(&mut target, &self.bootstrap_map);
+        target.push(u8::from(self.is_initial_member));
         for (name, replica) in &self.met {
             target.extend_from_slice(&replica.0.to_le_bytes());
             put_bytes(&mut target, name.as_bytes());
@@ -126,10 +126,10 @@ impl CheckpointState {
         let mut reader = Reader::new(bytes);
         let promised = ballot(&mut reader)?;
         let configuration = voters(&mut reader)?;
-        let machine = Machine::decode(&mut Reader::new(reader.sized()?))?;
+        let machine = StateMachine::decode(&mut Reader::new(reader.sized()?))?;
         let pages = reader.sized()?.to_vec();
-        let (map, genesis) = (reader.sized()?.to_vec(), reader.sized()?.to_vec());
-        let founder = reader.u8()? != 0;
+        let (map, bootstrap_map) = (reader.sized()?.to_vec(), reader.sized()?.to_vec());
+        let is_initial_member = reader.u8()? != 0;
         let mut rest = reader.rest();
         let mut met = Vec::new();
         while !rest.is_empty() {
@@ -144,14 +144,14 @@ impl CheckpointState {
             machine,
             pages,
             map,
-            genesis,
-            founder,
+            bootstrap_map,
+            is_initial_member,
             met,
         })
     }
 }
 
-impl State {
+impl MetaRecord {
     /// The payloads of the records that say this: one, or parts of at most `size` bytes.
     pub(crate) fn payloads(&self, size: usize) -> Vec<Vec<u8>> {
         let bytes = self.encode();
@@ -161,7 +161,7 @@ impl State {
         let parts = bytes.chunks(size);
         let count = parts.len() as u32;
         let part = |(index, part): (u32, &[u8])| {
-            State::Part { index, count, bytes: part.to_vec() }.encode()
+            MetaRecord::Part { index, count, bytes: part.to_vec() }.encode()
         };
         (0..).zip(parts).map(part).collect()
     }
@@ -169,11 +169,11 @@ impl State {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut target = Vec::new();
         match self {
-            State::Promised(ballot) => {
+            MetaRecord::Promised(ballot) => {
                 target.push(KIND_PROMISED);
                 put_ballot(&mut target, *ballot);
             }
-            State::Snapshot { id, promised, configuration, machine, map } => {
+            MetaRecord::Snapshot { id, promised, configuration, machine, map } => {
                 target.push(KIND_SNAPSHOT);
                 target.extend_from_slice(&id.to_le_bytes());
                 put_ballot(&mut target, *promised);
@@ -181,21 +181,21 @@ impl State {
                 put_bytes(&mut target, &machine.encode());
                 put_bytes(&mut target, map.as_deref().unwrap_or_default());
             }
-            State::Met { name, replica } => {
+            MetaRecord::Met { name, replica } => {
                 target.push(KIND_MET);
                 target.extend_from_slice(&replica.0.to_le_bytes());
                 put_bytes(&mut target, name.as_bytes());
             }
-            State::Genesis { founder, map } => {
+            MetaRecord::Bootstrap { is_initial_member, map } => {
                 target.push(KIND_GENESIS);
-                target.push(u8::from(*founder));
+                target.push(u8::from(*is_initial_member));
                 target.extend_from_slice(map);
             }
-            State::Checkpoint { index, count, bytes } => {
+            MetaRecord::Checkpoint { index, count, bytes } => {
                 target.push(KIND_CHECKPOINT);
                 put_part(&mut target, *index, *count, bytes);
             }
-            State::Part { index, count, bytes } => {
+            MetaRecord::Part { index, count, bytes } => {
                 target.push(KIND_PART);
                 put_part(&mut target, *index, *count, bytes);
             }
@@ -203,34 +203,34 @@ impl State {
         target
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<State> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<MetaRecord> {
         let mut reader = Reader::new(bytes);
         match reader.u8()? {
-            KIND_PROMISED => Some(State::Promised(ballot(&mut reader)?)),
+            KIND_PROMISED => Some(MetaRecord::Promised(ballot(&mut reader)?)),
             KIND_SNAPSHOT => {
                 let id = reader.u64()?;
                 let promised = ballot(&mut reader)?;
                 let configuration = voters(&mut reader)?;
-                let machine = Machine::decode(&mut Reader::new(reader.sized()?))?;
+                let machine = StateMachine::decode(&mut Reader::new(reader.sized()?))?;
                 let map = Some(reader.sized()?.to_vec()).filter(|map| !map.is_empty());
-                Some(State::Snapshot { id, promised, configuration, machine, map })
+                Some(MetaRecord::Snapshot { id, promised, configuration, machine, map })
             }
             KIND_MET => {
                 let replica = ReplicaId(reader.u64()?);
                 let name = String::from_utf8(reader.sized()?.to_vec()).ok()?;
-                Some(State::Met { name, replica })
+                Some(MetaRecord::Met { name, replica })
             }
             KIND_GENESIS => {
-                let founder = reader.u8()? != 0;
-                Some(State::Genesis { founder, map: reader.rest().to_vec() })
+                let is_initial_member = reader.u8()? != 0;
+                Some(MetaRecord::Bootstrap { is_initial_member, map: reader.rest().to_vec() })
             }
             KIND_CHECKPOINT => {
                 let (index, count) = (reader.u32()?, reader.u32()?);
-                Some(State::Checkpoint { index, count, bytes: reader.rest().to_vec() })
+                Some(MetaRecord::Checkpoint { index, count, bytes: reader.rest().to_vec() })
             }
             KIND_PART => {
                 let (index, count) = (reader.u32()?, reader.u32()?);
-                Some(State::Part { index, count, bytes: reader.rest().to_vec() })
+                Some(MetaRecord::Part { index, count, bytes: reader.rest().to_vec() })
             }
             _ => None,
         }
@@ -240,7 +240,7 @@ impl State {
     pub(crate) fn append(&self, storage: &Storage, group: u32) -> Sequence {
         let payloads = self.payloads(part_size(storage.engine().segment_size()));
         let appended =
-            payloads.iter().map(|payload| storage.append(&state_record(group, Slot(0), payload)).0);
+            payloads.iter().map(|payload| storage.append(&to_log_record(group, LogIndex(0), payload)).0);
         appended.last().expect("there is at least one part")
     }
 }

@@ -178,7 +178,7 @@ pub(crate) fn unordered(keyspace: u8, node: &str) -> Reply {
 }
 
 /// The same range without what lies before `rest`.
-pub(crate) fn from_there_on(range: &KeyRange<'_>, rest: &[u8]) -> OwnedCommand {
+pub(crate) fn range_from(range: &KeyRange<'_>, rest: &[u8]) -> OwnedCommand {
     let end = |bound: Bound<&[u8]>, open: &[u8]| match bound {
         Bound::Included(key) => [b"[", key].concat(),
         Bound::Excluded(key) => [b"(", key].concat(),

@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::Reader;
-use crate::encoding::entry::{SessionStamp, put_bytes};
+use crate::encoding::entry::{RequestId, put_bytes};
 
 /// The most sessions a group remembers; beyond it the one idle for longest is forgotten.
 pub(crate) const SESSION_COUNT_MAX: usize = 1024;
@@ -87,7 +87,7 @@ pub(crate) enum Seen {
 
 impl Sessions {
     pub(crate) fn open(&mut self, slot: u64) {
-        let count_max = if whim(Whim::FewSessions) { 6 } else { SESSION_COUNT_MAX };
+        let count_max = if buggify(BuggifyPoint::FewSessions) { 6 } else { SESSION_COUNT_MAX };
         if self.sessions.len() == count_max {
             let idle = self.sessions.iter().min_by_key(|(id, session)| (session.used, **id));
             let idle = *idle.expect("the table is full, so not empty").0;
@@ -100,7 +100,7 @@ impl Sessions {
         by_use.into_iter().skip(REPLYING_COUNT_MAX).for_each(Session::forget_replies);
     }
 
-    pub(crate) fn look(&self, stamp: SessionStamp) -> Seen {
+    pub(crate) fn look(&self, stamp: RequestId) -> Seen {
         if stamp.session == 0 {
             return Seen::New;
         }
@@ -115,7 +115,7 @@ impl Sessions {
     }
 
     /// Notes that the write was applied at `slot`, with this reply.
-    pub(crate) fn applied(&mut self, stamp: SessionStamp, slot: u64, reply: &[u8]) {
+    pub(crate) fn applied(&mut self, stamp: RequestId, slot: u64, reply: &[u8]) {
         if stamp.session == 0 {
             return;
         }

@@ -21,14 +21,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Rank, Store};
 
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::storage::Hold;
 
@@ -46,7 +46,7 @@ const PART_SLICES_MAX: usize = 16;
 
 /// One key, as it was when the cut was taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Frozen {
+pub(crate) struct ViewEntry {
     pub(crate) slot: u16,
     pub(crate) key: Bytes,
     pub(crate) version: u64,
@@ -58,18 +58,18 @@ pub(crate) struct Frozen {
 
 /// See the module's text.
 #[derive(Debug)]
-pub(crate) struct Cut {
+pub(crate) struct SnapshotView {
     /// The last slot of the log that counts.
-    position: Slot,
+    position: LogIndex,
     /// Hash slots; of the first one, the keys from `rank` on.
     left: RefCell<Range<u16>>,
     rank: Cell<Rank>,
     slice_count: usize,
     /// Taken from the index and not given out yet: the rest of one slice.
-    rest: RefCell<VecDeque<Frozen>>,
+    rest: RefCell<VecDeque<ViewEntry>>,
     /// Of what is left, by hash slot and rank, what keys were that have changed since. Keys that were not there need no
     /// note: what a later slot of the log wrote is not given out.
-    notes: RefCell<BTreeMap<(u16, Rank), Vec<Frozen>>>,
+    notes: RefCell<BTreeMap<(u16, Rank), Vec<ViewEntry>>>,
     note_bytes: Cell<usize>,
     note_bytes_max: usize,
     is_broken: Cell<bool>,
@@ -77,22 +77,22 @@ pub(crate) struct Cut {
     hold: RefCell<Hold>,
 }
 
-impl Frozen {
+impl ViewEntry {
     pub(crate) fn wanted(&self) -> Lost {
-        let Frozen { slot, key, version, home, .. } = self;
+        let ViewEntry { slot, key, version, home, .. } = self;
         Lost { slot: *slot, key: key[..].into(), version: *version, home: *home }
     }
 }
 
-impl Cut {
+impl SnapshotView {
     /// As of now, of these hash slots; `position` is the last slot of the log that was applied.
-    /// `Group::cuts` must know it before the next write is applied.
-    pub(crate) fn new(position: Slot, slots: Range<u16>, note_bytes_max: usize) -> Cut {
-        Cut {
+    /// `Group::views` must know it before the next write is applied.
+    pub(crate) fn new(position: LogIndex, slots: Range<u16>, note_bytes_max: usize) -> SnapshotView {
+        SnapshotView {
             position,
             left: RefCell::new(slots),
             rank: Cell::default(),
-            slice_count: if whim(Whim::KeyByKey) { 1 } else { SLICE_COUNT_MAX },
+            slice_count: if buggify(BuggifyPoint::KeyByKey) { 1 } else { SLICE_COUNT_MAX },
             rest: RefCell::default(),
             notes: RefCell::default(),
             note_bytes: Cell::new(0),
@@ -104,7 +104,7 @@ impl Cut {
 
     /// The next keys: as many as fit into so many bytes with their values, or one that does not. There may be none
     /// before it `is_over`: let others have their turn then. `None`: it is broken.
-    pub(crate) fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<Frozen>> {
+    pub(crate) fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<ViewEntry>> {
         if self.is_broken.get() {
             return None;
         }
@@ -113,7 +113,7 @@ impl Cut {
         loop {
             while rest.is_empty()
                 && !self.left.borrow().is_empty()
-                && self.nameless(store).is_none()
+                && self.spilled_slot(store).is_none()
                 && looked_at < PART_SLICES_MAX * self.slice_count
             {
                 looked_at += self.refill(&mut rest, store);
@@ -128,7 +128,7 @@ impl Cut {
     }
 
     /// The slot that comes next, if it cannot be walked through.
-    pub(crate) fn nameless(&self, store: &Store) -> Option<u16> {
+    pub(crate) fn spilled_slot(&self, store: &Store) -> Option<u16> {
         self.left.borrow().clone().next().filter(|slot| store.shelved_around(*slot) != 0)
     }
 
@@ -138,7 +138,7 @@ impl Cut {
     }
 
     /// Takes the next slice, of keys and of notes. How many keys it has looked at.
-    fn refill(&self, rest: &mut VecDeque<Frozen>, store: &Store) -> usize {
+    fn refill(&self, rest: &mut VecDeque<ViewEntry>, store: &Store) -> usize {
         let (mut left, mut notes) = (self.left.borrow_mut(), self.notes.borrow_mut());
         let slot = left.start;
         let mut end = (slot + 1, Rank::default());
@@ -182,12 +182,12 @@ impl Cut {
         }
         if self.note_bytes_max < self.note_bytes.get() {
             drop((left, notes));
-            self.break_off();
+            self.invalidate();
         }
     }
 
     /// Nothing can be said any more of what the keys were.
-    pub(crate) fn break_off(&self) {
+    pub(crate) fn invalidate(&self) {
         self.is_broken.set(true);
         self.rest.take();
         self.notes.take();
@@ -205,13 +205,13 @@ impl Cut {
     }
 }
 
-fn freeze(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> Frozen {
+fn freeze(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
     let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
     let home = store.home(slot, key).expect("the log has every value of a replicated keyspace");
-    Frozen { slot, key: Bytes::copy_from_slice(key), version, expires_at_ms, size, home }
+    ViewEntry { slot, key: Bytes::copy_from_slice(key), version, expires_at_ms, size, home }
 }
 
-fn has(noted: &[Frozen], key: &[u8]) -> bool {
+fn has(noted: &[ViewEntry], key: &[u8]) -> bool {
     noted.iter().any(|was| was.key == key)
 }
 

@@ -12,12 +12,12 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::command::{self, Seen, View};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::state_machine::machine::{ABSENT, Vanished, token_of};
+use crate::state_machine::machine::{ABSENT, DeleteWatermarks, token_of};
 use crate::state_machine::overlay::Overlay;
 use crate::storage::Hold;
 
 /// Whoever asks for all keys may be told of one that has been over for so long: it is about to be deleted.
-pub(crate) const ENDS_LATE_MS: u64 = 50;
+pub(crate) const EXPIRY_SLACK_MS: u64 = 50;
 
 /// One change to one key, that outlives the command that asked for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) enum Write {
 
 /// What has to come from the log before a request can be evaluated.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Lacking {
+pub(crate) enum Missing {
     /// The values of these keys.
     Values(Vec<Bytes>),
     /// Whether there are such keys: they may be shelved.
@@ -46,7 +46,7 @@ pub(crate) struct Fetched {
     pub(crate) values: BTreeMap<Bytes, (u64, Bytes)>,
     /// Names are in the store, and stay.
     pub(crate) hold: Hold,
-    /// See `Lacking::Drawn`.
+    /// See `Missing::Drawn`.
     pub(crate) random: Option<u64>,
 }
 
@@ -149,21 +149,21 @@ impl<'a> GroupView<'a> {
     /// It is the one that the entries say, if that is fresh enough: where keys end all the time, a reply by this
     /// node's clock would always be news, and never get out.
     pub(crate) fn time_for_all(&self, slots: &Range<u16>) -> u64 {
-        let lately_ms = self.now_ms.saturating_sub(ENDS_LATE_MS);
-        let is_news = self.store.has_ends_between(slots, self.said_ms, lately_ms);
-        self.ends.set(self.ends.get() || is_news);
+        let lately_ms = self.now_ms.saturating_sub(EXPIRY_SLACK_MS);
+        let has_changed_since = self.store.has_ends_between(slots, self.said_ms, lately_ms);
+        self.ends.set(self.ends.get() || has_changed_since);
         self.said_ms
     }
 
     /// Whether the reply rests on a key's end that only this node's clock knows of.
-    pub(crate) fn saw_an_end(&self) -> bool {
+    pub(crate) fn saw_unlogged_expiry(&self) -> bool {
         self.ends.get()
     }
 
     /// `Err`: what it was asked, it could not know.
-    pub(crate) fn check(&self) -> Result<(), Lacking> {
+    pub(crate) fn check(&self) -> Result<(), Missing> {
         let unknown = self.unknown.take();
-        if unknown.is_empty() { Ok(()) } else { Err(Lacking::Names(unknown)) }
+        if unknown.is_empty() { Ok(()) } else { Err(Missing::Names(unknown)) }
     }
 
     fn knows(&self, key: &[u8]) -> bool {
@@ -193,7 +193,7 @@ impl<'a> GroupView<'a> {
     }
 
     /// What `WATCH` remembers of a key; see `token_of`. For a transaction's first look.
-    pub(crate) fn token(&self, vanished: &Vanished, key: &[u8], now_ms: u64) -> u64 {
+    pub(crate) fn token(&self, vanished: &DeleteWatermarks, key: &[u8], now_ms: u64) -> u64 {
         assert!(self.scratch.is_empty(), "what is watched is looked at before anything is written");
         match self.overlay.and_then(|overlay| overlay.newest(key)) {
             None if !self.knows(key) => ABSENT,
@@ -270,7 +270,7 @@ impl View for GroupView<'_> {
 }
 
 /// Notes that the values of a command's keys were asked for, and whether they were there.
-pub(crate) fn use_keys(store: &mut Store, command: &Command<'_>) {
+pub(crate) fn touch_keys(store: &mut Store, command: &Command<'_>) {
     for key in command::keys(command) {
         let slot = slots::slot(key);
         if !store.may_be_shelved(slot, key) {

@@ -55,7 +55,7 @@ impl Storage {
 
     /// Has checkpoints taken, if one is needed, until all that is to be written anew is. Without them a
     /// restart would look for what was mended where it was damaged, and others may not have it for ever.
-    pub(crate) async fn keep_what_moved(&self) {
+    pub(crate) async fn checkpoint_relocations(&self) {
         let end_us = runtime::clock::monotonic_us() + CHECKPOINT_PATIENCE.as_micros() as u64;
         while self.checkpoint.has_relocations.replace(false) {
             let before = self.engine().status().checkpoints;

@@ -28,7 +28,7 @@ impl Damage {
     }
 
     /// The segments that may hold values which cannot be moved.
-    pub(crate) fn spoiled(&self) -> BTreeSet<u32> {
+    pub(crate) fn corrupt_segments(&self) -> BTreeSet<u32> {
         let (unrepaired, suspects) = (self.unrepaired.borrow(), self.suspects.borrow());
         unrepaired.keys().chain(suspects.iter()).copied().collect()
     }

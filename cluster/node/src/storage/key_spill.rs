@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 
 use crate::api::NodeStatus;
 use crate::context::NodeContext;
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
 use crate::storage::read::payload;
@@ -99,7 +99,7 @@ impl KeySpill {
     }
 
     /// A chore: has keys shelved, if names take too much.
-    pub(crate) fn look_after_names(self: &Rc<Self>) {
+    pub(crate) fn spill_if_needed(self: &Rc<Self>) {
         let state = |this: &Self| {
             (this.storage.engine().status().checkpoints, this.storage.store().names_len())
         };
@@ -125,13 +125,13 @@ impl KeySpill {
         let mut shelved = 0;
         while count != 0 && self.wants_shelving() && !self.context.is_closing() {
             let step = count.min(STEP_COUNT);
-            (shelved, count) = (shelved + self.shelve_now(step), count - step);
+            (shelved, count) = (shelved + self.spill_now(step), count - step);
             runtime::yield_now().await;
         }
         shelved
     }
 
-    pub(crate) fn shelve_now(&self, count: usize) -> usize {
+    pub(crate) fn spill_now(&self, count: usize) -> usize {
         let held = self.held.borrow();
         // Pages and entries of a shard that wakes find each other by name.
         let is_held = |slot| {
@@ -144,15 +144,15 @@ impl KeySpill {
     }
 
     fn wants_shelving(&self) -> bool {
-        self.storage.store().wants_shelving() || whim(Whim::ShelveAll)
+        self.storage.store().wants_shelving() || buggify(BuggifyPoint::SpillAll)
     }
 
     /// Evicts every value, and shelves every key that may be.
-    pub(crate) fn shelve_all(&self) -> usize {
+    pub(crate) fn spill_all(&self) -> usize {
         let budget = self.storage.store().memory_bytes_max();
         self.storage.store_mut().set_memory_bytes_max(0);
         self.storage.store_mut().set_memory_bytes_max(budget);
-        self.shelve_now(usize::MAX)
+        self.spill_now(usize::MAX)
     }
 
     pub(crate) fn hold(&self, hold: &mut Hold, slots: impl IntoIterator<Item = u16>) {
@@ -164,7 +164,7 @@ impl KeySpill {
     }
 
     /// Ends when none of these keys may be shelved. `take` hears of those whose values came along. `None`: the node ends.
-    pub(crate) async fn unshelve_keys(
+    pub(crate) async fn reload_keys(
         &self,
         keys: &[impl AsRef<[u8]>],
         hold: &mut Hold,
@@ -176,11 +176,11 @@ impl KeySpill {
             true => take(key, version, value),
             false => count(&self.strangers),
         };
-        self.unshelve_ranks(ranks.collect(), hold, &mut take).await
+        self.reload_ranks(ranks.collect(), hold, &mut take).await
     }
 
     /// The same for all keys at these places of the index.
-    pub(crate) async fn unshelve_ranks(
+    pub(crate) async fn reload_ranks(
         &self,
         ranks: BTreeSet<(u16, Rank)>,
         hold: &mut Hold,
@@ -194,7 +194,7 @@ impl KeySpill {
         self.read_names(left(), take).await;
         while let Some(&Shelved { slot, .. }) = left().first() {
             // On the heap: it is rare, and every request that waits would be as large.
-            Box::pin(self.unshelve_around(slot, hold)).await?;
+            Box::pin(self.reload_bucket(slot, hold)).await?;
         }
         Some(())
     }
@@ -203,7 +203,7 @@ impl KeySpill {
     ///
     /// If a name is in neither place, so does the process. Nobody can be asked for a key that has none; but a start finds
     /// the page damaged, and has all of the shard from the others (`amnesia`).
-    pub(crate) async fn unshelve_around(&self, slot: u16, hold: &mut Hold) -> Option<()> {
+    pub(crate) async fn reload_bucket(&self, slot: u16, hold: &mut Hold) -> Option<()> {
         self.hold(hold, self.storage.store().slots_around(slot));
         let left = || self.storage.store().shelved_around(slot);
         for tries in 0..RETRY_COUNT_MAX {

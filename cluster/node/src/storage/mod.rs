@@ -4,7 +4,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Micros, Slot};
+use evenkeel_core::consensus::{Micros, LogIndex};
 use evenkeel_engine::limits::PENDING_SIZE_MAX;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{
@@ -237,7 +237,7 @@ impl Storage {
     }
 }
 
-pub(crate) fn state_record(group: u32, commit: Slot, payload: &[u8]) -> Record<'_> {
+pub(crate) fn to_log_record(group: u32, commit: LogIndex, payload: &[u8]) -> Record<'_> {
     Record {
         kind: RecordKind::State,
         stream: group,

@@ -58,16 +58,16 @@ impl Quota {
     }
 
     /// Whether compaction is pressed for room that pins hold back: soon writes would be refused.
-    pub(crate) fn is_held_up(&self) -> bool {
-        self.is_low_on_room() && 0 < self.storage.engine().leaving_count()
+    pub(crate) fn is_pressed_by_pins(&self) -> bool {
+        self.is_low_on_space() && 0 < self.storage.engine().leaving_count()
     }
 
     /// Whether writes are refused already while pins hold room back.
-    pub(crate) fn is_starved(&self) -> bool {
-        0 < self.storage.engine().leaving_count() && !self.has_room_to_put()
+    pub(crate) fn is_blocked_by_pins(&self) -> bool {
+        0 < self.storage.engine().leaving_count() && !self.has_space_for_put()
     }
 
-    pub(crate) fn is_out_of_room_to_move(&self) -> bool {
+    pub(crate) fn is_out_of_space_to_move(&self) -> bool {
         self.room().to_move < ROOM_MOVE_SEGMENTS * self.storage.engine().segment_size()
     }
 
@@ -79,13 +79,13 @@ impl Quota {
     }
 
     /// Whether soon writes would be refused.
-    pub(crate) fn is_low_on_room(&self) -> bool {
+    pub(crate) fn is_low_on_space(&self) -> bool {
         self.room().to_put < compaction::ROOM_LOW_SEGMENTS * self.storage.engine().segment_size()
     }
 
     /// Checks whether a write may be proposed now. `puts`: it stores a value, and does not only delete.
     pub(crate) fn check_write(&self, puts: bool) -> Option<WriteRefusal> {
-        let has_room = if puts { self.has_room_to_put() } else { !self.is_out_of_room() };
+        let has_room = if puts { self.has_space_for_put() } else { !self.is_out_of_space() };
         if has_room && puts {
             self.since_us.set(None);
         }
@@ -99,10 +99,10 @@ impl Quota {
             .map(WriteRefusal::Error)
     }
 
-    pub(crate) fn has_room_to_put(&self) -> bool {
+    pub(crate) fn has_space_for_put(&self) -> bool {
         let (engine, room) = (self.storage.engine(), self.room());
         compaction::ROOM_PUT_SEGMENTS * engine.segment_size() <= room.to_put
-            || self.share.get().is_left(&engine, room, self.owed())
+            || self.share.get().is_left(&engine, room, self.reserved_bytes())
                 && !planted(Bug::MovesCrowdOutPuts)
     }
 
@@ -159,14 +159,14 @@ impl Quota {
     }
 
     /// Whether this node must not take more from others: what it has left is for giving space back.
-    pub(crate) fn is_out_of_room(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         self.room().to_move
             < compaction::ROOM_DELETE_SEGMENTS * self.storage.engine().segment_size()
     }
 
     /// Who is elected writes all that is open once more, under its ballot, and cannot refuse. That takes the very room
     /// which is kept for the next checkpoint: so it must be there before, and be there again afterwards.
-    pub(crate) fn with_room_for_open(&self, write: impl FnOnce()) {
+    pub(crate) fn with_space_for_reappend(&self, write: impl FnOnce()) {
         let keep = || {
             if self.room().to_move == 0 {
                 self.grant_room();
@@ -179,42 +179,42 @@ impl Quota {
 
     /// What can still be appended, and by whom.
     pub(crate) fn room(&self) -> Room {
-        Room::of(&self.storage.engine(), &self.storage.store(), self.owed())
+        Room::of(&self.storage.engine(), &self.storage.store(), self.reserved_bytes())
     }
 
     /// What a checkpoint appends again beside pages, in bytes.
-    pub(crate) fn owed(&self) -> u64 {
+    pub(crate) fn reserved_bytes(&self) -> u64 {
         if planted(Bug::UnappliedNotReserved) { 0 } else { self.storage.unapplied_bytes() }
     }
 
     /// Has room for the next checkpoint, if need be beyond the limit. To be called when all that the log says is in
     /// the index, and by whoever cannot go on without.
     pub(crate) fn grant_room(&self) {
-        self.grant_room_and(0);
+        self.grant_space_plus(0);
     }
 
     /// Has room for what a group's turn in a checkpoint appends, of which its state takes so many bytes. Nobody keeps
     /// room for that: it is small, but for sessions.
-    pub(crate) fn grant_room_for_turn(&self, state_size: u64, open_size: u64) {
+    pub(crate) fn grant_space_for_group(&self, state_size: u64, open_size: u64) {
         // Twice, as of all that may not fit into the rest of a segment.
-        let size = 2 * (state_size + open_size.min(self.owed()));
+        let size = 2 * (state_size + open_size.min(self.reserved_bytes()));
         let (room, segment) = (self.storage.engine().room(), self.storage.engine().segment_size());
         if room < size + 2 * (BLOCK_SIZE as u64) {
-            self.grant_room_and((2 * state_size).div_ceil(segment));
+            self.grant_space_plus((2 * state_size).div_ceil(segment));
         }
     }
 
     /// Room for the next checkpoint, and so many segments more.
-    pub(crate) fn grant_room_and(&self, segments: u64) {
+    pub(crate) fn grant_space_plus(&self, segments: u64) {
         let mut engine = self.storage.engine_mut();
         let next =
-            compaction::checkpoint_size(&self.storage.store(), self.owed(), engine.segment_size());
+            compaction::checkpoint_size(&self.storage.store(), self.reserved_bytes(), engine.segment_size());
         let more = segments * engine.segment_size();
         engine.grant_room(next + more);
     }
 
     /// Records whether compaction has nothing left to free. Writes are then refused without waiting.
-    pub(crate) fn set_hopeless(&self, is_hopeless: bool) {
+    pub(crate) fn set_exhausted(&self, is_hopeless: bool) {
         self.is_hopeless.set(is_hopeless);
     }
 

@@ -21,7 +21,7 @@ const JITTER_US: u64 = 10_000;
 const WINDOW_COUNT: u32 = 3;
 
 /// How often a clock is told of.
-pub(crate) const TELLS_EVERY_US: u64 = 1_000_000;
+pub(crate) const REPORT_INTERVAL_US: u64 = 1_000_000;
 
 /// What both clocks showed: the other one when a message left, this one when it arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) struct Reading {
 
 /// What is known of one other clock.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct ClockDrift {
     /// The last thing that it has shown.
     latest_us: u64,
     /// The quickest message of the last window, and of this one.
@@ -52,12 +52,12 @@ impl Reading {
     }
 }
 
-impl Pace {
+impl ClockDrift {
     /// Takes a reading in. If that proves that the two clocks are further apart in speed than two may be of which
     /// each is `ppm_max` off at most: by how many parts in a million the other one is faster. Once.
     pub(crate) fn hear(&mut self, heard: Reading, ppm_max: u32) -> Option<i64> {
         if heard.theirs_us < self.latest_us {
-            *self = Pace::default(); // It was started anew.
+            *self = ClockDrift::default(); // It was started anew.
         }
         self.latest_us = heard.theirs_us;
         match self.quickest {
@@ -95,14 +95,14 @@ mod tests {
 
     /// What is said of a clock that is so much faster, over so many seconds. Each message takes between 1 and 80 ms.
     fn said(ppm: i64, seconds: u64, delay_us: impl Fn(u64) -> u64) -> Vec<i64> {
-        let mut pace = Pace::default();
+        let mut clock_drift = ClockDrift::default();
         let reading = |second: u64| {
             let sent_us = 1_000_000_000 + second * 1_000_000;
             let theirs_us = (second as i64 * (1_000_000 + ppm)) as u64;
             let jitter_us = 1_000 + second * 7_919 % 80_000;
             Reading { theirs_us, ours_us: sent_us + delay_us(second) + jitter_us }
         };
-        (0..seconds).filter_map(|second| pace.hear(reading(second), 500)).collect()
+        (0..seconds).filter_map(|second| clock_drift.hear(reading(second), 500)).collect()
     }
 
     /// Goal: two clocks that are both at the end of what is allowed are let be, and a third beyond is noticed, in
@@ -127,10 +127,10 @@ mod tests {
     /// restarts every minute.
     #[test]
     fn a_restart_is_no_drift() {
-        let mut pace = Pace::default();
+        let mut clock_drift = ClockDrift::default();
         for second in 0..600 {
             let (theirs_us, ours_us) = (second % 60 * 1_000_000, second * 1_000_000);
-            assert_eq!(pace.hear(Reading { theirs_us, ours_us }, 500), None);
+            assert_eq!(clock_drift.hear(Reading { theirs_us, ours_us }, 500), None);
         }
     }
 }

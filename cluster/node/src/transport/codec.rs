@@ -3,7 +3,7 @@
 //! `None` on the way back: a peer left out what no release leaves out. The message is dropped, as the
 //! network might have.
 
-use evenkeel_core::consensus::{Ballot, Configuration, Entry, Message, Payload, ReplicaId, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, Entry, Message, Payload, ReplicaId, LogIndex};
 use evenkeel_wire::peer::consensus as wire;
 use evenkeel_wire::peer::consensus::{ConsensusMessage, PayloadKind};
 
@@ -62,8 +62,8 @@ pub(crate) fn from_wire(message: ConsensusMessage) -> Option<Message> {
     Some(match message {
         ConsensusMessage::PrePrepare(body) => Message::PrePrepare {
             ballot: ballot_from(body.ballot)?,
-            last: Slot(body.last),
-            commit: Slot(body.commit),
+            last: LogIndex(body.last),
+            commit: LogIndex(body.commit),
             transfer: body.transfer,
         },
         ConsensusMessage::PrePromise(body) => Message::PrePromise {
@@ -73,36 +73,36 @@ pub(crate) fn from_wire(message: ConsensusMessage) -> Option<Message> {
         },
         ConsensusMessage::Prepare(body) => Message::Prepare {
             ballot: ballot_from(body.ballot)?,
-            from: Slot(body.from),
+            from: LogIndex(body.from),
             transfer: body.transfer,
         },
         ConsensusMessage::Promise(body) => Message::Promise {
             ballot: ballot_from(body.ballot)?,
             accepted: body.accepted.into_iter().map(entry_from).collect::<Option<_>>()?,
-            commit: Slot(body.commit),
+            commit: LogIndex(body.commit),
         },
         ConsensusMessage::Reject(body) => Message::Reject { promised: ballot_from(body.promised)? },
         ConsensusMessage::Accept(body) => Message::Accept {
             ballot: ballot_from(body.ballot)?,
-            after: Slot(body.after),
+            after: LogIndex(body.after),
             payloads: body.payloads.into_iter().map(payload_from).collect::<Option<_>>()?,
-            commit: Slot(body.commit),
+            commit: LogIndex(body.commit),
         },
         ConsensusMessage::Accepted(body) => {
-            Message::Accepted { ballot: ballot_from(body.ballot)?, upto: Slot(body.upto) }
+            Message::Accepted { ballot: ballot_from(body.ballot)?, upto: LogIndex(body.upto) }
         }
         ConsensusMessage::Gap(body) => {
-            Message::Gap { ballot: ballot_from(body.ballot)?, have: Slot(body.have) }
+            Message::Gap { ballot: ballot_from(body.ballot)?, have: LogIndex(body.have) }
         }
         ConsensusMessage::Heartbeat(body) => Message::Heartbeat {
             ballot: ballot_from(body.ballot)?,
-            commit: Slot(body.commit),
+            commit: LogIndex(body.commit),
             round: body.round,
         },
         ConsensusMessage::HeartbeatOk(body) => Message::HeartbeatOk {
             ballot: ballot_from(body.ballot)?,
             round: body.round,
-            have: Slot(body.have),
+            have: LogIndex(body.have),
         },
         ConsensusMessage::TakeOver(body) => Message::TakeOver { ballot: ballot_from(body.ballot)? },
     })
@@ -137,7 +137,7 @@ fn entry_to(entry: Entry) -> wire::Entry {
 
 fn entry_from(entry: wire::Entry) -> Option<Entry> {
     Some(Entry {
-        slot: Slot(entry.slot),
+        slot: LogIndex(entry.slot),
         ballot: ballot_from(entry.ballot)?,
         payload: payload_from(entry.payload?)?,
     })

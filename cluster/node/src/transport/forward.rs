@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use self::wire::{encode_request, from_outcome};
 use crate::api::NodeStatus;
-use crate::command::{NotHere, Request, is_refusal};
+use crate::command::{Unserved, Request, is_refusal};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::link::Peers;
 
@@ -57,7 +57,7 @@ struct Awaited<'a> {
 /// What came back.
 pub(crate) enum Answer {
     Reply(Reply),
-    NotHere(NotHere),
+    Unserved(Unserved),
     /// Nothing: whether the request was served is unknown.
     Lost,
 }
@@ -90,7 +90,7 @@ impl Forwarder {
     ) -> (Answer, IsLate) {
         let (awaited, mut receiver) = self.await_answer(leader, request);
         if !self.send_forward(awaited.id, leader, request, request.is_copy) {
-            return (Answer::NotHere(NotHere::Busy), false);
+            return (Answer::Unserved(Unserved::Busy), false);
         }
         let mut is_repeated = false;
         loop {
@@ -108,7 +108,7 @@ impl Forwarder {
                     if let Some(pending) = self.forwards.borrow_mut().get_mut(&awaited.id) {
                         pending.is_repeated = true;
                     }
-                    if !self.peers.is_heard(leader)
+                    if !self.peers.is_responsive(leader)
                         || !self.send_forward(awaited.id, leader, request, true)
                     {
                         return (Answer::Lost, false);
@@ -192,7 +192,7 @@ impl Answer {
     fn after(self, is_repeated: bool) -> Answer {
         match self {
             Answer::Reply(reply) if is_repeated && is_refusal(&reply) => Answer::Lost,
-            Answer::NotHere(_) if is_repeated => Answer::Lost,
+            Answer::Unserved(_) if is_repeated => Answer::Lost,
             answer => answer,
         }
     }

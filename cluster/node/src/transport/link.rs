@@ -22,18 +22,18 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::Either;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::consensus::{ConsensusBatch, Envelope};
-use evenkeel_wire::peer::messages::{Hello, MapReply, MetLife};
+use evenkeel_wire::peer::messages::{Hello, MapReply, KnownMember};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
 use self::addresses::{Addresses, Dial};
-use self::resolver::Whereabouts;
-use self::wakeup::Bell;
+use self::resolver::AdvertisedAddresses;
+use self::wakeup::Wakeup;
 use crate::config::Member;
 use crate::diagnostics::counters::count;
-use crate::transport::clock_drift::{Pace, Reading, TELLS_EVERY_US};
+use crate::transport::clock_drift::{ClockDrift, Reading, REPORT_INTERVAL_US};
 use crate::transport::codec;
-use crate::transport::send_queue::{Outbox, Outgoing};
+use crate::transport::send_queue::{SendQueue, Outgoing};
 
 mod addresses;
 pub(super) mod resolver;
@@ -73,7 +73,7 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 /// What every connection says first.
 #[derive(Debug, Clone)]
-pub(crate) struct Introduction {
+pub(crate) struct NodeIdentity {
     pub(crate) cluster: u64,
     pub(crate) replica: ReplicaId,
     pub(crate) name: String,
@@ -83,8 +83,8 @@ pub(crate) struct Introduction {
 pub(crate) struct Link {
     pub(crate) name: String,
     addresses: RefCell<Addresses>,
-    outbox: RefCell<Outbox>,
-    bell: Bell,
+    send_queue: RefCell<SendQueue>,
+    wakeup: Wakeup,
     /// Beats since anything was written.
     quiet_beats: Cell<u64>,
     /// Bytes of answers that are still to come: requests of its that are being served.
@@ -93,15 +93,15 @@ pub(crate) struct Link {
     room: Notify,
     connected: Cell<bool>,
     /// It runs on an earlier copy of its folder, and is told nothing: see `copies`.
-    is_shunned: Cell<bool>,
+    is_fenced: Cell<bool>,
     /// It has called while it was not connected.
     called: Notify,
     /// When it was dialled, on this node's monotonic clock; 0: it is not, or who was dialled is no more.
     dialled_us: Cell<u64>,
     /// When a frame of its last arrived, on this node's monotonic clock.
-    heard_us: Cell<u64>,
+    last_remote_reply_us: Cell<u64>,
     /// How fast its clock runs, and when it was last told of this one.
-    pace: RefCell<Pace>,
+    clock_drift: RefCell<ClockDrift>,
     told_us: Cell<u64>,
 }
 
@@ -120,9 +120,9 @@ impl Drop for Promise {
 
 /// The ways to all other members.
 pub(crate) struct Peers {
-    me: Introduction,
+    me: NodeIdentity,
     /// Where this node is, by its own configuration,
-    here: Whereabouts,
+    here: AdvertisedAddresses,
     /// and by the map.
     mapped: Cell<Option<SocketAddr>>,
     /// They stay as long as the node runs: who was removed must be told.
@@ -130,7 +130,7 @@ pub(crate) struct Peers {
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
     map_epoch: Cell<u64>,
     /// Those that this node knows: who is dialled is told.
-    birthmarks: RefCell<Vec<MetLife>>,
+    birthmarks: RefCell<Vec<KnownMember>>,
     /// How far this node's log is durable: see `copies`.
     durable: Cell<u64>,
     /// The map, encoded: who is dialled gets it first.
@@ -149,36 +149,36 @@ impl Link {
         Rc::new(Link {
             name,
             addresses: RefCell::new(Addresses::new(configured)),
-            outbox: RefCell::default(),
-            bell: Bell::new(),
+            send_queue: RefCell::default(),
+            wakeup: Wakeup::new(),
             quiet_beats: Cell::new(0),
             promised: Cell::new(0),
             room: Notify::new(),
             connected: Cell::new(false),
-            is_shunned: Cell::new(false),
+            is_fenced: Cell::new(false),
             called: Notify::new(),
             dialled_us: Cell::new(0),
-            heard_us: Cell::new(0),
-            pace: RefCell::default(),
+            last_remote_reply_us: Cell::new(0),
+            clock_drift: RefCell::default(),
             told_us: Cell::new(0),
         })
     }
 
     /// A frame of its has arrived.
     pub(crate) fn heard(&self) {
-        self.heard_us.set(runtime::clock::monotonic_us());
-        self.is_shunned.set(false);
+        self.last_remote_reply_us.set(runtime::clock::monotonic_us());
+        self.is_fenced.set(false);
     }
 
-    fn is_heard(&self) -> bool {
-        let (heard, now) = (self.heard_us.get(), runtime::clock::monotonic_us());
+    fn is_responsive(&self) -> bool {
+        let (heard, now) = (self.last_remote_reply_us.get(), runtime::clock::monotonic_us());
         heard != 0 && now.saturating_sub(heard) < SILENCE_US_MAX
     }
 
     /// It is dialled anew.
     fn hang_up(&self) {
         self.dialled_us.set(0);
-        self.bell.ring();
+        self.wakeup.ring();
     }
 
     /// An error if who was dialled is no more.
@@ -192,7 +192,7 @@ impl Link {
     /// What this node's clock shows, if it is time to say so again; else 0.
     fn clock_to_tell(&self) -> u64 {
         let now_us = runtime::clock::monotonic_us();
-        if now_us < self.told_us.get() + TELLS_EVERY_US {
+        if now_us < self.told_us.get() + REPORT_INTERVAL_US {
             return 0;
         }
         self.told_us.set(now_us);
@@ -200,7 +200,7 @@ impl Link {
     }
 }
 
-impl Introduction {
+impl NodeIdentity {
     /// `to`: whom it is for; empty for whoever it may be.
     pub(crate) fn hello(&self, to: &str, map_epoch: u64) -> Hello {
         let version = u32::from(peer::VERSION);
@@ -223,13 +223,13 @@ impl Introduction {
 
 impl Peers {
     /// `members`: this node among them.
-    pub(crate) fn new(me: Introduction, members: &[Member]) -> Peers {
+    pub(crate) fn new(me: NodeIdentity, members: &[Member]) -> Peers {
         let own = members.iter().find(|member| member.name == me.name);
         let others = members.iter().filter(|member| member.name != me.name);
         let links = others.map(|member| Link::new(member.name.clone(), member.peer.address()));
         Peers {
             me: me.clone(),
-            here: own.map(Whereabouts::of).unwrap_or_default(),
+            here: own.map(AdvertisedAddresses::of).unwrap_or_default(),
             mapped: Cell::new(None),
             links: RefCell::new(links.collect()),
             by_replica: RefCell::default(),
@@ -291,8 +291,8 @@ impl Peers {
         if let Some(link) = self.by_replica.borrow().get(&to) {
             let is_there = link.connected.get();
             if is_there || !matches!(message, Message::Heartbeat { .. }) {
-                link.outbox.borrow_mut().consensus(group, to, message);
-                link.bell.ring();
+                link.send_queue.borrow_mut().consensus(group, to, message);
+                link.wakeup.ring();
             } // Whoever is away need not hear all of them when he comes back.
         }
     }
@@ -301,8 +301,8 @@ impl Peers {
     pub(crate) fn send(&self, to: ReplicaId, frame: &Frame) -> bool {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&to) else { return false };
-        let queued = link.outbox.borrow_mut().frame(frame);
-        link.bell.ring();
+        let queued = link.send_queue.borrow_mut().frame(frame);
+        link.wakeup.ring();
         queued.unwrap_or_else(|error| {
             tracing::error!(%error, "a frame was too large to be sent");
             false
@@ -312,7 +312,7 @@ impl Peers {
     /// Sets room aside for an answer of so many bytes; `None`: there is too little now.
     pub(crate) fn promise(&self, to: ReplicaId, size: usize) -> Option<Promise> {
         let link = Rc::clone(self.by_replica.borrow().get(&to)?);
-        let taken = link.promised.get() + link.outbox.borrow().answer_bytes();
+        let taken = link.promised.get() + link.send_queue.borrow().answer_bytes();
         if taken != 0 && ANSWER_BYTES_MAX < taken + size {
             return None;
         }
@@ -334,8 +334,8 @@ impl Peers {
     /// # Errors
     /// It is too large for any peer.
     pub(crate) fn answer(&self, promise: &Promise, answer: &Frame) -> Result<(), PeerError> {
-        promise.link.outbox.borrow_mut().answer(answer)?;
-        promise.link.bell.ring();
+        promise.link.send_queue.borrow_mut().answer(answer)?;
+        promise.link.wakeup.ring();
         Ok(())
     }
 
@@ -343,10 +343,10 @@ impl Peers {
     /// for questions that anybody may answer.
     pub(crate) fn ask(&self, name: &str, frame: &Frame) {
         let Some(link) = self.link(name) else { return };
-        if let Err(error) = link.outbox.borrow_mut().frame(frame) {
+        if let Err(error) = link.send_queue.borrow_mut().frame(frame) {
             tracing::error!(%error, "a frame was too large to be sent");
         }
-        link.bell.ring();
+        link.wakeup.ring();
     }
 
     /// What a connection to this member says first.
@@ -357,19 +357,19 @@ impl Peers {
         {
             hello.peer_address = here.to_string();
         }
-        hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_heard());
+        hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_responsive());
         Hello { durable: self.durable.get(), ..hello }
     }
 
     /// Who greets so is not dialled until it is heard again; unless the link is another's, who has taken its place or
     /// runs beside it.
-    pub(crate) fn shun(&self, hello: &Hello) {
+    pub(crate) fn fence_peer(&self, hello: &Hello) {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&ReplicaId(hello.node)) else { return };
         let begun_us = runtime::clock::monotonic_us().saturating_sub(hello.age_us);
         // The copy of a whole machine has the original's age.
-        if link.heard_us.get() <= begun_us || !link.is_heard() {
-            link.is_shunned.set(true);
+        if link.last_remote_reply_us.get() <= begun_us || !link.is_responsive() {
+            link.is_fenced.set(true);
             link.hang_up();
         }
     }
@@ -388,7 +388,7 @@ impl Peers {
             // by another connection, so nothing else would tell.
             link.hang_up();
         }
-        self.hear_of_move(&hello.name, hello);
+        self.note_advertised_address(&hello.name, hello);
         // Where an earlier process of it was, nobody may be left who would say that it is gone.
         let age_us = hello.age_us.saturating_add(hello.age_us / CLOCK_PARTS);
         let begun_us = runtime::clock::monotonic_us().saturating_sub(age_us);
@@ -399,23 +399,23 @@ impl Peers {
 
     /// Whether this member has been heard from lately.
     pub(crate) fn is_connected(&self, name: &str) -> bool {
-        self.links.borrow().iter().any(|link| link.name == name && link.is_heard())
+        self.links.borrow().iter().any(|link| link.name == name && link.is_responsive())
     }
 
     /// Of the outbox that holds most.
     pub(crate) fn waiting_bytes_max(&self) -> usize {
-        self.links.borrow().iter().map(|link| link.outbox.borrow().bytes()).max().unwrap_or(0)
+        self.links.borrow().iter().map(|link| link.send_queue.borrow().bytes()).max().unwrap_or(0)
     }
 
     /// Another number when other members have been heard from lately.
     pub(crate) fn presence(&self) -> u32 {
         let links = self.links.borrow();
-        links.iter().fold(0, |known, link| known.rotate_left(1) ^ u32::from(link.is_heard()))
+        links.iter().fold(0, |known, link| known.rotate_left(1) ^ u32::from(link.is_responsive()))
     }
 
     /// The same of whoever has this life of one.
-    pub(crate) fn is_heard(&self, replica: ReplicaId) -> bool {
-        self.by_replica.borrow().get(&replica).is_some_and(|link| link.is_heard())
+    pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
+        self.by_replica.borrow().get(&replica).is_some_and(|link| link.is_responsive())
     }
 
     pub(crate) fn start(self: &Rc<Peers>) {
@@ -428,13 +428,13 @@ impl Peers {
 
     pub(crate) fn stop(&self) {
         self.stopped.set(true);
-        self.links.borrow().iter().for_each(|link| link.bell.ring());
+        self.links.borrow().iter().for_each(|link| link.wakeup.ring());
     }
 
     /// Compares a peer's clock, which showed `theirs_us` when it sent a frame, with this node's.
     pub(crate) fn compare_clocks(&self, name: &str, theirs_us: u64, ppm_max: u32) {
         let reading = Reading { theirs_us, ours_us: runtime::clock::monotonic_us() };
-        let drift = self.link(name).and_then(|link| link.pace.borrow_mut().hear(reading, ppm_max));
+        let drift = self.link(name).and_then(|link| link.clock_drift.borrow_mut().hear(reading, ppm_max));
         if let Some(ppm) = drift {
             count(&self.clock_alarms);
             tracing::warn!(
@@ -462,7 +462,7 @@ impl Peers {
     }
 
     /// The addresses that this node advertises.
-    pub(crate) fn advertised(&self) -> &Whereabouts {
+    pub(crate) fn advertised(&self) -> &AdvertisedAddresses {
         &self.here
     }
 
@@ -472,7 +472,7 @@ impl Peers {
     }
 
     /// Sets the bootstrap tokens that each new connection announces.
-    pub(crate) fn set_birthmarks(&self, birthmarks: Vec<MetLife>) {
+    pub(crate) fn set_bootstrap_tokens(&self, birthmarks: Vec<KnownMember>) {
         self.birthmarks.replace(birthmarks);
     }
 }
@@ -480,11 +480,11 @@ impl Peers {
 /// One timer for all links: else each would set and cancel one for everything that it sends.
 async fn beat(peers: Rc<Peers>) {
     while !peers.stopped.get() {
-        runtime::next_beat(Duration::from_micros(SILENCE_US_MAX / 2 / QUIET_BEATS_MAX)).await;
+        runtime::next_tick(Duration::from_micros(SILENCE_US_MAX / 2 / QUIET_BEATS_MAX)).await;
         for link in &*peers.links.borrow() {
             link.quiet_beats.update(|beats| beats + 1);
             if QUIET_BEATS_MAX <= link.quiet_beats.get() {
-                link.bell.ring();
+                link.wakeup.ring();
             }
         }
     }
@@ -493,7 +493,7 @@ async fn beat(peers: Rc<Peers>) {
 async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
     while !peers.stopped.get() {
         let address = link.addresses.borrow().next();
-        let Some(address) = address.filter(|_| !link.is_shunned.get()) else {
+        let Some(address) = address.filter(|_| !link.is_fenced.get()) else {
             runtime::sleep(REDIAL_PAUSE).await;
             continue;
         };
@@ -506,7 +506,7 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
         let Either::Left(dialled) = dialled else { continue };
         let mut dial = Dial::Failed;
         if let Ok(Ok(stream)) = dialled
-            && !link.is_shunned.get()
+            && !link.is_fenced.get()
         {
             link.connected.set(true);
             tracing::debug!(peer = link.name, "connected");
@@ -556,11 +556,11 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
         if peers.stopped.get() {
             return Ok(());
         }
-        let silent_since = since.max(link.heard_us.get());
+        let silent_since = since.max(link.last_remote_reply_us.get());
         if silent_since + SILENCE_US_MAX < runtime::clock::monotonic_us() {
             return Err(std::io::ErrorKind::TimedOut.into());
         }
-        link.bell.rung().await;
+        link.wakeup.rung().await;
         link.check()?;
         fill(peers, link, &mut bytes);
         if QUIET_BEATS_MAX <= link.quiet_beats.get() && bytes.is_empty() {
@@ -582,11 +582,11 @@ async fn write_while_taken(writer: &mut TcpWriter, bytes: &[u8]) -> std::io::Res
 
 /// Encodes what waits in the outbox: all that the cores have to say, and a turn of the rest.
 fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
-    let mut outbox = link.outbox.borrow_mut();
-    if outbox.is_empty() {
+    let mut send_queue = link.send_queue.borrow_mut();
+    if send_queue.is_empty() {
         return;
     }
-    let messages = outbox.take_messages();
+    let messages = send_queue.take_messages();
     let mut batch = peers.envelopes.take();
     let mut batch_bytes = 0;
     for Outgoing { group, to, message, size } in messages {
@@ -604,10 +604,10 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
     }
     close_batch(peers, link, &mut batch, bytes);
     peers.envelopes.set(batch);
-    if 0 < outbox.answer_bytes() {
+    if 0 < send_queue.answer_bytes() {
         link.room.notify_one();
     }
-    outbox.take_turn(bytes);
+    send_queue.take_turn(bytes);
 }
 
 fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mut BytesMut) {

@@ -14,11 +14,11 @@ use evenkeel_wire::peer::{self, Message as Frame};
 
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
-use crate::transport::link::{Introduction, Link, Peers, encode};
-use crate::transport::rollback_guard::Lengths;
+use crate::transport::link::{NodeIdentity, Link, Peers, encode};
+use crate::transport::rollback_guard::RollbackGuard;
 
 /// What `JoinReply::refused` says of a member whose life is known.
-pub(crate) const MET: &str = "met";
+pub(crate) const REFUSED_AS_KNOWN: &str = "met";
 
 /// Who connects must say who they are within this time.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,8 +54,8 @@ struct Requests {
 }
 
 /// Where peers knock.
-pub(crate) struct Door<H> {
-    me: Introduction,
+pub(crate) struct ListenerState<H> {
+    me: NodeIdentity,
     phase: RefCell<Phase<H>>,
     connections: Cell<usize>,
     /// Connections accepted so far: numbers them in their order.
@@ -69,7 +69,7 @@ pub(crate) struct Door<H> {
     newest: RefCell<BTreeMap<ReplicaId, u64>>,
     /// Counts the changes of both: a connection that was found good stays so until the next one.
     news: Cell<u64>,
-    lengths: Lengths,
+    rollback_guard: RollbackGuard,
     /// Until then the log is silent on nodes that are refused, by this node's monotonic clock.
     silent_until_us: Cell<u64>,
 }
@@ -98,13 +98,13 @@ pub(crate) trait PeerHandler: 'static {
     fn peers(&self) -> &Peers;
 
     /// Whether the sender belongs to another bootstrap of a cluster with the same id.
-    fn is_of_another_founding(&self, hello: &Hello) -> bool;
+    fn is_from_another_bootstrap(&self, hello: &Hello) -> bool;
 
     /// Durably records the sender's identity. Its frames are handled only afterwards.
-    async fn meet(&self, name: &str, replica: ReplicaId);
+    async fn record_member(&self, name: &str, replica: ReplicaId);
 
     /// Records the sender's bootstrap token, if it has one.
-    fn note_birthmark(&self, hello: &Hello);
+    fn record_bootstrap_token(&self, hello: &Hello);
 
     /// Answers a node that starts on an empty data directory.
     fn answer_join(&self, join: &Join) -> JoinReply;
@@ -142,9 +142,9 @@ impl Requests {
     }
 }
 
-impl<H: PeerHandler> Door<H> {
-    pub(crate) fn new(me: Introduction) -> Door<H> {
-        Door {
+impl<H: PeerHandler> ListenerState<H> {
+    pub(crate) fn new(me: NodeIdentity) -> ListenerState<H> {
+        ListenerState {
             me,
             phase: RefCell::new(Phase::Recovering),
             connections: Cell::default(),
@@ -152,7 +152,7 @@ impl<H: PeerHandler> Door<H> {
             unmet: RefCell::default(),
             newest: RefCell::default(),
             news: Cell::default(),
-            lengths: Lengths::default(),
+            rollback_guard: RollbackGuard::default(),
             silent_until_us: Cell::default(),
         }
     }
@@ -166,11 +166,11 @@ impl<H: PeerHandler> Door<H> {
         let Phase::Running(handler) = &*self.phase.borrow() else {
             return Err(NOT_READY.to_string());
         };
-        if handler.is_of_another_founding(hello) {
+        if handler.is_from_another_bootstrap(hello) {
             return Err(self.refuse(hello, ANOTHER_FOUNDING));
         }
-        if self.lengths.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
-            handler.peers().shun(hello);
+        if self.rollback_guard.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
+            handler.peers().fence_peer(hello);
             observe(handler.peers().replica(), PLACEMENT_GROUP, || {
                 Fact::Shunned(ReplicaId(hello.node))
             });
@@ -215,19 +215,19 @@ impl<H: PeerHandler> Door<H> {
     }
 }
 
-pub(crate) async fn run_listener<H: PeerHandler>(door: Rc<Door<H>>, listener: TcpListener) {
+pub(crate) async fn run_listener<H: PeerHandler>(listener_state: Rc<ListenerState<H>>, listener: TcpListener) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) if door.connections.get() < CONNECTION_COUNT_MAX => {
-                door.connections.set(door.connections.get() + 1);
-                let number = door.accepted.get() + 1;
-                door.accepted.set(number);
-                let door = Rc::clone(&door);
+            Ok((stream, _)) if listener_state.connections.get() < CONNECTION_COUNT_MAX => {
+                listener_state.connections.set(listener_state.connections.get() + 1);
+                let number = listener_state.accepted.get() + 1;
+                listener_state.accepted.set(number);
+                let listener_state = Rc::clone(&listener_state);
                 drop(runtime::spawn(async move {
-                    if let Err(reason) = serve(&door, stream, number).await {
+                    if let Err(reason) = serve(&listener_state, stream, number).await {
                         tracing::debug!(reason, "a peer's connection has ended");
                     }
-                    door.connections.set(door.connections.get() - 1);
+                    listener_state.connections.set(listener_state.connections.get() - 1);
                 }));
             }
             Ok(_) => tracing::warn!("too many connections from peers: one was closed at once"),
@@ -240,7 +240,7 @@ pub(crate) async fn run_listener<H: PeerHandler>(door: Rc<Door<H>>, listener: Tc
 }
 
 async fn serve<H: PeerHandler>(
-    door: &Door<H>,
+    listener_state: &ListenerState<H>,
     stream: TcpStream,
     number: u64,
 ) -> Result<(), String> {
@@ -250,10 +250,10 @@ async fn serve<H: PeerHandler>(
     let Ok(Some(Frame::Hello(hello))) = first.map_err(|_| "it did not say who it is")? else {
         return Err("it did not say who it is".to_string());
     };
-    check_hello(&hello, &door.me)?;
+    check_hello(&hello, &listener_state.me)?;
     let from = ReplicaId(hello.node);
     if hello.node != 0 {
-        door.admit(&hello, number)?;
+        listener_state.admit(&hello, number)?;
     }
     let (mut met, mut requests) = (false, Requests::new());
     let (mut link, mut known) = (None::<Rc<Link>>, None);
@@ -262,8 +262,8 @@ async fn serve<H: PeerHandler>(
         let Some(frame) = next_frame_of(&mut reader, &mut buffer, heard).await? else {
             return Ok(());
         };
-        let news = Some(door.news.get());
-        if known != news && door.is_given_up(from, number) {
+        let news = Some(listener_state.news.get());
+        if known != news && listener_state.is_given_up(from, number) {
             return Err("it has dialled anew since".to_string());
         }
         if let Frame::Forward(forward) = &frame
@@ -271,36 +271,36 @@ async fn serve<H: PeerHandler>(
         {
             continue;
         }
-        let phase = door.phase.borrow().clone();
+        let phase = listener_state.phase.borrow().clone();
         let meets =
             if let (Phase::Running(handler), false) = (&phase, met) { Some(handler) } else { None };
         if let Some(handler) = meets {
-            handler.meet(&hello.name, from).await;
+            handler.record_member(&hello.name, from).await;
             met = true;
         }
         // Asked after the meeting, which waits for the disk: the answer may have been given meanwhile.
-        if known != Some(door.news.get()) && door.is_of_a_past_life(&hello.name, number) {
+        if known != Some(listener_state.news.get()) && listener_state.is_of_a_past_life(&hello.name, number) {
             return Err("it speaks for a life that nobody has met and that is over".to_string());
         }
         known = news;
-        meets.inspect(|handler| handler.note_birthmark(&hello));
+        meets.inspect(|handler| handler.record_bootstrap_token(&hello));
         match (frame, phase) {
             (Frame::Join(join), Phase::Running(handler)) => {
                 let reply = handler.answer_join(&join);
-                if reply.refused != MET {
-                    door.disowns(join.name, number);
+                if reply.refused != REFUSED_AS_KNOWN {
+                    listener_state.disowns(join.name, number);
                 }
                 answer(&mut writer, reply).await?;
             }
             (Frame::Join(join), Phase::Forming(placement)) => {
-                door.disowns(join.name, number);
+                listener_state.disowns(join.name, number);
                 let reply = JoinReply { id: join.id, placement, ..JoinReply::default() };
                 answer(&mut writer, reply).await?;
             }
             (frame, Phase::Running(handler)) => {
                 link = link.or_else(|| handler.peers().link(&hello.name));
                 link.iter().for_each(|link| link.heard());
-                door.lengths.hear(from, number, durable_in(&frame));
+                listener_state.rollback_guard.hear(from, number, durable_in(&frame));
                 handler.receive(from, &hello.name, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => {
@@ -357,7 +357,7 @@ async fn next_frame_of(
     }
 }
 
-fn check_hello(hello: &Hello, me: &Introduction) -> Result<(), String> {
+fn check_hello(hello: &Hello, me: &NodeIdentity) -> Result<(), String> {
     let version = u32::from(peer::VERSION);
     if hello.cluster != me.cluster {
         tracing::warn!(

@@ -2,10 +2,10 @@
 
 pub(crate) use self::forward::wire::decode_request;
 pub(crate) use self::forward::{Answer, Forwarder};
-pub(crate) use self::link::resolver::Whereabouts;
-pub(crate) use self::link::{Introduction, Peers, Promise, encode};
-pub(crate) use self::listener::{Door, MET, PeerHandler, Phase, next_frame, run_listener};
-pub(crate) use self::send_queue::{Outbox, payload_size};
+pub(crate) use self::link::resolver::AdvertisedAddresses;
+pub(crate) use self::link::{NodeIdentity, Peers, Promise, encode};
+pub(crate) use self::listener::{ListenerState, REFUSED_AS_KNOWN, PeerHandler, Phase, next_frame, run_listener};
+pub(crate) use self::send_queue::{SendQueue, payload_size};
 
 mod clock_drift;
 pub(crate) mod codec;

@@ -16,7 +16,7 @@ use evenkeel_core::consensus::ReplicaId;
 
 /// What others have said of their logs.
 #[derive(Debug, Default)]
-pub(crate) struct Lengths(RefCell<BTreeMap<ReplicaId, Said>>);
+pub(crate) struct RollbackGuard(RefCell<BTreeMap<ReplicaId, Said>>);
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Said {
@@ -25,7 +25,7 @@ struct Said {
     connection: u64,
 }
 
-impl Lengths {
+impl RollbackGuard {
     /// `durable`: the number of the last record that is; 0 if it does not say.
     pub(crate) fn hear(&self, from: ReplicaId, connection: u64, durable: u64) {
         if durable != 0 {
@@ -48,13 +48,13 @@ mod tests {
 
     #[test]
     fn only_what_was_said_earlier_counts_against_a_greeting() {
-        let (lengths, one) = (Lengths::default(), ReplicaId(1));
-        lengths.hear(one, 5, 100);
-        lengths.hear(one, 4, 50);
-        assert!(lengths.has_shrunk(one, 6, 99));
-        assert!(!lengths.has_shrunk(one, 6, 100));
-        assert!(!lengths.has_shrunk(one, 4, 99), "it is late");
-        assert!(!lengths.has_shrunk(one, 6, 0), "an earlier release");
-        assert!(!lengths.has_shrunk(ReplicaId(2), 6, 99), "another life");
+        let (rollback_guard, one) = (RollbackGuard::default(), ReplicaId(1));
+        rollback_guard.hear(one, 5, 100);
+        rollback_guard.hear(one, 4, 50);
+        assert!(rollback_guard.has_shrunk(one, 6, 99));
+        assert!(!rollback_guard.has_shrunk(one, 6, 100));
+        assert!(!rollback_guard.has_shrunk(one, 4, 99), "it is late");
+        assert!(!rollback_guard.has_shrunk(one, 6, 0), "an earlier release");
+        assert!(!rollback_guard.has_shrunk(ReplicaId(2), 6, 99), "another life");
     }
 }

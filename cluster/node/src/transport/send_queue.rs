@@ -16,10 +16,10 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use evenkeel_core::consensus::{Message, Payload, ReplicaId, Slot};
+use evenkeel_core::consensus::{Message, Payload, ReplicaId, LogIndex};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 
-use crate::diagnostics::buggify::{Whim, now_and_then, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes, buggify};
 
 /// The most bytes of consensus messages kept for a peer that does not take them, and of frames that are no answers.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -52,12 +52,12 @@ pub(crate) struct Outgoing {
 
 /// What waits for one peer.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub(crate) struct SendQueue {
     messages: Vec<Outgoing>,
     /// By group, where in `messages` its last one is, if what is there is of that group.
     last: Vec<usize>,
     message_bytes: usize,
-    turns: VecDeque<Turn>,
+    turns: VecDeque<Permit>,
     answer_bytes: usize,
     /// Of all other frames.
     frame_bytes: usize,
@@ -66,20 +66,20 @@ pub(crate) struct Outbox {
 
 /// Frames that leave together.
 #[derive(Debug, Default)]
-struct Turn {
+struct Permit {
     frames: BytesMut,
     /// How much of that are answers.
     answer_bytes: usize,
 }
 
-impl Outbox {
+impl SendQueue {
     /// Of `bytes`.
     pub(crate) const BYTES_MAX: usize = 2 * OUTBOX_BYTES_MAX + OUTBOX_BYTES_MAX / 8;
 
     pub(crate) fn consensus(&mut self, group: u32, to: ReplicaId, message: Message) {
         let size = message_size(&message);
         let reserve = if size <= SMALL_BYTES_MAX { OUTBOX_BYTES_MAX / 8 } else { 0 };
-        if OUTBOX_BYTES_MAX + reserve < self.message_bytes + size || now_and_then(Whim::OutboxFull)
+        if OUTBOX_BYTES_MAX + reserve < self.message_bytes + size || buggify_sometimes(BuggifyPoint::OutboxFull)
         {
             self.dropped += 1;
             return;
@@ -87,7 +87,7 @@ impl Outbox {
         self.message_bytes += size;
         self.last.resize(self.last.len().max(group as usize + 1), 0);
         let place = &mut self.last[group as usize];
-        if !whim(Whim::Unfolded)
+        if !buggify(BuggifyPoint::NoCoalescing)
             && let Some(last) = self.messages.get_mut(*place)
             && (last.group, last.to) == (group, to)
             && fold(&mut last.message, &message)
@@ -166,7 +166,7 @@ impl Outbox {
     /// Appends a frame to the last turn, or begins another one; returns which, and the frame's size.
     fn encode(&mut self, frame: &Frame) -> Result<(usize, usize), PeerError> {
         if self.turns.back().is_none_or(|turn| TURN_BYTES <= turn.frames.len()) {
-            self.turns.push_back(Turn::default());
+            self.turns.push_back(Permit::default());
         }
         let last = self.turns.len() - 1;
         let frames = &mut self.turns[last].frames;
@@ -188,7 +188,7 @@ fn fold(last: &mut Message, next: &Message) -> bool {
                 commit: next_commit,
             },
         ) => {
-            let end = Slot(after.0 + payloads.len() as u64);
+            let end = LogIndex(after.0 + payloads.len() as u64);
             let size: usize = payloads.iter().chain(more).map(payload_size).sum();
             if ballot != next_ballot || end != *next_after || FOLDED_BYTES_MAX < size {
                 return false;
@@ -242,55 +242,55 @@ mod tests {
     fn accept(after: u64, count: usize) -> Message {
         let ballot = Ballot { round: 1, replica: ReplicaId(1) };
         let payloads = vec![Payload::Application(Bytes::from_static(b"x")); count];
-        Message::Accept { ballot, after: Slot(after), payloads, commit: Slot(after) }
+        Message::Accept { ballot, after: LogIndex(after), payloads, commit: LogIndex(after) }
     }
 
     #[test]
     fn accepts_of_a_group_that_follow_each_other_travel_as_one() {
-        let (mut outbox, to) = (Outbox::default(), ReplicaId(2));
-        outbox.consensus(1, to, accept(0, 1));
-        outbox.consensus(2, to, accept(3, 1)); // Another group: not folded.
-        outbox.consensus(1, to, accept(1, 2)); // Folded, whatever stands between.
-        outbox.consensus(2, to, accept(9, 1)); // A gap: not folded.
+        let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
+        send_queue.consensus(1, to, accept(0, 1));
+        send_queue.consensus(2, to, accept(3, 1)); // Another group: not folded.
+        send_queue.consensus(1, to, accept(1, 2)); // Folded, whatever stands between.
+        send_queue.consensus(2, to, accept(9, 1)); // A gap: not folded.
         let Message::Accept { ballot, payloads, .. } = accept(0, 3) else { unreachable!() };
-        let folded = Message::Accept { ballot, after: Slot(0), payloads, commit: Slot(1) };
+        let folded = Message::Accept { ballot, after: LogIndex(0), payloads, commit: LogIndex(1) };
         let messages: Vec<(u32, Message)> =
-            outbox.take_messages().map(|outgoing| (outgoing.group, outgoing.message)).collect();
+            send_queue.take_messages().map(|outgoing| (outgoing.group, outgoing.message)).collect();
         assert_eq!(messages, [(1, folded), (2, accept(3, 1)), (2, accept(9, 1))]);
     }
 
     /// A message folds into the last one of its group only: what is behind that must not overtake it.
     #[test]
     fn a_message_never_overtakes_another_of_its_group() {
-        let (mut outbox, to) = (Outbox::default(), ReplicaId(2));
+        let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
         let ballot = Ballot { round: 1, replica: ReplicaId(1) };
-        let heartbeat = Message::Heartbeat { ballot, commit: Slot(0), round: 1 };
-        outbox.consensus(1, to, accept(0, 1));
-        outbox.consensus(1, to, heartbeat.clone());
-        outbox.consensus(1, to, accept(1, 1));
-        outbox.consensus(1, ReplicaId(3), accept(2, 1)); // Another life of the peer.
+        let heartbeat = Message::Heartbeat { ballot, commit: LogIndex(0), round: 1 };
+        send_queue.consensus(1, to, accept(0, 1));
+        send_queue.consensus(1, to, heartbeat.clone());
+        send_queue.consensus(1, to, accept(1, 1));
+        send_queue.consensus(1, ReplicaId(3), accept(2, 1)); // Another life of the peer.
         let messages: Vec<Message> =
-            outbox.take_messages().map(|outgoing| outgoing.message).collect();
+            send_queue.take_messages().map(|outgoing| outgoing.message).collect();
         assert_eq!(messages, [accept(0, 1), heartbeat, accept(1, 1), accept(2, 1)]);
-        outbox.consensus(1, to, accept(1, 1)); // What was taken is gone.
-        assert_eq!(outbox.take_messages().len(), 1);
+        send_queue.consensus(1, to, accept(1, 1)); // What was taken is gone.
+        assert_eq!(send_queue.take_messages().len(), 1);
     }
 
     /// Goal: entries for laggards cannot push out heartbeats, and those have a bound too.
     #[test]
     fn small_messages_have_room_of_their_own() {
-        let (mut outbox, to) = (Outbox::default(), ReplicaId(2));
+        let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
         let ballot = Ballot { round: 1, replica: ReplicaId(1) };
         let mut count_taken = |message: Message| {
-            let dropped = outbox.dropped;
+            let dropped = send_queue.dropped;
             let mut is_taken = |_: &u32| {
-                outbox.consensus(1, to, message.clone());
-                outbox.dropped == dropped
+                send_queue.consensus(1, to, message.clone());
+                send_queue.dropped == dropped
             };
             (0..1_000_000).take_while(&mut is_taken).count()
         };
         assert!(1_000 < count_taken(accept(0, 20)));
-        let heartbeats = count_taken(Message::Heartbeat { ballot, commit: Slot(0), round: 1 });
+        let heartbeats = count_taken(Message::Heartbeat { ballot, commit: LogIndex(0), round: 1 });
         assert!((2 * 4_096..1_000_000).contains(&heartbeats), "{heartbeats}");
     }
 
@@ -301,40 +301,40 @@ mod tests {
     /// Goal: what clients ask for takes no room from consensus, and keeps it waiting for one turn only.
     #[test]
     fn a_peer_that_takes_nothing_cannot_grow_our_memory() {
-        let mut outbox = Outbox::default();
+        let mut send_queue = SendQueue::default();
         let frame = large_frame();
-        let sent = (0..64).filter(|_| outbox.frame(&frame).expect("it is not too large")).count();
+        let sent = (0..64).filter(|_| send_queue.frame(&frame).expect("it is not too large")).count();
         assert_eq!(sent, 15, "sixteen, but for their headers");
-        assert_eq!(outbox.dropped, 64 - sent as u64);
+        assert_eq!(send_queue.dropped, 64 - sent as u64);
         let messages = (0..64).map(|index| accept(index, 1));
-        messages.for_each(|message| outbox.consensus(1, ReplicaId(2), message));
-        assert_eq!(outbox.dropped, 64 - sent as u64, "they have their own room");
-        assert_eq!(outbox.take_messages().len(), 1);
+        messages.for_each(|message| send_queue.consensus(1, ReplicaId(2), message));
+        assert_eq!(send_queue.dropped, 64 - sent as u64, "they have their own room");
+        assert_eq!(send_queue.take_messages().len(), 1);
         let mut frames = BytesMut::new();
-        outbox.take_turn(&mut frames);
+        send_queue.take_turn(&mut frames);
         assert!((1 << 20..2 << 20).contains(&frames.len()), "one at a time: {}", frames.len());
-        assert_eq!(outbox.frame(&frame), Ok(true), "what was taken makes room");
+        assert_eq!(send_queue.frame(&frame), Ok(true), "what was taken makes room");
     }
 
     #[test]
     fn answers_are_kept_whatever_else_waits_and_come_in_order() {
-        let mut outbox = Outbox::default();
+        let mut send_queue = SendQueue::default();
         let frame = large_frame();
-        while outbox.frame(&frame).expect("it is not too large") {}
+        while send_queue.frame(&frame).expect("it is not too large") {}
         for _ in 0..3 {
-            outbox.answer(&frame).expect("it is not too large");
+            send_queue.answer(&frame).expect("it is not too large");
         }
-        assert!(3 << 20 < outbox.answer_bytes());
-        assert_eq!(outbox.frame(&frame), Ok(false), "they take no room from others, and give none");
+        assert!(3 << 20 < send_queue.answer_bytes());
+        assert_eq!(send_queue.frame(&frame), Ok(false), "they take no room from others, and give none");
         let (mut bytes, mut count) = (BytesMut::new(), 0);
-        outbox.take_turn(&mut bytes);
+        send_queue.take_turn(&mut bytes);
         while !bytes.is_empty() {
             while let Some(sent) = peer::decode(&mut bytes).expect("whole frames") {
                 assert_eq!(sent, frame);
                 count += 1;
             }
-            outbox.take_turn(&mut bytes);
+            send_queue.take_turn(&mut bytes);
         }
-        assert_eq!((count, outbox.answer_bytes(), outbox.frame_bytes), (18, 0, 0));
+        assert_eq!((count, send_queue.answer_bytes(), send_queue.frame_bytes), (18, 0, 0));
     }
 }

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, Order};
+use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, PipelineOrder};
 use evenkeel_node::config::{
     ClusterConfig, ClusterMode, Endpoint, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
 };
@@ -75,7 +75,7 @@ pub(crate) async fn run(node: &Rc<Node>, words: &[&str]) -> Reply {
 }
 
 pub(crate) async fn run_in(node: &Rc<Node>, keyspace: u8, words: &[&str]) -> Reply {
-    begin(node, keyspace, words, &Order::new()).await
+    begin(node, keyspace, words, &PipelineOrder::new()).await
 }
 
 /// Begins a command of a connection at once.
@@ -83,7 +83,7 @@ pub(crate) fn begin(
     node: &Rc<Node>,
     keyspace: u8,
     words: &[&str],
-    order: &Order,
+    order: &PipelineOrder,
 ) -> impl Future<Output = Reply> + use<> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let owned = OwnedCommand::of(&words);

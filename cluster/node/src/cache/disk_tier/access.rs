@@ -9,7 +9,7 @@ use crate::command::{self, Access};
 
 /// What commands need before they can run, or what they need of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Wish {
+pub(crate) struct AccessIntent {
     /// They look at what keys have.
     pub(super) looks: bool,
     /// It is not enough for them to know whether there is anything.
@@ -22,11 +22,11 @@ pub(crate) struct Wish {
 
 /// Whether what a command's keys have on the SSD has to come back for it.
 pub(crate) fn looks(command: &Command<'_>) -> bool {
-    Wish::of(command).looks
+    AccessIntent::of(command).looks
 }
 
-impl Wish {
-    pub(super) fn of(command: &Command<'_>) -> Wish {
+impl AccessIntent {
+    pub(super) fn of(command: &Command<'_>) -> AccessIntent {
         let is_blind = match command {
             Command::Set {
                 options: SetOptions { condition: None, get: false, expiry }, ..
@@ -43,7 +43,7 @@ impl Wish {
         };
         let access = command::access(command);
         let looks = access != Access::Elsewhere && !is_blind;
-        Wish {
+        AccessIntent {
             looks,
             reads: looks && !counts,
             changes: access == Access::Write,
@@ -51,8 +51,8 @@ impl Wish {
         }
     }
 
-    pub(super) fn and(self, other: Wish) -> Wish {
-        Wish {
+    pub(super) fn and(self, other: AccessIntent) -> AccessIntent {
+        AccessIntent {
             looks: self.looks || other.looks,
             reads: self.reads || other.reads,
             changes: self.changes || other.changes,
@@ -62,15 +62,15 @@ impl Wish {
 }
 
 /// What commands want of each of their keys.
-pub(crate) fn wishes_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, Wish> {
-    let mut wishes: BTreeMap<Bytes, Wish> = BTreeMap::new();
+pub(crate) fn intents_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, AccessIntent> {
+    let mut intents: BTreeMap<Bytes, AccessIntent> = BTreeMap::new();
     for owned in commands {
         let arguments = owned.arguments();
         let Ok(command) = parse(&arguments) else { continue };
         for key in command::keys(&command) {
-            let wish = wishes.entry(Bytes::copy_from_slice(key)).or_default();
-            *wish = wish.and(Wish::of(&command));
+            let intent = intents.entry(Bytes::copy_from_slice(key)).or_default();
+            *intent = intent.and(AccessIntent::of(&command));
         }
     }
-    wishes
+    intents
 }

@@ -15,115 +15,115 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
 use crate::cache::LocalCache;
-use crate::cache::disk_tier::access::{Wish, wishes_of};
+use crate::cache::disk_tier::access::{AccessIntent, intents_of};
 use crate::cache::disk_tier::dirty::Changed;
 use crate::cache::disk_tier::fetched::Recalled;
-use crate::cache::disk_tier::{Overflow, Stage, is_past, overtakes};
+use crate::cache::disk_tier::{DiskTier, Stage, is_past, overtakes};
 use crate::command;
 use crate::config::CacheDisk;
-use crate::pipeline::{Entry, Kind, Order, Slots};
+use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
 /// A command that waits for the disk, as the others see it.
-struct Awaited(Rc<Overflow>);
+struct Awaited(Rc<DiskTier>);
 
 /// Nothing overflows while somebody empties the keyspace. `None`: nothing did anyway.
-struct Pause(Option<Rc<Overflow>>);
+struct Pause(Option<Rc<DiskTier>>);
 
 impl LocalCache {
     /// Runs for as long as the node, if it has an SSD for the keyspace.
-    pub(crate) async fn run_overflow(self: Rc<Self>, taken: Taken) {
+    pub(crate) async fn run_disk_tier(self: Rc<Self>, taken: Taken) {
         let flash = taken.load().await;
         tracing::info!(
             keys = flash.status().keys_at_start,
             "the keyspace `cache` overflows to disk"
         );
-        self.overflow.begin(flash).await;
+        self.disk_tier.begin(flash).await;
         let mut events = Vec::new();
         loop {
-            let polled = poll_fn(|context| match &mut *self.overflow.stage.borrow_mut() {
+            let polled = poll_fn(|context| match &mut *self.disk_tier.stage.borrow_mut() {
                 Stage::There(flash) => flash.poll(context, &mut events).map(|()| true),
                 Stage::Absent | Stage::Loading(_) => Poll::Ready(false),
             });
             if !polled.await {
                 return;
             }
-            events.drain(..).for_each(|event| self.overflow.tell(event));
+            events.drain(..).for_each(|event| self.disk_tier.tell(event));
         }
     }
 
     /// A command in `cache`: at once, unless it needs the SSD, or an earlier one of its connection does.
-    pub(crate) fn begin_cache(
+    pub(crate) fn execute_command(
         self: &Rc<Self>,
         command: &Command<'_>,
         keep: impl FnOnce() -> OwnedCommand,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
-        if !self.overflow.is_there.get() || !self.must_wait(command, Wish::of(command), order) {
-            return Execution::Done(self.execute_cache(command, &Recalled::default()));
+        if !self.disk_tier.is_there.get() || !self.must_wait(command, AccessIntent::of(command), order) {
+            return Execution::Done(self.execute_in_memory(command, &Recalled::default()));
         }
         let run = |this: &Self, commands: &[OwnedCommand], recalled: &Recalled| match commands
             .first()
             .map(|owned| owned.arguments())
         {
             Some(arguments) => match parse(&arguments) {
-                Ok(command) => this.execute_cache(&command, recalled),
+                Ok(command) => this.execute_in_memory(&command, recalled),
                 Err(error) => Reply::error(error.to_string()),
             },
             None => Reply::Null,
         };
-        self.begin_settled(vec![keep()], Wish::of(command), order, run)
+        self.begin_settled(vec![keep()], AccessIntent::of(command), order, run)
     }
 
     /// The same for a transaction.
-    pub(crate) fn begin_cache_transaction(
+    pub(crate) fn execute_transaction(
         self: &Rc<Self>,
         commands: Vec<OwnedCommand>,
         watches: Vec<(Bytes, u64)>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
-        let mut wish = Wish::default();
+        let mut intent = AccessIntent::default();
         let mut waits = false;
         for owned in &commands {
             if let Ok(command) = parse(&owned.arguments()) {
-                wish = wish.and(Wish::of(&command));
-                waits |= self.overflow.is_there.get()
-                    && self.must_wait(&command, Wish::of(&command), order);
+                intent = intent.and(AccessIntent::of(&command));
+                waits |= self.disk_tier.is_there.get()
+                    && self.must_wait(&command, AccessIntent::of(&command), order);
             }
         }
         if !waits {
-            let reply = self.transaction_cache(&commands, &watches, &Recalled::default());
+            let reply = self.run_transaction(&commands, &watches, &Recalled::default());
             return Execution::Done(reply);
         }
-        self.begin_settled(commands, wish, order, move |this, commands, recalled| {
-            this.transaction_cache(commands, &watches, recalled)
+        self.begin_settled(commands, intent, order, move |this, commands, recalled| {
+            this.run_transaction(commands, &watches, recalled)
         })
     }
 
-    fn must_wait(&self, command: &Command<'_>, wish: Wish, order: &Order) -> bool {
-        let overflow = &self.overflow;
-        if wish.changes || wish.clears {
-            let mut waits = overflow.awaited.get() != 0 && !order.is_free();
+    fn must_wait(&self, command: &Command<'_>, intent: AccessIntent, order: &PipelineOrder) -> bool {
+        let disk_tier = &self.disk_tier;
+        if intent.changes || intent.clears {
+            let mut waits = disk_tier.awaited.get() != 0 && !order.is_idle();
             for key in command::keys(command) {
-                waits |= overflow.holds_up_write(key, order);
+                waits |= disk_tier.holds_up_write(key, order);
             }
-            return waits || wish.clears;
+            return waits || intent.clears;
         }
         let store = self.store();
         // What is over is as good as away: before anybody hears of it, the SSD forgets it.
-        let is_away = |key: &[u8]| overflow.has(key) && !is_alive(&store, key);
-        overflow.holds_up_read(order) || command::keys(command).any(is_away)
+        let is_away = |key: &[u8]| disk_tier.has(key) && !is_alive(&store, key);
+        disk_tier.holds_up_read(order) || command::keys(command).any(is_away)
     }
 
     /// Runs when its turn has come, and memory has all that it needs.
     fn begin_settled(
         self: &Rc<Self>,
         commands: Vec<OwnedCommand>,
-        wish: Wish,
-        order: &Order,
+        intent: AccessIntent,
+        order: &PipelineOrder,
         run: impl FnOnce(&Self, &[OwnedCommand], &Recalled) -> Reply + 'static,
     ) -> Execution {
-        let awaited = Awaited::new(&self.overflow);
-        let kind = if wish.changes || wish.clears { Kind::Alone } else { Kind::Read };
+        let awaited = Awaited::new(&self.disk_tier);
+        let kind = if intent.changes || intent.clears { Kind::Alone } else { Kind::Read };
         let entry = order.enter(kind, Slots::None);
         let this = Rc::clone(self);
         Execution::Pending(Box::pin(async move {
@@ -132,12 +132,12 @@ impl LocalCache {
                 Entry::Now(turn) => Some(turn),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
-            let _pause = match wish.clears {
+            let _pause = match intent.clears {
                 true => Some(this.empty_overflow().await),
                 false => None,
             };
             let reads = turn.as_ref().filter(|_| kind == Kind::Read && !overtakes());
-            match this.settle_in_turn(&wishes_of(&commands), reads).await {
+            match this.settle_in_turn(&intents_of(&commands), reads).await {
                 Ok(recalled) => {
                     let reply = run(&this, &commands, &recalled);
                     this.give_back(&recalled);
@@ -150,20 +150,20 @@ impl LocalCache {
 
     /// Ends when the SSD has nothing, and takes nothing as long as what this returns is kept.
     async fn empty_overflow(&self) -> Pause {
-        if let Stage::Loading(changed) = &mut *self.overflow.stage.borrow_mut() {
+        if let Stage::Loading(changed) = &mut *self.disk_tier.stage.borrow_mut() {
             *changed = Changed { are_all: true, ..Changed::default() };
         }
-        let pause = Pause::new(&self.overflow);
-        while let Some(number) = self.overflow.with(Flash::clear).flatten() {
-            self.overflow.noted(number).await;
+        let pause = Pause::new(&self.disk_tier);
+        while let Some(number) = self.disk_tier.with(Flash::clear).flatten() {
+            self.disk_tier.noted(number).await;
         }
         pause
     }
 
     /// `FLUSHALL` in another keyspace: this one is emptied too, on this node.
-    pub(crate) async fn flush_cache(&self) {
+    pub(crate) async fn flushdb(&self) {
         let _pause = self.empty_overflow().await;
-        self.clear_cache();
+        self.clear_memory();
     }
 
     /// Opens the disk tier. Must be called before any value can change: from here on, no later
@@ -173,28 +173,28 @@ impl LocalCache {
         cache_disk: CacheDisk,
     ) -> Result<(), EngineError> {
         let taken = Flash::take(cache_disk.disk, cache_disk.options).await?;
-        let overflow = Rc::clone(&self.overflow);
-        overflow.expect();
-        self.store_mut().set_overflow(Box::new(move |evicted| overflow.admit(evicted)));
-        drop(runtime::spawn(Rc::clone(self).run_overflow(taken)));
+        let disk_tier = Rc::clone(&self.disk_tier);
+        disk_tier.expect();
+        self.store_mut().set_overflow(Box::new(move |evicted| disk_tier.admit(evicted)));
+        drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
     }
 
     /// Lets the disk tier do its periodic work.
     pub(crate) fn tick(&self) {
-        self.overflow.tick(runtime::clock::monotonic_us());
+        self.disk_tier.tick(runtime::clock::monotonic_us());
     }
 
     /// Writes and flushes the disk tier.
     pub(crate) async fn close(&self) {
-        self.overflow.close().await;
+        self.disk_tier.close().await;
     }
 }
 
 impl Awaited {
-    fn new(overflow: &Rc<Overflow>) -> Awaited {
-        overflow.awaited.set(overflow.awaited.get() + 1);
-        Awaited(Rc::clone(overflow))
+    fn new(disk_tier: &Rc<DiskTier>) -> Awaited {
+        disk_tier.awaited.set(disk_tier.awaited.get() + 1);
+        Awaited(Rc::clone(disk_tier))
     }
 }
 
@@ -205,16 +205,16 @@ impl Drop for Awaited {
 }
 
 impl Pause {
-    fn new(overflow: &Rc<Overflow>) -> Pause {
-        let is_there = overflow.with(Flash::pause).is_some();
-        Pause(is_there.then(|| Rc::clone(overflow)))
+    fn new(disk_tier: &Rc<DiskTier>) -> Pause {
+        let is_there = disk_tier.with(Flash::pause).is_some();
+        Pause(is_there.then(|| Rc::clone(disk_tier)))
     }
 }
 
 impl Drop for Pause {
     fn drop(&mut self) {
-        if let Some(overflow) = &self.0 {
-            overflow.with(Flash::resume);
+        if let Some(disk_tier) = &self.0 {
+            disk_tier.with(Flash::resume);
         }
     }
 }

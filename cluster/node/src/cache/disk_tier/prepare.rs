@@ -10,19 +10,19 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::cache::LocalCache;
-use crate::cache::disk_tier::access::Wish;
+use crate::cache::disk_tier::access::AccessIntent;
 use crate::cache::disk_tier::fetched::{Hold, Recalled};
 use crate::cache::disk_tier::is_past;
 use crate::command::REPLY_SIZE_MAX;
-use crate::pipeline::Turn;
+use crate::pipeline::Permit;
 
 /// So many keys a command looks for on the SSD at a time.
-const RECALL_COUNT_MAX: usize = 64;
+const LOG_FETCH_COUNT_MAX: usize = 64;
 
 /// A key that is being read from the SSD.
 struct Recalling {
     key: Bytes,
-    wish: Wish,
+    intent: AccessIntent,
     hold: Hold,
     position: Position,
     read: oneshot::Receiver<Option<Found>>,
@@ -33,13 +33,13 @@ impl LocalCache {
     /// value. Errors as of `settle`.
     pub(crate) async fn settle_in_turn(
         &self,
-        wishes: &BTreeMap<Bytes, Wish>,
-        read: Option<&Turn>,
+        intents: &BTreeMap<Bytes, AccessIntent>,
+        read: Option<&Permit>,
     ) -> Result<Recalled, Reply> {
-        let mut recalled = self.settle(wishes, Recalled::default()).await?;
-        while let Some(before) = read.and_then(Turn::reads_before) {
+        let mut recalled = self.settle(intents, Recalled::default()).await?;
+        while let Some(before) = read.and_then(Permit::reads_before) {
             let _gone = before.await;
-            recalled = self.settle(wishes, recalled).await?;
+            recalled = self.settle(intents, recalled).await?;
         }
         Ok(recalled)
     }
@@ -51,19 +51,19 @@ impl LocalCache {
     /// They would need too much memory. The error for the client.
     async fn settle(
         &self,
-        wishes: &BTreeMap<Bytes, Wish>,
+        intents: &BTreeMap<Bytes, AccessIntent>,
         mut recalled: Recalled,
     ) -> Result<Recalled, Reply> {
         loop {
-            if self.recall_all(wishes, &mut recalled).await? {
+            if self.recall_all(intents, &mut recalled).await? {
                 continue; // Others may have changed something meanwhile.
             }
             let forgets =
-                |(key, wish): &(&Bytes, &Wish)| wish.changes || self.is_expired(key, &recalled);
-            let doomed: Vec<&Bytes> = wishes.iter().filter(forgets).map(|(key, _)| key).collect();
+                |(key, intent): &(&Bytes, &AccessIntent)| intent.changes || self.is_expired(key, &recalled);
+            let doomed: Vec<&Bytes> = intents.iter().filter(forgets).map(|(key, _)| key).collect();
             let doomed = doomed.iter().map(|key| &key[..]);
-            match self.overflow.with(|flash| flash.forget(doomed)).flatten() {
-                Some(number) => self.overflow.noted(number).await,
+            match self.disk_tier.with(|flash| flash.forget(doomed)).flatten() {
+                Some(number) => self.disk_tier.noted(number).await,
                 None => return Ok(recalled),
             }
         }
@@ -72,10 +72,10 @@ impl LocalCache {
     /// Looks for all that is neither in memory nor recalled. Whether that took any time.
     async fn recall_all(
         &self,
-        wishes: &BTreeMap<Bytes, Wish>,
+        intents: &BTreeMap<Bytes, AccessIntent>,
         recalled: &mut Recalled,
     ) -> Result<bool, Reply> {
-        let mut rest = wishes.iter();
+        let mut rest = intents.iter();
         let mut has_waited = false;
         loop {
             let recalls = self.begin_recalls(&mut rest, recalled);
@@ -89,15 +89,15 @@ impl LocalCache {
                 return Ok(has_waited);
             }
             has_waited = true;
-            for Recalling { key, wish, hold, position, read } in recalls {
+            for Recalling { key, intent, hold, position, read } in recalls {
                 let found = read.await.ok().flatten();
                 if let Some(found) = &found
-                    && wish.reads
+                    && intent.reads
                     && hold.is_true()
                 {
                     self.promote(&key, found);
                 }
-                recalled.keep(key, hold, position, found, wish.reads);
+                recalled.keep(key, hold, position, found, intent.reads);
             }
         }
     }
@@ -105,30 +105,30 @@ impl LocalCache {
     /// Asks for the next keys that are neither in memory nor recalled.
     fn begin_recalls<'a>(
         &self,
-        rest: &mut impl Iterator<Item = (&'a Bytes, &'a Wish)>,
+        rest: &mut impl Iterator<Item = (&'a Bytes, &'a AccessIntent)>,
         recalled: &mut Recalled,
     ) -> Vec<Recalling> {
         let mut recalls = Vec::new();
-        while recalls.len() < RECALL_COUNT_MAX
+        while recalls.len() < LOG_FETCH_COUNT_MAX
             && recalled.size() <= REPLY_SIZE_MAX
-            && let Some((key, &wish)) = rest.next()
+            && let Some((key, &intent)) = rest.next()
         {
-            let Some(position) = self.overflow.position(key) else { continue };
-            if !wish.looks || recalled.has(key, position) {
+            let Some(position) = self.disk_tier.position(key) else { continue };
+            if !intent.looks || recalled.has(key, position) {
                 continue;
             }
-            let hold = Hold::new(&self.overflow.changes, key);
+            let hold = Hold::new(&self.disk_tier.changes, key);
             match self.store().peek(slots::slot(key), key) {
-                None => recalls.extend(self.overflow.read(key).map(|read| {
+                None => recalls.extend(self.disk_tier.read(key).map(|read| {
                     let key = key.clone();
-                    Recalling { key, wish, hold, position, read }
+                    Recalling { key, intent, hold, position, read }
                 })),
                 // It may have to leave memory while the SSD forgets it.
                 Some(store::Found { value: Value::Memory(value), expires_at_ms, .. })
-                    if wish.changes =>
+                    if intent.changes =>
                 {
                     let found = Found { value: Bytes::copy_from_slice(value), expires_at_ms };
-                    recalled.keep(key.clone(), hold, position, Some(found), wish.reads);
+                    recalled.keep(key.clone(), hold, position, Some(found), intent.reads);
                 }
                 Some(_) => (),
             }
@@ -140,7 +140,7 @@ impl LocalCache {
     fn promote(&self, key: &[u8], Found { value, expires_at_ms }: &Found) {
         let store = &mut *self.store_mut();
         if !is_in(store, key) && !is_past(*expires_at_ms) && store.fits(key.len(), value.len()) {
-            let version = self.cache_version();
+            let version = self.next_version();
             store.put(slots::slot(key), key, value, version, *expires_at_ms, None);
         }
     }
@@ -148,7 +148,7 @@ impl LocalCache {
     /// A command has left a key as it was, for which the SSD has forgotten it.
     pub(crate) fn give_back(&self, recalled: &Recalled) {
         for (key, found) in recalled.values() {
-            if !self.overflow.has(key) {
+            if !self.disk_tier.has(key) {
                 self.promote(key, &found);
             }
         }
@@ -163,10 +163,10 @@ impl LocalCache {
 
     /// For `WATCH`: a key that is on the SSD comes back first, so that its version tells of changes.
     pub(crate) async fn recall(&self, key: &Bytes) {
-        if self.overflow.has(key) {
-            let looks = Wish { looks: true, reads: true, ..Wish::default() };
-            let wishes = BTreeMap::from([(key.clone(), looks)]);
-            let _in_memory = self.settle(&wishes, Recalled::default()).await;
+        if self.disk_tier.has(key) {
+            let looks = AccessIntent { looks: true, reads: true, ..AccessIntent::default() };
+            let intents = BTreeMap::from([(key.clone(), looks)]);
+            let _in_memory = self.settle(&intents, Recalled::default()).await;
         }
     }
 }

@@ -5,9 +5,9 @@ static CONDITIONS: [(Bytes, u64); 2] =
 
 fn write() -> WriteContext<'static> {
     WriteContext {
-        evaluated_in: Leading { ballot: Ballot { round: 3, replica: ReplicaId(8) }, opening: 4 },
+        term_of_evaluation: LeaderTerm { ballot: Ballot { round: 3, replica: ReplicaId(8) }, opening: 4 },
         time_ms: 7,
-        session: SessionStamp { session: 1, sequence: 2, acknowledged_below: 2 },
+        session: RequestId { session: 1, sequence: 2, acknowledged_below: 2 },
         reply: b"+OK\r\n",
         conditions: Conditions::Given(&CONDITIONS),
     }
@@ -19,8 +19,8 @@ fn a_context_cut_anywhere_is_refused() {
     let full = write();
     let bytes = full.encode();
     assert_eq!(context(&bytes), Some(Context::Write(full)));
-    for cut in 0..bytes.len() {
-        assert_eq!(context(&bytes[..cut]), None, "cut at byte {cut}");
+    for view in 0..bytes.len() {
+        assert_eq!(context(&bytes[..view]), None, "cut at byte {view}");
     }
 }
 
@@ -31,7 +31,7 @@ fn a_write_of_an_earlier_release_reads_as_of_no_ballot() {
     let mut bytes = new.encode();
     bytes.drain(1..25);
     bytes[0] = KIND_WRITE;
-    let old = WriteContext { evaluated_in: Leading::default(), ..new };
+    let old = WriteContext { term_of_evaluation: LeaderTerm::default(), ..new };
     assert_eq!(context(&bytes), Some(Context::Write(old)));
 }
 

@@ -8,7 +8,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::*;
 use crate::common;
-use crate::encoding::entry::SessionStamp;
+use crate::encoding::entry::RequestId;
 use crate::server::Node;
 
 /// Alone, with 40,000 keys in one shard, under so many hash tags.
@@ -110,7 +110,7 @@ fn a_state_that_has_no_room_is_granted_some() {
             let sessions = &mut group.machine_mut().sessions;
             sessions.open(1);
             for sequence in 1..20_000 {
-                let stamp = SessionStamp { session: 1, sequence, acknowledged_below: 0 };
+                let stamp = RequestId { session: 1, sequence, acknowledged_below: 0 };
                 sessions.applied(stamp, 1, &[b'x'; 1_000]);
             }
         }

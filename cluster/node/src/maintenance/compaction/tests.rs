@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Entry, Payload, Slot};
+use evenkeel_core::consensus::{Ballot, Entry, Payload, LogIndex};
 use evenkeel_engine::Location;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
@@ -42,7 +42,7 @@ fn payload(size: usize) -> Payload {
 }
 
 fn taken(node: &Node, mut payloads: Vec<Payload>) -> usize {
-    node.groups.take_what_fits(1, Ballot::default(), Slot(u64::MAX), &mut payloads);
+    node.groups.trim_to_free_space(1, Ballot::default(), LogIndex(u64::MAX), &mut payloads);
     payloads.len()
 }
 
@@ -63,7 +63,7 @@ fn a_leaders_values_are_taken_as_far_as_they_fit() {
         node.storage
             .unapplied_counter()
             .set(node.storage.unapplied_counter().get() + (room - 3 * SEGMENT_SIZE) / 2 + 1_000);
-        assert!(node.quota.is_out_of_room());
+        assert!(node.quota.is_out_of_space());
         assert_eq!(taken(&node, vec![payload(10); 5]), 0);
     });
 }
@@ -76,20 +76,20 @@ fn a_promise_needs_room_for_its_entries() {
         let node = node_with_room(20, 6).await;
         let entries = |count: u64, size: usize| -> Vec<Entry> {
             let entry = |slot| Entry {
-                slot: Slot(slot),
+                slot: LogIndex(slot),
                 ballot: Ballot::default(),
                 payload: payload(size),
             };
             (1_000..1_000 + count).map(entry).collect()
         };
-        assert!(node.groups.has_room_for(1, &[]));
-        assert!(node.groups.has_room_for(1, &entries(3, 1_000)));
-        assert!(!node.groups.has_room_for(1, &entries(10, 20 << 10)));
+        assert!(node.groups.has_space_for(1, &[]));
+        assert!(node.groups.has_space_for(1, &entries(3, 1_000)));
+        assert!(!node.groups.has_space_for(1, &entries(10, 20 << 10)));
         let place = Location { segment: 1, offset: 0, size: 0 };
         for entry in entries(10, 0) {
             node.groups.get_mut(1).unapplied_mut().insert(entry.slot, place);
         }
-        assert!(node.groups.has_room_for(1, &entries(10, 20 << 10)), "it has them");
+        assert!(node.groups.has_space_for(1, &entries(10, 20 << 10)), "it has them");
     });
 }
 

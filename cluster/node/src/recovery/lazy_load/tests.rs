@@ -119,10 +119,10 @@ fn what_changes_while_shards_wake_gives_no_segment_back() {
         while node.groups.get(1).is_installing() {
             runtime::yield_now().await;
         }
-        assert!(node.loader.sleepers.needed.borrow().is_some(), "all are awake");
+        assert!(node.loader.pending_shards.needed.borrow().is_some(), "all are awake");
         node.storage.store_mut().remove(slots::slot(&key), &key);
         assert!(!node.storage.store().live().contains_key(&segment));
-        while node.loader.sleepers.needed.borrow().is_some() {
+        while node.loader.pending_shards.needed.borrow().is_some() {
             runtime::yield_now().await;
         }
         assert!(node.storage.engine().has_segment(segment));

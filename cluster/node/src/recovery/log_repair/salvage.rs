@@ -10,12 +10,12 @@ use crate::recovery::replay::{RecoveredGroup, Recovery};
 
 impl LogRepair {
     /// The operator says that no other node has what is `lost`, nor what a repair still waits for.
-    pub(crate) async fn do_without(&self, lost: &[DamagedRange]) {
-        self.loader.wake_all().await;
+    pub(crate) async fn accept_data_loss(&self, lost: &[DamagedRange]) {
+        self.loader.load_all().await;
         let mut count = 0;
         for number in 0..self.context.group_count() {
             let mut group = self.groups.get_mut(number);
-            if self.placement.is_voter(number) && group.is_short_of_what_it_had() {
+            if self.placement.is_voter(number) && group.is_missing_accepted_entries() {
                 group.abandon_repair();
                 count += 1;
             }
@@ -27,20 +27,20 @@ impl LogRepair {
             );
         }
         if count != 0 || !lost.is_empty() {
-            self.leave_holes_behind(lost).await;
+            self.checkpoint_past_damage(lost).await;
         }
     }
 
     /// Ends when a restart would not come to the damage any more.
-    pub(crate) async fn leave_holes_behind(&self, damaged: &[DamagedRange]) {
+    pub(crate) async fn checkpoint_past_damage(&self, damaged: &[DamagedRange]) {
         damaged.iter().for_each(|range| self.storage.engine_mut().pass_by(range.segment));
         self.storage.note_relocation();
-        self.storage.keep_what_moved().await;
+        self.storage.checkpoint_relocations().await;
     }
 }
 
 /// Says what is lost, and sees to it that no more is.
-pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
+pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
     for range in damaged {
         tracing::error!("acknowledged data is lost (`serve_with_holes`): {range}");
         let is_sound = |offset: u32| u64::from(offset) != range.offset;
@@ -55,7 +55,7 @@ pub(crate) fn take_stock(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) 
     // The map is as it was before the first hole: what lies behind that may know of others.
     let was_alone = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);
     if was_alone && !recovery.groups.values_mut().any(RecoveredGroup::has_other_voters) {
-        recovery.groups.values_mut().for_each(RecoveredGroup::pass_holes);
+        recovery.groups.values_mut().for_each(RecoveredGroup::skip_corrupt_ranges);
     } else {
         tracing::error!(
             "this node has lost data, and others take it for whole: it may answer wrongly and hand that on; as soon \

@@ -7,7 +7,7 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
 
 use super::*;
-use crate::encoding::entry::{Conditions, SessionStamp};
+use crate::encoding::entry::{Conditions, RequestId};
 use crate::state_machine::meta_record::part_size;
 
 const SHARD_COUNT: u32 = 1;
@@ -43,14 +43,14 @@ fn checkpoint(voters: &Configuration) -> Vec<u8> {
     let whole = CheckpointState {
         promised: Ballot::default(),
         configuration: voters.clone(),
-        machine: Machine { applied: Slot(1), ..Machine::default() },
+        machine: StateMachine { applied: LogIndex(1), ..StateMachine::default() },
         pages: store.page_list(&slots),
         map: Vec::new(),
-        genesis: Vec::new(),
-        founder: true,
+        bootstrap_map: Vec::new(),
+        is_initial_member: true,
         met: Vec::new(),
     };
-    State::Checkpoint { index: 0, count: 1, bytes: whole.encode() }.encode()
+    MetaRecord::Checkpoint { index: 0, count: 1, bytes: whole.encode() }.encode()
 }
 
 /// Goal: whatever a replay fetches is there for the next one, which begins at the same checkpoint.
@@ -67,11 +67,11 @@ fn pages_that_the_log_makes_superfluous_are_fetched_again() {
     assert!(recovery.wanted(false).is_empty(), "the other shards are asked about first");
     assert_eq!(recovery.wanted(true), [PAGE]);
     assert!(recovery.needs(PAGE));
-    let snapshot = State::Snapshot {
+    let snapshot = MetaRecord::Snapshot {
         id: 7,
         promised: Ballot::default(),
         configuration: voters,
-        machine: Machine { applied: Slot(20), ..Machine::default() },
+        machine: StateMachine { applied: LogIndex(20), ..StateMachine::default() },
         map: None,
     };
     recovery.record(&state(&snapshot.encode()), LOG);
@@ -89,17 +89,17 @@ fn a_snapshot_without_its_items_does_not_count() {
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     recovery.checkpoint();
     let promised = Ballot { round: 3, replica: ReplicaId(1) };
-    let snapshot = State::Snapshot {
+    let snapshot = MetaRecord::Snapshot {
         id: 7,
         promised,
         configuration: Configuration { voters: vec![ReplicaId(1)] },
-        machine: Machine { applied: Slot(20), ..Machine::default() },
+        machine: StateMachine { applied: LogIndex(20), ..StateMachine::default() },
         map: None,
     };
     recovery.record(&state(&snapshot.encode()), LOG);
     assert_eq!(recovery.foreign, None);
     let group = &recovery.groups[&GROUP];
-    assert_eq!((group.machine.applied, group.promised), (Slot(0), promised), "a promise is kept");
+    assert_eq!((group.machine.applied, group.promised), (LogIndex(0), promised), "a promise is kept");
 }
 
 /// Goal: what a group remembers of its clients may be larger than a record, and counts when all of it
@@ -107,15 +107,15 @@ fn a_snapshot_without_its_items_does_not_count() {
 #[test]
 fn a_large_state_counts_when_its_last_part_is_there() {
     let machine = {
-        let mut machine = Machine { applied: Slot(20), ..Machine::default() };
+        let mut machine = StateMachine { applied: LogIndex(20), ..StateMachine::default() };
         machine.sessions.open(7);
         for sequence in 1..=3_000 {
-            let stamp = SessionStamp { session: 7, sequence, acknowledged_below: 0 };
+            let stamp = RequestId { session: 7, sequence, acknowledged_below: 0 };
             machine.sessions.applied(stamp, 8, &[b'x'; 1_000]);
         }
         machine
     };
-    let snapshot = State::Snapshot {
+    let snapshot = MetaRecord::Snapshot {
         id: 7,
         promised: Ballot::default(),
         configuration: Configuration { voters: vec![ReplicaId(1)] },
@@ -157,8 +157,8 @@ fn only_what_is_not_applied_holds_its_place_in_the_log() {
     let mut group = recovery.groups.remove(&GROUP).unwrap();
     while group.wake(&mut store, 0).unwrap() {}
     let (recovered, machine, locations) = group.into_core(&voters);
-    assert_eq!((recovered.entries.len(), machine.applied), (3, Slot(2)));
-    assert_eq!(locations, BTreeMap::from([(Slot(3), place(3))]));
+    assert_eq!((recovered.entries.len(), machine.applied), (3, LogIndex(2)));
+    assert_eq!(locations, BTreeMap::from([(LogIndex(3), place(3))]));
 }
 
 /// Goal: entries wait for their shard's turn only as long as there is memory for them. Method: more of them than
@@ -168,9 +168,9 @@ fn entries_that_would_take_too_much_memory_are_applied_as_they_come() {
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     let context = entry::WriteContext {
-        evaluated_in: entry::Leading::default(),
+        term_of_evaluation: entry::LeaderTerm::default(),
         time_ms: 1,
-        session: SessionStamp::default(),
+        session: RequestId::default(),
         reply: b"",
         conditions: Conditions::Given(&[]),
     };
@@ -186,7 +186,7 @@ fn entries_that_would_take_too_much_memory_are_applied_as_they_come() {
         recovery.record(&record, LOG);
         assert!(recovery.waiting_bytes <= WAITING_BYTES_MAX);
         let applied = recovery.groups[&GROUP].machine.applied;
-        assert_eq!(applied, Slot(if slot <= count_max { 0 } else { count_max }));
+        assert_eq!(applied, LogIndex(if slot <= count_max { 0 } else { count_max }));
     }
     assert_eq!(recovery.foreign, None);
 }
@@ -207,7 +207,7 @@ fn a_group_that_left_no_record_may_have_granted_a_lease() {
     let mut replica = Paxos::new(two, voters, timing, 0, Some(recovered), Micros(0));
     let ballot = Ballot { round: 1, replica: three };
     let mut grants_at = |now| {
-        let (last, commit) = (Slot(0), Slot(0));
+        let (last, commit) = (LogIndex(0), LogIndex(0));
         let message = Message::PrePrepare { ballot, last, commit, transfer: false };
         let mut effects = Vec::new();
         replica.step(now, Input::Receive { from: three, message }, &mut effects);

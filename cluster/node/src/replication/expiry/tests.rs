@@ -59,7 +59,7 @@ fn nothing_that_is_over_waits_for_the_next_round() {
     for (count, size, is_more) in [(4_000, 8, false), (100, 4_000, true)] {
         runtime::block_on(async {
             let node = node_with_overdue(count, size).await;
-            assert_eq!(node.expiry.expire_default(&mut Walk::default()), is_more);
+            assert_eq!(node.expiry.expire_keys(&mut ExpiryCursor::default()), is_more);
             let last = node.groups.get(1).expiring;
             while node.groups.get(1).machine.applied < last {
                 runtime::yield_now().await;
@@ -78,7 +78,7 @@ fn expiry_rests_when_all_is_done() {
         for key in (0..200_000_u32).map(u32::to_le_bytes) {
             node.cache.store_mut().put(slots::slot(&key), &key, b"", 1, 1, None);
         }
-        while node.expire(&mut Walk::default()).await {}
+        while node.expire(&mut ExpiryCursor::default()).await {}
         assert!(node.cache.store().is_empty());
     });
 }
@@ -88,7 +88,7 @@ fn expiry_rests_when_all_is_done() {
 fn expiry_ends_with_its_node() {
     runtime::block_on(async {
         let node = node_with_overdue(10, 8).await;
-        runtime::either(node.stop(), node.expire(&mut Walk::default())).await;
+        runtime::either(node.stop(), node.expire(&mut ExpiryCursor::default())).await;
         assert_eq!(node.storage.store().len(), 10);
     });
 }
@@ -142,16 +142,16 @@ fn the_deadlines_of_others_are_not_walked_again_and_again() {
                 node.groups.get_mut(2).role = Role::Follower { leader: None };
             }
             put(2, "other", 20 * LOOK_COUNT_MAX, if is_ahead { now.wall_ms + 600_000 } else { 1 });
-            let mut walk = Walk::default();
-            let busy_count = (0..60).filter(|_| node.expiry.expire_default(&mut walk)).count();
+            let mut walk = ExpiryCursor::default();
+            let busy_count = (0..60).filter(|_| node.expiry.expire_keys(&mut walk)).count();
             assert_eq!(busy_count, if is_ahead { 0 } else { 20 });
             while walk.round != Due::default() {
-                node.expiry.expire_default(&mut walk);
+                node.expiry.expire_keys(&mut walk);
             }
-            node.expiry.expire_default(&mut walk);
+            node.expiry.expire_keys(&mut walk);
             let own = if is_ahead { 2 } else { 1 };
             put(own, "own", 1, now.wall_ms);
-            node.expiry.expire_default(&mut walk);
+            node.expiry.expire_keys(&mut walk);
             assert!(is_deleting(&node.groups.get(own)));
         });
     }
@@ -167,7 +167,7 @@ fn a_look_takes_what_can_be_proposed() {
                 .size
         };
         assert!((NAMES_SIZE_MAX - 4_005..=NAMES_SIZE_MAX).contains(&size()));
-        assert!(node.expiry.expire_default(&mut Walk::default()));
+        assert!(node.expiry.expire_keys(&mut ExpiryCursor::default()));
         assert_eq!(size(), 0);
     });
 }
@@ -180,7 +180,7 @@ fn time_does_not_go_back_behind_a_deletion() {
         let node = node_with_overdue(1, 8).await;
         let before = Moment::now();
         node.groups.get_mut(1).clock = Clock::default();
-        node.expiry.expire_default(&mut Walk::default());
+        node.expiry.expire_keys(&mut ExpiryCursor::default());
         let group = node.groups.get(1);
         assert!(is_deleting(&group));
         assert!(before.wall_ms <= group.clock.time_ms(Moment { wall_ms: 0, ..Moment::now() }));

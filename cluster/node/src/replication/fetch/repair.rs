@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{ReplicaId, Slot};
+use evenkeel_core::consensus::{ReplicaId, LogIndex};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Value};
@@ -22,7 +22,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{NotHere, Request, Task};
+use crate::command::{Unserved, Request, Task};
 use crate::context::group_of;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
@@ -40,7 +40,7 @@ const WAIT: Duration = Duration::from_millis(5);
 
 /// What became of a value that should have been found somewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mend {
+pub(crate) enum RepairOutcome {
     /// It could be read all the same, or nobody needs it any more: nothing was damaged.
     Sound,
     /// It came from memory or from another replica, and has a new place.
@@ -61,7 +61,7 @@ pub(crate) enum Asked {
 impl ValueFetcher {
     /// A value whose bytes cannot be read here: another replica's. It is put back, unless a checkpoint is
     /// being taken; then the look at its segment, which this asks for, mends it.
-    pub(crate) async fn value_from_others(&self, wanted: Lost) -> Asked {
+    pub(crate) async fn fetch_from_replicas(&self, wanted: Lost) -> Asked {
         if self.context.is_closing() {
             return Asked::Unsure; // Reads are given up then: nothing is known of the value.
         }
@@ -91,7 +91,7 @@ impl ValueFetcher {
         let asked = self.ask_others(&wanted).await;
         if let Asked::Value(value) = &asked
             && !self.storage.is_checkpointing()
-            && !self.quota.is_out_of_room_to_move()
+            && !self.quota.is_out_of_space_to_move()
             && let Err(error) = self.put_back_now(&wanted, value)
         {
             tracing::debug!(%error, "a mended value waits for the look at its segment");
@@ -100,7 +100,7 @@ impl ValueFetcher {
     }
 
     /// Gives a value that was not found where it should be another place.
-    pub(crate) async fn mend(&self, lost: &Lost, asks_others: bool) -> Mend {
+    pub(crate) async fn repair_value(&self, lost: &Lost, asks_others: bool) -> RepairOutcome {
         let resident = match self.storage.store().peek_named(lost.slot, &lost.key) {
             Some(Found { version, value: Value::Memory(value), .. }) if version == lost.version => {
                 Some(Bytes::copy_from_slice(value))
@@ -109,9 +109,9 @@ impl ValueFetcher {
         };
         let (location, index) = lost.home;
         let (value, outcome) = match self.storage.read_value(location, index).await {
-            Some(value) => (Some(value), Mend::Sound),
-            None if self.is_elsewhere(lost) => return Mend::Sound,
-            None if self.context.is_closing() => return Mend::Left,
+            Some(value) => (Some(value), RepairOutcome::Sound),
+            None if self.is_elsewhere(lost) => return RepairOutcome::Sound,
+            None if self.context.is_closing() => return RepairOutcome::Left,
             None => {
                 self.observe_damage(lost.slot);
                 let value = match (resident, asks_others) {
@@ -122,15 +122,15 @@ impl ValueFetcher {
                         Asked::Nobody | Asked::Unsure => None,
                     },
                 };
-                (value, Mend::Moved)
+                (value, RepairOutcome::Moved)
             }
         };
         match value {
             Some(value) if self.put_back(lost, &value).await => outcome,
             // Without room it stays where it is; it can be read.
-            Some(_) if outcome == Mend::Sound => outcome,
-            Some(_) | None if self.is_elsewhere(lost) => Mend::Sound,
-            Some(_) | None => Mend::Left,
+            Some(_) if outcome == RepairOutcome::Sound => outcome,
+            Some(_) | None if self.is_elsewhere(lost) => RepairOutcome::Sound,
+            Some(_) | None => RepairOutcome::Left,
         }
     }
 
@@ -160,7 +160,7 @@ impl ValueFetcher {
                 }
                 Answer::Reply(Reply::Null) => (),
                 // An older release, for one.
-                Answer::Reply(_) | Answer::NotHere(_) | Answer::Lost => is_certain = false,
+                Answer::Reply(_) | Answer::Unserved(_) | Answer::Lost => is_certain = false,
             }
         }
         if is_certain { Asked::Nobody } else { Asked::Unsure }
@@ -178,7 +178,7 @@ impl ValueFetcher {
         holders.sort_unstable();
         holders.dedup();
         holders.retain(|holder| !self.context.is_self(*holder));
-        holders.into_iter().partition(|holder| self.placement.is_heard(*holder))
+        holders.into_iter().partition(|holder| self.placement.is_responsive(*holder))
     }
 
     /// What the index knows of a value does not speak against this one.
@@ -193,7 +193,7 @@ impl ValueFetcher {
     /// `false`: there is no room for it, or no time left.
     async fn put_back(&self, lost: &Lost, value: &[u8]) -> bool {
         loop {
-            if self.context.is_stopping() || self.quota.is_out_of_room_to_move() {
+            if self.context.is_stopping() || self.quota.is_out_of_space_to_move() {
                 return false;
             }
             if !self.storage.is_checkpointing() {
@@ -222,13 +222,13 @@ impl ValueFetcher {
 
     /// What any replica can say: the value of a key, if it has that very version, or that it is damaged here,
     /// too. `None`: something else was asked for.
-    pub(crate) fn attempt_value(self: &Rc<Self>, task: &Task) -> Option<Attempt<Slot>> {
+    pub(crate) fn attempt_value(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
         let Task::Value { key, version } = task else { return None };
         let slot = slots::slot(key);
         let group = group_of(slot, self.context.config().cluster.shard_count);
         let applied = self.groups.get(group).machine.applied;
         if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
-            return Some(Attempt::NotHere(NotHere::Busy)); // It will have it.
+            return Some(Attempt::Unserved(Unserved::Busy)); // It will have it.
         }
         let store = self.storage.store();
         if store.may_be_shelved(slot, key) {
@@ -241,7 +241,7 @@ impl ValueFetcher {
             |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
         let Some(found) = found.filter(is_it) else {
             // One of the two is behind: it says nothing of the value.
-            return Some(Attempt::NotHere(NotHere::Busy));
+            return Some(Attempt::Unserved(Unserved::Busy));
         };
         let (location, index) = match found.value {
             Value::Memory(value) => {
@@ -268,7 +268,7 @@ impl ValueFetcher {
         version: u64,
         sender: oneshot::Sender<Reply>,
     ) -> Option<()> {
-        self.spill.unshelve_keys(&[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
+        self.spill.reload_keys(&[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
         let reply = match self.attempt_value(&Task::Value { key, version })? {
             Attempt::Answered(reply) => reply,
             Attempt::Part(receiver) => receiver.await.ok()?,

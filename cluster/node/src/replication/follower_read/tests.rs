@@ -10,8 +10,8 @@ fn at(monotonic_us: u64, wall_ms: u64) -> Moment {
     Moment { monotonic_us, wall_ms }
 }
 
-fn following(asked: Moment) -> Following {
-    let mut following = Following::default();
+fn following(asked: Moment) -> FollowerState {
+    let mut following = FollowerState::default();
     following.learn(Freshness { asked, time_ms: 7 });
     following
 }
@@ -27,7 +27,7 @@ fn a_state_is_young_by_both_clocks() {
     assert_eq!(time(at(1_000_010, 50_200)), Some(7), "a millisecond may be of rounding");
     assert_eq!(time(at(1_000_010, 50_201)), None, "it slept, and the monotonic clock with it");
     assert_eq!(time(at(1_100_000, 3)), Some(7));
-    assert_eq!(Following::default().time_within(at(0, 0), u64::MAX, 0), None, "never asked");
+    assert_eq!(FollowerState::default().time_within(at(0, 0), u64::MAX, 0), None, "never asked");
 }
 
 /// Goal: what a leader has told a client is in any state that the client is shown later. Method: questions that
@@ -35,7 +35,7 @@ fn a_state_is_young_by_both_clocks() {
 #[test]
 fn a_question_counts_for_a_client_if_it_left_after_its_last_answer() {
     let known = following(at(1_000, 0));
-    let time = |heard_us| known.time_within(at(1_001, 0), 1_000_000, heard_us);
+    let time = |last_remote_reply_us| known.time_within(at(1_001, 0), 1_000_000, last_remote_reply_us);
     assert_eq!([time(999), time(1_000), time(1_001)], [Some(7), None, None]);
 }
 
@@ -43,7 +43,7 @@ fn a_question_counts_for_a_client_if_it_left_after_its_last_answer() {
 #[test]
 fn what_was_known_before_this_node_led_counts_no_more() {
     let mut known = following(at(1_000, 0));
-    let time = |known: &Following| known.time_within(at(1_001, 0), 1_000_000, 0);
+    let time = |known: &FollowerState| known.time_within(at(1_001, 0), 1_000_000, 0);
     assert_eq!(time(&known), Some(7));
     known.led_us = 1_000;
     assert_eq!(time(&known), None);
@@ -60,10 +60,10 @@ fn the_newest_question_counts() {
 #[test]
 fn what_a_leader_tells_survives_the_way() {
     let ballot = Ballot { round: 3, replica: ReplicaId(u64::MAX) };
-    let told = Told { ballot, chosen: Slot(9), time_ms: 1 << 42 };
-    assert_eq!(Told::read(&told.reply()), Some(told));
-    assert_eq!(Told::read(&Reply::Array(vec![Reply::Integer(1)])), None);
-    assert_eq!(Told::read(&Reply::error("ERR a request for no shard")), None, "an older release");
+    let told = ReadIndex { ballot, chosen: LogIndex(9), time_ms: 1 << 42 };
+    assert_eq!(ReadIndex::read(&told.reply()), Some(told));
+    assert_eq!(ReadIndex::read(&Reply::Array(vec![Reply::Integer(1)])), None);
+    assert_eq!(ReadIndex::read(&Reply::error("ERR a request for no shard")), None, "an older release");
 }
 
 /// Three nodes with one shard.
@@ -94,13 +94,13 @@ fn what_a_replica_has_caught_up_with_may_be_old_by_then() {
         set("1").await;
 
         group().following.asking = QUESTION_COUNT_MAX; // So the test answers.
-        let order = Order::new();
+        let order = PipelineOrder::new();
         order.set_reads_replicas(true);
         let get =
             || runtime::spawn(common::begin(follower, KEYSPACE_DEFAULT, &["GET", "key"], &order));
         let reads = [get(), get()];
         set("2").await;
-        let told = Told::read(&leader.leader.told(&leader.groups.get(1))).unwrap();
+        let told = ReadIndex::read(&leader.leader.told(&leader.groups.get(1))).unwrap();
         follower.groups.step(1, Input::Chosen { ballot: told.ballot, upto: told.chosen });
         follower.follower_reads.applied(1, told.chosen).await;
         group().installing = true; // It hears no more.
@@ -131,7 +131,7 @@ fn a_read_that_outlasts_its_leader_is_asked_anew() {
         }
         set("hot", "1").await;
 
-        let order = Order::new();
+        let order = PipelineOrder::new();
         order.set_reads_replicas(true);
         let first = common::begin(node, KEYSPACE_DEFAULT, &["MGET", "cold", "hot"], &order);
         let second = common::begin(node, KEYSPACE_DEFAULT, &["GET", "hot"], &order);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Input, Payload, Slot};
+use evenkeel_core::consensus::{Consensus, Input, Payload, LogIndex};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store;
@@ -21,10 +21,10 @@ use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
-use crate::replication::group::{Fate, Group};
+use crate::replication::group::{ProposalResult, Group};
 use crate::replication::groups::Groups;
-use crate::state_machine::{Outcome, State, VERSION_OF_NONE};
-use crate::storage::{Hold, state_record};
+use crate::state_machine::{Outcome, MetaRecord, VERSION_OF_NONE};
+use crate::storage::{Hold, to_log_record};
 
 /// So many chosen entries have their keys fetched side by side: more would not stay close to the processor.
 const APPLIED_ABREAST: u64 = 64;
@@ -47,15 +47,15 @@ impl Groups {
         let mut warm = group.machine.applied;
         while group.is_stalled() {
             let next = group.core.entry(group.machine.applied.next());
-            if next.is_some_and(|next| self.lacks_names(&next.payload)) {
+            if next.is_some_and(|next| self.needs_spilled_keys(&next.payload)) {
                 count(&self.stalls);
                 tracing::debug!(group = group.number, leads = group.is_leader(), "stalled");
-                self.fetch_names(group);
+                self.reload_spilled_keys(group);
                 break;
             }
             if warm == group.machine.applied {
-                warm = group.stall.chosen.min(Slot(warm.0 + APPLIED_ABREAST));
-                self.warm_chosen(group, warm);
+                warm = group.stall.chosen.min(LogIndex(warm.0 + APPLIED_ABREAST));
+                self.prefetch_committed(group, warm);
             }
             self.apply_next(group);
         }
@@ -72,13 +72,13 @@ impl Groups {
             observe(self.context.replica(), group.number, || Fact::Voters { slot, voters });
             // Else the disk learns that they are chosen from the next entry, which may be long in coming: after a restart
             // this replica would look for a quorum of those who voted before, and they may be gone for good.
-            let promised = State::Promised(group.core.promised()).encode();
-            self.storage.append(&state_record(group.number, slot, &promised));
+            let promised = MetaRecord::Promised(group.core.promised()).encode();
+            self.storage.append(&to_log_record(group.number, slot, &promised));
         }
         let home = group.unapplied.remove(slot).expect("appended before it was chosen here");
-        let held = group.laggards.values().filter_map(|laggard| laggard.held()).min();
-        group.history.push(slot, home, self.context.history_max(), held);
-        group.note_for_cuts(&payload, &self.storage.store());
+        let held = group.lagging_followers.values().filter_map(|lagging_follower| lagging_follower.held()).min();
+        group.entry_locations.push(slot, home, self.context.history_max(), held);
+        group.copy_on_write(&payload, &self.storage.store());
         let outcome = group.machine.apply(slot, &payload, home, &mut self.storage.store_mut());
         observe(self.context.replica(), group.number, || Fact::Chosen {
             slot,
@@ -88,7 +88,7 @@ impl Groups {
         observe(self.context.replica(), group.number, || Fact::Applied { slot, state });
         let outcome = match outcome {
             Outcome::Placement(command) => {
-                Outcome::Applied(reply::encode(&self.placement.placement_decided(&command)).into())
+                Outcome::Applied(reply::encode(&self.placement.apply_command(&command)).into())
             }
             outcome => outcome,
         };
@@ -96,22 +96,22 @@ impl Groups {
         self.settle_waiter(group, slot, &payload, outcome);
     }
 
-    fn settle_waiter(&self, group: &mut Group, slot: Slot, payload: &Bytes, outcome: Outcome) {
+    fn settle_waiter(&self, group: &mut Group, slot: LogIndex, payload: &Bytes, outcome: Outcome) {
         if let Some(waiter) = group.waiting.remove(slot.0) {
             let is_its_own = waiter.payload == *payload;
             if is_its_own && waiter.changes && !matches!(outcome, Outcome::Applied(_)) {
-                group.came_to_nothing();
+                group.invalidate_speculation();
             }
             let outcome = match (outcome, waiter.reply) {
                 (Outcome::Applied(_), Some(reply)) => Outcome::Applied(reply),
                 (outcome, _) => outcome,
             };
-            waiter.asker.tell(if is_its_own { Fate::Settled(outcome) } else { Fate::Displaced });
+            waiter.recipient.tell(if is_its_own { ProposalResult::Settled(outcome) } else { ProposalResult::Displaced });
         }
     }
 
     /// Whether an entry would have to wait.
-    pub(crate) fn lacks_names(&self, payload: &Payload) -> bool {
+    pub(crate) fn needs_spilled_keys(&self, payload: &Payload) -> bool {
         let (store, Payload::Application(payload)) = (self.storage.store(), payload) else {
             return false;
         };
@@ -120,7 +120,7 @@ impl Groups {
     }
 
     /// Has the names fetched that a group's next entries lack, and goes on applying then.
-    pub(crate) fn fetch_names(self: &Rc<Self>, group: &mut Group) {
+    pub(crate) fn reload_spilled_keys(self: &Rc<Self>, group: &mut Group) {
         if std::mem::replace(&mut group.stall.is_fetching, true) {
             return;
         }
@@ -134,14 +134,14 @@ impl Groups {
     /// `None`: there is nothing to do.
     async fn fetch_next_names(self: &Rc<Self>, number: u32) -> Option<()> {
         let mut hold = Hold::default();
-        let lacking = self.next_lacking(number, &mut hold)?;
-        if lacking.is_empty() && !self.get(number).is_stalled() {
+        let missing = self.next_lacking(number, &mut hold)?;
+        if missing.is_empty() && !self.get(number).is_stalled() {
             return None;
         }
-        for slot in self.crowded_buckets(&lacking) {
-            self.spill.unshelve_around(slot, &mut hold).await?;
+        for slot in self.crowded_buckets(&missing) {
+            self.spill.reload_bucket(slot, &mut hold).await?;
         }
-        self.spill.unshelve_keys(&lacking, &mut hold, &mut |_, _, _| ()).await?;
+        self.spill.reload_keys(&missing, &mut hold, &mut |_, _, _| ()).await?;
         let mut group = self.get_mut(number);
         if group.is_stalled() && !group.installing && !self.context.is_closing() {
             self.apply(&mut group);
@@ -155,21 +155,21 @@ impl Groups {
     /// keys are being replaced, or the node ends.
     fn next_lacking(&self, number: u32, hold: &mut Hold) -> Option<Vec<Bytes>> {
         let (group, store) = (self.get(number), self.storage.store());
-        let mut lacking = Vec::new();
-        let slots = (1..=AHEAD_ENTRY_COUNT_MAX).map(|ahead| Slot(group.machine.applied.0 + ahead));
+        let mut missing = Vec::new();
+        let slots = (1..=AHEAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
         for entry in slots.map_while(|slot| group.core.entry(slot)) {
             let Payload::Application(payload) = &entry.payload else { continue };
-            let before = lacking.len();
+            let before = missing.len();
             let keys = keys_of(payload).filter(|key| store.may_be_shelved(slots::slot(key), key));
-            lacking.extend(keys.map(|key| payload.slice_ref(key)));
-            if before != lacking.len() {
+            missing.extend(keys.map(|key| payload.slice_ref(key)));
+            if before != missing.len() {
                 self.spill.hold(hold, keys_of(payload).map(slots::slot));
             }
-            if AHEAD_NAME_COUNT_MAX <= lacking.len() {
+            if AHEAD_NAME_COUNT_MAX <= missing.len() {
                 break;
             }
         }
-        (!group.installing && !self.context.is_closing()).then_some(lacking)
+        (!group.installing && !self.context.is_closing()).then_some(missing)
     }
 
     /// Buckets that have so many of these keys that their pages are less to read: a flush goes through one after the other.
@@ -188,7 +188,7 @@ impl Groups {
 
     /// The same for entries that are about to be applied, up to `upto`. It has been a while since they were
     /// evaluated, if they were at all.
-    pub(crate) fn warm_chosen(&self, group: &Group, upto: Slot) {
+    pub(crate) fn prefetch_committed(&self, group: &Group, upto: LogIndex) {
         let first = group.machine.applied.0 + 1;
         if group.number == PLACEMENT_GROUP || upto.0 <= first {
             return; // A single one has nobody beside it.
@@ -198,7 +198,7 @@ impl Groups {
             if APPLIED_KEYS_ABREAST <= hints.len() {
                 break;
             }
-            let entry = group.core.entry(Slot(slot));
+            let entry = group.core.entry(LogIndex(slot));
             let Some(Payload::Application(payload)) = entry.map(|entry| &entry.payload) else {
                 continue;
             };
@@ -212,7 +212,7 @@ impl Groups {
     }
 }
 
-fn settle_overlay(group: &mut Group, slot: Slot, payload: &Bytes) {
+fn settle_overlay(group: &mut Group, slot: LogIndex, payload: &Bytes) {
     if group.number == PLACEMENT_GROUP || !group.is_leader() {
         return;
     }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{
-    Ballot, Consensus, Entry, Input, Message, Payload, ReplicaId, Slot,
+    Ballot, Consensus, Entry, Input, Message, Payload, ReplicaId, LogIndex,
 };
 use evenkeel_engine::compaction;
 use evenkeel_engine::limits::{PENDING_SIZE_MAX, RECORD_OVERHEAD_MAX};
@@ -18,11 +18,11 @@ const BEHIND_COUNT_MAX: u64 = 4_096;
 impl Groups {
     /// Drops those of a leader's values, from slot `first` on, that there is no room for, as if the network had
     /// lost them: the others go on without this node.
-    pub(crate) fn take_what_fits(
+    pub(crate) fn trim_to_free_space(
         &self,
         number: u32,
         ballot: Ballot,
-        first: Slot,
+        first: LogIndex,
         payloads: &mut Vec<Payload>,
     ) {
         if self.storage.is_backlogged() || self.is_far_behind(&self.get(number)) {
@@ -58,7 +58,7 @@ impl Groups {
 
     /// Whether a leader's value takes the place of one that is not applied. What is open holds back room until it
     /// is applied, and that needs its leader's values: without them a full log would stay as it is.
-    fn replaces_open(&self, number: u32, ballot: Ballot, slot: Slot) -> bool {
+    fn replaces_open(&self, number: u32, ballot: Ballot, slot: LogIndex) -> bool {
         let group = self.get(number);
         let is_older = |entry: &Entry| entry.ballot < ballot;
         group.unapplied.has(slot) && group.core.entry(slot).is_some_and(is_older)
@@ -66,8 +66,8 @@ impl Groups {
 
     /// Whether there is room for what another replica has accepted, and for what is open here. A candidate
     /// writes all of it if it wins; without room for that it had better not.
-    pub(crate) fn has_room_for(&self, number: u32, accepted: &[Entry]) -> bool {
-        if !self.can_write_open_again(number) {
+    pub(crate) fn has_space_for(&self, number: u32, accepted: &[Entry]) -> bool {
+        if !self.can_reappend_unapplied(number) {
             return false;
         }
         let group = self.get(number);
@@ -79,7 +79,7 @@ impl Groups {
 
     /// Whether a group's open entries can be appended once more. A device that fills up without notice leaves less
     /// room than was counted on, and an append that is refused ends the process.
-    pub(crate) fn can_write_open_again(&self, number: u32) -> bool {
+    pub(crate) fn can_reappend_unapplied(&self, number: u32) -> bool {
         let group = self.get(number);
         !self.storage.engine().device_lacks_room_for(group.unapplied.sizes())
     }
@@ -94,10 +94,10 @@ impl Groups {
     /// Passes a peer's message to a group, without the entries that the log has no space for.
     pub(crate) fn receive(self: &Rc<Self>, number: u32, from: ReplicaId, mut message: Message) {
         if let Message::Accept { ballot, after, payloads, .. } = &mut message {
-            self.take_what_fits(number, *ballot, after.next(), payloads);
+            self.trim_to_free_space(number, *ballot, after.next(), payloads);
         }
         if let Message::Promise { accepted, .. } = &message
-            && !self.has_room_for(number, accepted)
+            && !self.has_space_for(number, accepted)
         {
             return; // Treated as lost, so that a replica which has these entries becomes leader.
         }

@@ -9,21 +9,21 @@ use std::time::Duration;
 
 use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
-    Consensus, Effect, Entry, HardState, Input, Micros, Refusal, Role, Slot, Token,
+    Consensus, Effect, Entry, HardState, Input, Micros, Refusal, Role, LogIndex, Token,
 };
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 
 use crate::context::now;
-use crate::diagnostics::buggify::{Whim, whim};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
-use crate::encoding::entry::{self, Leading};
-use crate::replication::group::{Fate, Group, Proposed, ReadOutcome};
+use crate::encoding::entry::{self, LeaderTerm};
+use crate::replication::group::{ProposalResult, Group, Proposed, ReadOutcome};
 use crate::replication::groups::Groups;
-use crate::state_machine::State;
-use crate::storage::state_record;
+use crate::state_machine::MetaRecord;
+use crate::storage::to_log_record;
 
 /// A batch of records on its way to the disk.
 pub(crate) struct Unflushed {
@@ -37,7 +37,7 @@ pub(crate) struct Unflushed {
 
 impl Groups {
     /// Appends again what is accepted and not applied.
-    pub(crate) fn append_open(&self, group: &mut Group) -> Option<Sequence> {
+    pub(crate) fn reappend_unapplied(&self, group: &mut Group) -> Option<Sequence> {
         let last = group.core.status().last;
         let mut slot = group.machine.applied.next();
         let mut upto = None;
@@ -81,7 +81,7 @@ impl Groups {
         let mut next = Some(input);
         while let Some(input) = next {
             group.core.step(now(), input, &mut effects);
-            if whim(Whim::SendsFirst) {
+            if buggify(BuggifyPoint::SendsFirst) {
                 effects.sort_by_key(|effect| !matches!(effect, Effect::Send { .. }));
             }
             for effect in effects.drain(..) {
@@ -103,12 +103,12 @@ impl Groups {
                 let is_again = entries.first().is_some_and(|entry| group.unapplied.has(entry.slot));
                 let persist = || self.persist(group, token, hard_state, &entries, commit);
                 if is_again {
-                    self.quota.with_room_for_open(persist)
+                    self.quota.with_space_for_reappend(persist)
                 } else {
                     persist()
                 }
-                if entries.iter().any(|entry| self.lacks_names(&entry.payload)) {
-                    self.fetch_names(group);
+                if entries.iter().any(|entry| self.needs_spilled_keys(&entry.payload)) {
+                    self.reload_spilled_keys(group);
                 }
             }
             Effect::Send { to, message, after } => match after {
@@ -139,7 +139,7 @@ impl Groups {
                     let _gone = sender.send(ReadOutcome::Refused);
                 }
             }
-            Effect::CatchUp { to, first } => self.help_laggard(group, to, first),
+            Effect::CatchUp { to, first } => self.start_catch_up(group, to, first),
             Effect::Role(role) => self.role_changed(group, role),
         }
     }
@@ -149,7 +149,7 @@ impl Groups {
         group.role = role;
         if role == Role::Leader {
             let status = group.core.status();
-            group.leading = Leading { ballot: status.promised, opening: status.last.0 };
+            group.term = LeaderTerm { ballot: status.promised, opening: status.last.0 };
             self.elected.notify_waiters();
         }
         count(&self.role_changes);
@@ -162,12 +162,12 @@ impl Groups {
         }
         if led && !group.is_leader() {
             for waiter in group.abandon_waiters().into_values() {
-                waiter.asker.tell(Fate::Unknown);
+                waiter.recipient.tell(ProposalResult::Unknown);
             }
         }
         if led != group.is_leader() {
-            group.following.leads_or_not();
-            group.expiring = Slot(0); // What was proposed may never be applied.
+            group.following.note_leadership_change();
+            group.expiring = LogIndex(0); // What was proposed may never be applied.
             tracing::debug!(group = group.number, leads = !led, "leadership changed");
             count(&self.leader_changes);
         }
@@ -183,14 +183,14 @@ impl Groups {
         token: Token,
         hard_state: Option<HardState>,
         entries: &[Entry],
-        commit: Slot,
+        commit: LogIndex,
     ) {
         let mut facts = self.unflushed_facts.borrow_mut();
         let facts_before = facts.len();
         let mut sequence = None;
         if let Some(hard_state) = hard_state {
-            let payload = State::Promised(hard_state.promised).encode();
-            let record = state_record(group.number, commit, &payload);
+            let payload = MetaRecord::Promised(hard_state.promised).encode();
+            let record = to_log_record(group.number, commit, &payload);
             sequence = Some(self.storage.append(&record).0);
             if observed() {
                 facts.push_back(Fact::PromiseDurable(hard_state.promised));
@@ -298,7 +298,7 @@ impl Groups {
     }
 
     /// Whether something has waited for the disk for so long that whoever leads here had better not.
-    pub(crate) fn disk_hangs(&self) -> bool {
+    pub(crate) fn is_disk_stalled(&self) -> bool {
         let unflushed = self.unflushed.borrow();
         let Some(oldest) = unflushed.front() else { return false };
         let silent = now().since(oldest.since.max(self.storage.last_flush()));
@@ -324,7 +324,7 @@ impl Groups {
 
     /// Hands over the shards whose requests wait for a disk that answers nothing. Their cores would notice only if they
     /// had something to write.
-    pub(crate) fn notice_hung_reads(self: &Rc<Self>) {
+    pub(crate) fn transfer_if_reads_stall(self: &Rc<Self>) {
         let Some(since) = self.storage.oldest_read() else {
             return;
         };

@@ -6,7 +6,7 @@ use evenkeel_core::consensus::Input;
 use evenkeel_runtime as runtime;
 
 use crate::diagnostics::observe::{Fact, observe};
-use crate::replication::follower_read::Told;
+use crate::replication::follower_read::ReadIndex;
 use crate::replication::groups::Groups;
 
 /// A fence is so many rounds above a leader's at least: each candidacy adds one, and days of them would have to fail
@@ -20,9 +20,9 @@ const ROUNDS_PER_MS: u64 = 1 << 14;
 const WALL_MS_MAX: u64 = 1 << 47;
 
 impl Groups {
-    pub(crate) fn hear_leader(self: &Rc<Self>, number: u32, told: Told) {
+    pub(crate) fn advance_repair(self: &Rc<Self>, number: u32, told: ReadIndex) {
         let mut group = self.get_mut(number);
-        if group.installing || self.context.is_closing() || !group.has_amnesia() {
+        if group.installing || self.context.is_closing() || !group.has_unknown_loss() {
             return;
         }
         match group.repair.fence {
@@ -34,7 +34,7 @@ impl Groups {
                 self.step_group(&mut group, Input::Fence(fence));
             }
             Some(fence) if fence < told.ballot.round => {
-                group.machine.given_up = told.chosen;
+                group.machine.discarded_upto = told.chosen;
                 observe(self.context.replica(), number, || Fact::Reminded);
                 // Until a checkpoint says so, a restart would begin all this anew.
                 self.storage.request_checkpoint();

@@ -23,15 +23,15 @@ fn the_longest_history_is_given_up() {
         };
         for (number, count) in [(1, 10), (2, 20)] {
             set(number, 1).await; // Its session is open.
-            let laggard = Rc::new(Laggard::default());
-            laggard.takes_state(node.groups.get(number).machine.applied);
-            node.groups.get_mut(number).laggards.insert(ReplicaId(9), laggard);
+            let lagging_follower = Rc::new(LaggingFollower::default());
+            lagging_follower.note_snapshot(node.groups.get(number).machine.applied);
+            node.groups.get_mut(number).lagging_followers.insert(ReplicaId(9), lagging_follower);
             set(number, count).await;
         }
-        let lens = || [1, 2].map(|number| node.groups.get(number).history.len());
-        node.groups.bound_histories(30);
+        let lens = || [1, 2].map(|number| node.groups.get(number).entry_locations.len());
+        node.groups.limit_entry_locations(30);
         assert_eq!(lens(), [10, 20]);
-        node.groups.bound_histories(29);
+        node.groups.limit_entry_locations(29);
         set(2, 5).await;
         assert_eq!(lens(), [10, 0]);
     });

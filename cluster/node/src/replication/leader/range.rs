@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_wire::command::{Command, parse};
 use evenkeel_wire::limits::KEY_RANGE_COUNT_MAX;
 use evenkeel_wire::reply::Reply;
@@ -13,7 +13,7 @@ use crate::context::now;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, Known, Leader};
-use crate::state_machine::{ENDS_LATE_MS, Lacking, look, unordered};
+use crate::state_machine::{EXPIRY_SLACK_MS, Missing, look, unordered};
 
 /// So many keys a node looks at for one answer: others may lead most of them.
 const LOOKED_COUNT_MAX: usize = KEY_RANGE_COUNT_MAX;
@@ -25,7 +25,7 @@ impl Leader {
         group: &mut Group,
         task: &Task,
         known: &Known,
-    ) -> Attempt<Slot> {
+    ) -> Attempt<LogIndex> {
         let Known { confirmed, ref fetched, since_ms } = *known;
         let Task::Range { command, groups } = task else { unreachable!("asked for ranges only") };
         let arguments = command.arguments();
@@ -39,7 +39,7 @@ impl Leader {
             self.observe_lease(group);
         }
         let Some(time_ms) = self.time_for_range(group, since_ms) else {
-            return self.say_time(group, group.time_ms());
+            return self.propose_time_advance(group, group.time_ms());
         };
         let mut times = BTreeMap::from([(group.number, time_ms)]);
         for number in groups.iter().filter(|number| **number != group.number) {
@@ -58,7 +58,7 @@ impl Leader {
         }
         let time_of = |slot| times.get(&self.context.group_of(slot)).copied();
         match look(&store, &range, LOOKED_COUNT_MAX, fetched, time_of) {
-            Err(keys) => Attempt::Fetch(Lacking::Values(keys)),
+            Err(keys) => Attempt::Fetch(Missing::Values(keys)),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {
                 Attempt::Answered(part.encode(groups.iter().copied(), &range))
             }
@@ -70,10 +70,10 @@ impl Leader {
     /// has to say first how late it is.
     fn time_for_range(&self, group: &Group, since_ms: u64) -> Option<u64> {
         let (slots, said_ms) = (self.context.slots_of(group.number), group.machine.time_ms);
-        let lately_ms = group.time_of_read(since_ms).saturating_sub(ENDS_LATE_MS);
+        let lately_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
         match self.storage.store().has_ends_between(&slots, said_ms, lately_ms) {
             false => Some(said_ms),
-            true => self.quota.is_out_of_room().then(|| group.time_ms()),
+            true => self.quota.is_out_of_space().then(|| group.time_ms()),
         }
     }
 }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use evenkeel_engine::disk::memory::MemoryDisk;
-use evenkeel_node::api::Order;
+use evenkeel_node::api::PipelineOrder;
 use evenkeel_runtime as runtime;
 
 use super::*;
@@ -23,7 +23,7 @@ fn a_key_is_gone_once_the_log_says_that_it_is_so_late() {
             let Reply::Integer(end_ms) = common::run(&node, &["PEXPIRETIME", &key]).await else {
                 panic!("it has an end");
             };
-            let at_once = || node.get_now(key.as_bytes(), &Order::new(), |value| value.is_none());
+            let at_once = || node.get_now(key.as_bytes(), &PipelineOrder::new(), |value| value.is_none());
             loop {
                 let is_gone = match index % 2 {
                     0 => common::run(&node, &["GET", &key]).await == Reply::Null,
@@ -49,7 +49,7 @@ fn what_has_nothing_to_do_keeps_its_place() {
         assert_eq!(common::run(&node, &["SET", "{s}a", "1"]).await, Reply::OK);
         let keys: Vec<_> = (0..=CONDITION_COUNT_MAX).map(|key| format!("{{s}}{key}")).collect();
         let entries_of = async |is_behind: bool, key_count: usize| {
-            let (order, before) = (Order::new(), node.groups.get(1).machine.applied.0);
+            let (order, before) = (PipelineOrder::new(), node.groups.get(1).machine.applied.0);
             let set = is_behind
                 .then(|| runtime::spawn(common::begin(&node, 0, &["SET", "{s}a", "2"], &order)));
             let words: Vec<_> =

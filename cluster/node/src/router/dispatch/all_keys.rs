@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
@@ -11,9 +11,9 @@ use crate::command::scan::{self, Place};
 use crate::command::{REPLY_SIZE_MAX, Request, Task, value_size};
 use crate::config::ClusterMode;
 use crate::pipeline::Caller;
-use crate::replication::Told;
-use crate::router::dispatch::{Router, said_of_all};
-use crate::router::group_client::retry::Errand;
+use crate::replication::ReadIndex;
+use crate::router::dispatch::{Router, combine_outcome};
+use crate::router::group_client::retry::RetryLoop;
 use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,18 +26,18 @@ pub(super) enum Sweep {
 impl Router {
     /// Deletes what a group has, in as many steps as it takes. `is_begun`: some keys are gone.
     pub(crate) async fn flush(&self, group: u32, caller: &Caller, is_begun: &mut bool) -> Reply {
-        let told = self.sweep_once(group, Task::Progress, caller).await;
-        let upto = match (Told::read(&told), told) {
+        let told = self.call_shard(group, Task::Progress, caller).await;
+        let upto = match (ReadIndex::read(&told), told) {
             (Some(told), _) => told.chosen,
             (None, Reply::Error(error)) if !error.starts_with("ERR") => {
                 return Reply::Error(error);
             }
-            (None, _) => Slot(u64::MAX), // An older release does not say.
+            (None, _) => LogIndex(u64::MAX), // An older release does not say.
         };
         let mut from = Some(0);
         while from.is_some() {
             let count;
-            (count, from) = match self.sweep_once(group, Task::Flush { upto, from }, caller).await {
+            (count, from) = match self.call_shard(group, Task::Flush { upto, from }, caller).await {
                 error @ Reply::Error(_) => return error,
                 // An older release knows no cursor.
                 Reply::Integer(count) => (count, from.filter(|_| count != 0)),
@@ -59,24 +59,24 @@ impl Router {
         sweep: Sweep,
         caller: Caller,
     ) -> Reply {
-        let mut groups = self.swept_groups();
+        let mut groups = self.groups_to_visit();
         let start = runtime::random_u64() as usize % groups.len().max(1);
         groups.rotate_left(start);
         let (mut sum, mut is_begun) = (0, false);
         for group in groups {
             let reply = match sweep {
                 Sweep::Flush => self.flush(group, &caller, &mut is_begun).await,
-                _ => self.sweep_once(group, Task::Command(command.clone()), &caller).await,
+                _ => self.call_shard(group, Task::Command(command.clone()), &caller).await,
             };
             match (sweep, reply) {
-                (_, error @ Reply::Error(_)) => return said_of_all(error, is_begun),
+                (_, error @ Reply::Error(_)) => return combine_outcome(error, is_begun),
                 (Sweep::Sum, Reply::Integer(count)) => sum += count,
                 (Sweep::FirstKey, key @ Reply::Bulk(_)) => return key,
                 _ => (),
             }
         }
         if sweep == Sweep::Flush && self.flushes_everything(&command) {
-            self.cache.flush_cache().await;
+            self.cache.flushdb().await;
         }
         match sweep {
             Sweep::Sum => Reply::Integer(sum),
@@ -85,10 +85,10 @@ impl Router {
         }
     }
 
-    pub(crate) async fn sweep_once(&self, group: u32, task: Task, caller: &Caller) -> Reply {
+    pub(crate) async fn call_shard(&self, group: u32, task: Task, caller: &Caller) -> Reply {
         let request = Request::new(group, task);
         let writes = request.needs_session();
-        Errand::new(&self.client, request, writes).of(caller.clone()).run().await
+        RetryLoop::new(&self.client, request, writes).of(caller.clone()).run().await
     }
 
     fn flushes_everything(&self, command: &OwnedCommand) -> bool {
@@ -98,7 +98,7 @@ impl Router {
 
     /// The groups that a command about all keys is about: every shard, or, where clients follow the
     /// leaders themselves and ask each of them, the shards led here.
-    pub(crate) fn swept_groups(&self) -> Vec<u32> {
+    pub(crate) fn groups_to_visit(&self) -> Vec<u32> {
         (1..=self.context.config().cluster.shard_count)
             .filter(|group| self.sweeps(*group))
             .collect()
@@ -123,7 +123,7 @@ impl Router {
             let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
             let words = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
             let task = Task::Command(OwnedCommand::of(&words));
-            let reply = self.sweep_once(group, task, caller).await;
+            let reply = self.call_shard(group, task, caller).await;
             if let Reply::Error(_) = reply {
                 return reply;
             }

@@ -5,7 +5,7 @@ use evenkeel_engine::store::{self, Value};
 
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::pipeline::Order;
+use crate::pipeline::PipelineOrder;
 use crate::router::dispatch::Router;
 use crate::state_machine::{Moment, is_over};
 
@@ -15,10 +15,10 @@ impl Router {
     pub(crate) fn get_now<T>(
         &self,
         key: &[u8],
-        order: &Order,
+        order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        if !order.is_free() {
+        if !order.is_idle() {
             return None; // An earlier read may be asked again, and this one has to wait for that.
         }
         let slot = slots::slot(key);
@@ -39,7 +39,7 @@ impl Router {
             Some(found)
                 if is_over(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>
             {
-                return None; // See `say_time`.
+                return None; // See `propose_time_advance`.
             }
             Some(found) => match found.value {
                 Value::Memory(value) => Some(value),
@@ -49,7 +49,7 @@ impl Router {
         if leads {
             self.leader.observe_lease(&group);
         } else {
-            self.follower_reads.count_at_once();
+            self.follower_reads.count_local_read();
         }
         Some(take(value))
     }

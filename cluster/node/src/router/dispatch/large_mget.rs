@@ -10,7 +10,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::command::{REPLY_SIZE_MAX, VALUE_COUNT_SAFE, reply_too_large, value_size};
 use crate::config::ClusterMode;
-use crate::pipeline::{Entry, Kind, Order, Slots};
+use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::router::dispatch::Router;
 
 /// Values that `MGET` reads at a time if all together may be too large, in bytes.
@@ -26,7 +26,7 @@ impl Router {
     pub(crate) fn mget_in_pieces(
         self: &Rc<Self>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Option<Execution> {
         let Command::MGet { keys } = command else { return None };
         // Where clients follow the leaders, all keys are in one shard.
@@ -90,7 +90,7 @@ impl Router {
             let arguments = owned.arguments();
             let command = parse(&arguments).expect("its keys were read before");
             // Its turn is the whole command's.
-            self.execute(KEYSPACE_DEFAULT, &arguments, &command, &Order::new())
+            self.execute(KEYSPACE_DEFAULT, &arguments, &command, &PipelineOrder::new())
         };
         match execution {
             Execution::Done(reply) => reply,

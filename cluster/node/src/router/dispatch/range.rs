@@ -11,8 +11,8 @@ use evenkeel_wire::reply::Reply;
 use crate::command::{Request, Task};
 use crate::pipeline::Caller;
 use crate::router::dispatch::{Router, gone};
-use crate::router::group_client::retry::Errand;
-use crate::state_machine::{Part, from_there_on};
+use crate::router::group_client::retry::RetryLoop;
+use crate::state_machine::{Part, range_from};
 
 /// So many questions about one range are under way at a time.
 const ASKED_COUNT_MAX: usize = 16;
@@ -31,7 +31,7 @@ impl Router {
                     Err(error) => return error,
                 };
                 match part.continuation() {
-                    Some(rest) => from_there_on(&range, rest),
+                    Some(rest) => range_from(&range, rest),
                     None => return part.reply(&range),
                 }
             };
@@ -53,8 +53,8 @@ impl Router {
                 let ask = |groups: &Vec<u32>| {
                     let task = Task::Range { command: command.clone(), groups: groups.clone() };
                     let request = Request::new(groups[0], task);
-                    let errand = Errand::new(&self.client, request, false).of(caller.clone());
-                    runtime::spawn(errand.run())
+                    let retry_loop = RetryLoop::new(&self.client, request, false).of(caller.clone());
+                    runtime::spawn(retry_loop.run())
                 };
                 for answer in some.iter().map(ask).collect::<Vec<_>>() {
                     let reply = answer.await.unwrap_or_else(gone);

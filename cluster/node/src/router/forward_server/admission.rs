@@ -69,9 +69,9 @@ impl ForwardServer {
     /// Takes a request up as soon as its answer has room.
     pub(crate) fn admit(self: &Rc<Self>, from: ReplicaId, id: u64, request: Request) {
         self.served.set(self.served.get() + 1);
-        let is_held_up = self.held.borrow().contains_key(&from) && keeps_order(&request.task);
-        if !is_held_up && let Some(promise) = self.peers.promise(from, self.answer_size(&request)) {
-            return self.lead_for(Asked { id, request, promise, is_late: false });
+        let is_pressed_by_pins = self.held.borrow().contains_key(&from) && keeps_order(&request.task);
+        if !is_pressed_by_pins && let Some(promise) = self.peers.promise(from, self.answer_size(&request)) {
+            return self.serve_admitted(Asked { id, request, promise, is_late: false });
         }
         let mut held = self.held.borrow_mut();
         let is_first = !held.contains_key(&from);
@@ -92,7 +92,7 @@ impl ForwardServer {
     async fn serve_held(self: Rc<Self>, from: ReplicaId) {
         loop {
             match self.next_held(from) {
-                Next::TakenUp(asked) => self.lead_for(asked),
+                Next::TakenUp(asked) => self.serve_admitted(asked),
                 Next::Waits => {
                     let _room = runtime::timeout(LOOK_INTERVAL, self.peers.room(from)).await;
                 }

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use evenkeel_core::consensus::ReplicaId;
 
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::encoding::entry::SessionStamp;
+use crate::encoding::entry::RequestId;
 use crate::router::group_client::GroupClient;
 use crate::state_machine::SESSION_WINDOW_MAX;
 
 /// This node's session with one group.
 #[derive(Debug, Default)]
-pub(crate) struct Origin {
+pub(crate) struct ClientSession {
     /// The open session, if any.
     pub(crate) session: Option<u64>,
     /// Somebody is opening one.
@@ -23,9 +23,9 @@ pub(crate) struct Origin {
     outstanding: BTreeSet<(u64, u64)>,
 }
 
-impl Origin {
+impl ClientSession {
     /// Numbers a write. `None`: open a session first.
-    pub(crate) fn stamp(&mut self) -> Option<SessionStamp> {
+    pub(crate) fn stamp(&mut self) -> Option<RequestId> {
         let session = self.session?;
         // So many writes later the group may take one that was never applied for one that was: see `Sessions`.
         let oldest = self.outstanding.range((session, 0)..=(session, u64::MAX)).next();
@@ -38,11 +38,11 @@ impl Origin {
         self.outstanding.insert((session, sequence));
         let oldest = self.outstanding.range((session, 0)..).next();
         let acknowledged_below = oldest.expect("just inserted").1;
-        Some(SessionStamp { session, sequence, acknowledged_below })
+        Some(RequestId { session, sequence, acknowledged_below })
     }
 
     /// The write has its answer, or nobody will ask for it again.
-    pub(crate) fn answered(&mut self, stamp: SessionStamp) {
+    pub(crate) fn answered(&mut self, stamp: RequestId) {
         self.outstanding.remove(&(stamp.session, stamp.sequence));
     }
 
@@ -69,7 +69,7 @@ pub(crate) struct Opening {
 
 impl Opening {
     pub(crate) fn begin(client: &Rc<GroupClient>, group: u32) -> Opening {
-        client.origins.borrow_mut()[group as usize].opening = true;
+        client.client_sessions.borrow_mut()[group as usize].opening = true;
         Opening { client: Rc::clone(client), group, has_answer: false }
     }
 
@@ -82,7 +82,7 @@ impl Opening {
 impl Drop for Opening {
     fn drop(&mut self) {
         if self.has_answer || !planted(Bug::OpeningLeftOpen) {
-            self.client.origins.borrow_mut()[self.group as usize].opening = false;
+            self.client.client_sessions.borrow_mut()[self.group as usize].opening = false;
         }
     }
 }
@@ -93,14 +93,14 @@ mod tests {
 
     #[test]
     fn only_what_every_earlier_write_has_answered_is_acknowledged() {
-        let mut origin = Origin { session: Some(9), ..Origin::default() };
-        let first = origin.stamp().expect("a session is open");
-        let second = origin.stamp().expect("a session is open");
-        origin.answered(second);
-        let third = origin.stamp().expect("a session is open");
+        let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
+        let first = client_session.stamp().expect("a session is open");
+        let second = client_session.stamp().expect("a session is open");
+        client_session.answered(second);
+        let third = client_session.stamp().expect("a session is open");
         assert_eq!((third.sequence, third.acknowledged_below), (3, first.sequence));
-        origin.answered(first);
-        let fourth = origin.stamp().expect("a session is open");
+        client_session.answered(first);
+        let fourth = client_session.stamp().expect("a session is open");
         assert_eq!(fourth.acknowledged_below, third.sequence);
     }
 
@@ -108,23 +108,23 @@ mod tests {
     /// without an answer, and as many with one as a group remembers.
     #[test]
     fn a_session_ends_before_its_oldest_write_is_forgotten() {
-        let mut origin = Origin { session: Some(9), ..Origin::default() };
-        origin.stamp().expect("a session is open");
+        let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
+        client_session.stamp().expect("a session is open");
         for _ in 0..SESSION_WINDOW_MAX {
-            let stamp = origin.stamp().expect("it is remembered");
-            origin.answered(stamp);
+            let stamp = client_session.stamp().expect("it is remembered");
+            client_session.answered(stamp);
         }
-        assert!(origin.stamp().is_none() && origin.session.is_none());
-        origin.session = Some(10);
-        assert!(origin.stamp().is_some());
+        assert!(client_session.stamp().is_none() && client_session.session.is_none());
+        client_session.session = Some(10);
+        assert!(client_session.stamp().is_some());
     }
 
     #[test]
     fn a_forgotten_session_is_not_used_again() {
-        let mut origin = Origin { session: Some(9), ..Origin::default() };
-        origin.forget(8);
-        assert!(origin.stamp().is_some());
-        origin.forget(9);
-        assert!(origin.stamp().is_none());
+        let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
+        client_session.forget(8);
+        assert!(client_session.stamp().is_some());
+        client_session.forget(9);
+        assert!(client_session.stamp().is_none());
     }
 }

@@ -10,17 +10,17 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{GONE, NotHere, Request, Task, is_refusal, slots_named};
+use crate::command::{GONE, Unserved, Request, Task, is_refusal, slots_named};
 use crate::config::ClusterMode;
-use crate::diagnostics::buggify::{Whim, now_and_then};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
-use crate::pipeline::{Caller, Moment, Span, Turn};
+use crate::pipeline::{Caller, Moment, ReadInterval, Permit};
 use crate::replication::Attempt;
 use crate::router::dispatch::transaction_slot;
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::Opening;
-use crate::router::local::read_validation::Sight;
+use crate::router::local::read_validation::ReadSet;
 use crate::transport::Answer;
 
 /// How long to wait before asking again who leads.
@@ -37,29 +37,29 @@ const SESSION_PAUSE: Duration = Duration::from_millis(2);
 /// However it ends, with an answer, out of time or dropped because its client went away, its write's
 /// number counts as answered from then on: otherwise every replica would keep the reply to it, and to
 /// every later write of the session, for somebody who never asks.
-pub(crate) struct Errand {
+pub(crate) struct RetryLoop {
     client: Rc<GroupClient>,
     request: Request,
     /// It needs a session.
     writes: bool,
     /// The try that was made before there was time to wait.
-    first: Option<(Attempt, Sight)>,
+    first: Option<(Attempt, ReadSet)>,
     /// Somebody may have put it into a log, with its present stamp: its outcome may be unknown.
     tried: bool,
     /// Who was last said to lead.
     hint: Option<ReplicaId>,
     tries: u32,
     /// When it was looked up last, among the reads of its connection.
-    span: Span,
+    span: ReadInterval,
     /// It has been asked again before those ahead of it had ended.
     was_hasty: bool,
     /// Its place among its connection's commands, if it has one of its own.
-    pub(crate) turn: Option<Turn>,
+    pub(crate) turn: Option<Permit>,
     /// Whose it is; nobody's: this node's own.
     caller: Option<Caller>,
 }
 
-impl Drop for Errand {
+impl Drop for RetryLoop {
     fn drop(&mut self) {
         if !planted(Bug::GoneClientAwaited) {
             self.answered();
@@ -67,16 +67,16 @@ impl Drop for Errand {
     }
 }
 
-impl Errand {
-    pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, writes: bool) -> Errand {
-        let mut origins = client.origins.borrow_mut();
-        let origin = &mut origins[request.group as usize];
+impl RetryLoop {
+    pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, writes: bool) -> RetryLoop {
+        let mut client_sessions = client.client_sessions.borrow_mut();
+        let client_session = &mut client_sessions[request.group as usize];
         if writes {
-            request.stamp = origin.stamp();
+            request.stamp = client_session.stamp();
         }
-        let hint = origin.leader;
-        let (client, span) = (Rc::clone(client), Span::at(request.group, 0));
-        Errand {
+        let hint = client_session.leader;
+        let (client, span) = (Rc::clone(client), ReadInterval::at(request.group, 0));
+        RetryLoop {
             client,
             request,
             writes,
@@ -92,7 +92,7 @@ impl Errand {
     }
 
     /// The same, for a connection.
-    pub(crate) fn of(mut self, caller: Caller) -> Errand {
+    pub(crate) fn of(mut self, caller: Caller) -> RetryLoop {
         self.caller = Some(caller);
         self
     }
@@ -108,9 +108,9 @@ impl Errand {
                 Some(reply)
             }
             attempt => {
-                self.note_place(matches!(attempt, Attempt::Proposed { is_sure: true, .. }));
-                let sight = self.client.local.sight(&self.request, &attempt);
-                self.first = Some((attempt, sight));
+                self.note_place(matches!(attempt, Attempt::Proposed { is_final: true, .. }));
+                let read_set = self.client.local.read_set(&self.request, &attempt);
+                self.first = Some((attempt, read_set));
                 None
             }
         }
@@ -124,9 +124,9 @@ impl Errand {
     }
 
     /// Whether the log of this node has it now: those behind it on its connection want to know.
-    fn note_place(&self, has_place: bool) {
+    fn note_place(&self, is_logged: bool) {
         if let Some(turn) = &self.turn {
-            turn.set_place(has_place);
+            turn.set_logged(is_logged);
         }
     }
 
@@ -136,7 +136,7 @@ impl Errand {
 
     /// It is about to be answered from what is there now.
     fn note_asked(&mut self) {
-        self.span = Span::at(self.request.group, self.now());
+        self.span = ReadInterval::at(self.request.group, self.now());
     }
 
     /// Its answer is of any moment from its asking until now.
@@ -149,15 +149,15 @@ impl Errand {
 
     /// Whether earlier reads of its connection are still under way.
     fn has_reads_before(&self) -> bool {
-        self.turn.as_ref().is_some_and(Turn::has_reads_before)
+        self.turn.as_ref().is_some_and(Permit::has_reads_before)
     }
 
     /// Comes when they have ended, or one of them is asked again.
     fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
-        self.turn.as_ref().and_then(Turn::reads_before)
+        self.turn.as_ref().and_then(Permit::reads_before)
     }
 
-    /// Whether the answer may be told, now that earlier reads have ended: see `Turn::ends_in_order`.
+    /// Whether the answer may be told, now that earlier reads have ended: see `Permit::ends_in_order`.
     fn ends_in_order(&self) -> bool {
         // Of a part, the whole sees to that.
         if let Some(parts) = self.caller.as_ref().and_then(|caller| caller.parts.as_ref()) {
@@ -165,7 +165,7 @@ impl Errand {
                 Task::Range { groups, .. } => groups.as_slice(),
                 _ => &[self.request.group],
             };
-            parts.borrow_mut().extend(groups.iter().map(|&group| Span { group, ..self.span }));
+            parts.borrow_mut().extend(groups.iter().map(|&group| ReadInterval { group, ..self.span }));
         }
         self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(self.span))
     }
@@ -173,17 +173,17 @@ impl Errand {
     /// Keeps an answer until earlier reads have ended, unless it is known that it will not do then. That only once: else
     /// each read of a long pipeline might have all behind it asked again.
     fn keep_answer(&mut self, reply: Reply) {
-        let is_overtaken = |turn: &Turn| turn.is_overtaken(self.span);
+        let is_overtaken = |turn: &Permit| turn.is_overtaken(self.span);
         if !self.was_hasty && self.turn.as_ref().is_some_and(is_overtaken) {
             self.was_hasty = true;
         } else {
-            self.first = Some((Attempt::Answered(reply), Sight::Enough));
+            self.first = Some((Attempt::Answered(reply), ReadSet::Enough));
         }
     }
 
     /// Whether a try could overtake an earlier write of the same connection, which is still to be repeated.
     fn is_behind(&self) -> bool {
-        self.turn.as_ref().is_some_and(Turn::is_behind)
+        self.turn.as_ref().is_some_and(Permit::is_behind)
     }
 
     /// Gets the request answered by whoever leads its group, within the request's time.
@@ -197,7 +197,7 @@ impl Errand {
             let now = runtime::clock::monotonic_us();
             let group = self.request.group;
             let deadline =
-                limit + self.caller.as_ref().map_or(now, |caller| caller.begins_us(group, now));
+                limit + self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
             let reply = loop {
                 let has_answer = matches!(self.first, Some((Attempt::Answered(_), _)));
                 if has_answer && let Some(earlier) = self.reads_before() {
@@ -228,13 +228,13 @@ impl Errand {
                     }
                     Answer::Reply(reply) if self.ends_in_order() => break reply,
                     Answer::Reply(_) => continue,
-                    Answer::NotHere(NotHere::Leader(leader)) => self.hint = leader,
-                    Answer::NotHere(NotHere::Gone) => break Reply::error(GONE),
-                    Answer::NotHere(NotHere::Busy | NotHere::Damaged | NotHere::Unsure)
+                    Answer::Unserved(Unserved::Leader(leader)) => self.hint = leader,
+                    Answer::Unserved(Unserved::Gone) => break Reply::error(GONE),
+                    Answer::Unserved(Unserved::Busy | Unserved::Damaged | Unserved::Unsure)
                     | Answer::Lost => {
                         self.hint = None;
                     }
-                    Answer::NotHere(NotHere::NoSession) => {
+                    Answer::Unserved(Unserved::NoSession) => {
                         if let Some(reply) = self.session_gone() {
                             break reply;
                         }
@@ -257,7 +257,7 @@ impl Errand {
     /// Nobody will ask for the request again under the number that it has.
     fn answered(&mut self) {
         if let Some(stamp) = self.request.stamp.take() {
-            self.client.origins.borrow_mut()[self.request.group as usize].answered(stamp);
+            self.client.client_sessions.borrow_mut()[self.request.group as usize].answered(stamp);
         }
     }
 
@@ -265,45 +265,45 @@ impl Errand {
     async fn try_once(&mut self, deadline: u64) -> Answer {
         self.tries += 1;
         self.request.is_copy = self.writes && self.tried;
-        let (attempt, sight) = self.first.take().unwrap_or_else(|| {
+        let (attempt, read_set) = self.first.take().unwrap_or_else(|| {
             let attempt = self.attempt();
-            let sight = self.client.local.sight(&self.request, &attempt);
-            (attempt, sight)
+            let read_set = self.client.local.read_set(&self.request, &attempt);
+            (attempt, read_set)
         });
         // From here on, with this stamp, somebody may have put it into a log.
         let proposed = matches!(attempt, Attempt::Proposed { .. });
-        if matches!(attempt, Attempt::Proposed { is_sure: true, .. }) {
+        if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
             self.note_place(true);
         }
         let leader = match self.lead_within(attempt, deadline).await {
             Ok(reply) => {
-                if !self.writes && self.client.local.is_news(&self.request, &sight) {
+                if !self.writes && self.client.local.has_changed_since(&self.request, &read_set) {
                     // What has not been through the log was looked up this very moment. But a quorum vouches for when it
                     // was asked: the next leader may have told this connection more since.
                     if proposed || self.has_heard() { self.note_late() } else { self.note_asked() }
                 }
                 return Answer::Reply(reply);
             }
-            Err(NotHere::Leader(leader)) => leader.or(self.hint),
+            Err(Unserved::Leader(leader)) => leader.or(self.hint),
             // Nothing was put into a log.
-            Err(not_here @ (NotHere::NoSession | NotHere::Busy)) if !self.tried && !proposed => {
-                return Answer::NotHere(not_here);
+            Err(unserved @ (Unserved::NoSession | Unserved::Busy)) if !self.tried && !proposed => {
+                return Answer::Unserved(unserved);
             }
             Err(other) => {
                 self.tried = true;
-                return Answer::NotHere(other);
+                return Answer::Unserved(other);
             }
         };
         self.tried |= proposed;
         if self.is_behind() {
-            return Answer::NotHere(NotHere::Leader(leader));
+            return Answer::Unserved(Unserved::Leader(leader));
         }
         if let Some(reply) = self.read_here(deadline).await {
             return Answer::Reply(reply);
         }
         let is_guess = leader.is_none();
         let Some(leader) = self.whom_to_ask(leader) else {
-            return Answer::NotHere(NotHere::Leader(None));
+            return Answer::Unserved(Unserved::Leader(None));
         };
         // To a client `MOVED` says that nothing was done. What may be in a log is repeated under its number. And
         // whoever is only thought to lead, or will soon, would send the client back.
@@ -325,9 +325,9 @@ impl Errand {
         self.note_asked(); // This node may have taken its time to find out that it cannot answer.
         let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
         let answer = match forwarded.await {
-            (Answer::Reply(_), _) if now_and_then(Whim::AnswerLost) => Answer::Lost,
+            (Answer::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => Answer::Lost,
             (answer, is_late) => {
-                let dawdles = !self.writes && now_and_then(Whim::AnswerLate);
+                let dawdles = !self.writes && buggify_sometimes(BuggifyPoint::AnswerLate);
                 if dawdles {
                     runtime::sleep(2 * RETRY_PAUSE).await;
                 }
@@ -342,9 +342,9 @@ impl Errand {
         if let (Some(caller), Some(_)) = (&self.caller, led) {
             caller.order.hear();
         }
-        self.client.origins.borrow_mut()[self.request.group as usize].leader = led;
+        self.client.client_sessions.borrow_mut()[self.request.group as usize].leader = led;
         // Whoever says that it does not lead, or does not know the session, has done nothing.
-        let untouched = matches!(answer, Answer::NotHere(NotHere::Leader(_) | NotHere::NoSession));
+        let untouched = matches!(answer, Answer::Unserved(Unserved::Leader(_) | Unserved::NoSession));
         self.tried |= !untouched;
         answer
     }
@@ -355,16 +355,16 @@ impl Errand {
         // Once: if it comes to nothing, the leader is asked from then on.
         // Nor behind reads that a leader has answered: it would have to be asked there all the same.
         if !std::mem::take(&mut caller.reads_replicas)
-            || caller.order.reads_elsewhere(self.request.group)
+            || caller.order.has_remote_reads(self.request.group)
         {
             return None;
         }
-        let heard_us = caller.order.heard_us();
+        let last_remote_reply_us = caller.order.last_remote_reply_us();
         self.note_asked(); // This node may have led until now, and have taken its time.
-        let sight = self.client.local.look(&self.request);
-        let reading = self.client.follower_reads.read_as_replica(&self.request, heard_us, deadline);
+        let read_set = self.client.local.look(&self.request);
+        let reading = self.client.follower_reads.read_as_replica(&self.request, last_remote_reply_us, deadline);
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
-        if self.client.local.is_news(&self.request, &sight) {
+        if self.client.local.has_changed_since(&self.request, &read_set) {
             // It is behind all that this replica has told, but may be older than what a leader has told meanwhile.
             let has_heard = self.has_heard() && !planted(Bug::CaughtUpTakenForNew);
             if has_heard { self.note_late() } else { self.note_asked() }
@@ -374,7 +374,7 @@ impl Errand {
 
     /// Whether a leader elsewhere has answered this connection since this was asked.
     fn has_heard(&self) -> bool {
-        self.caller.as_ref().is_some_and(|caller| caller.order.has_heard_since(self.span.first))
+        self.caller.as_ref().is_some_and(|caller| caller.order.has_remote_reply_since(self.span.first))
     }
 
     /// Whoever is said to lead; if nobody is, somebody who should know.
@@ -382,23 +382,23 @@ impl Errand {
         let (group, tries) = (self.request.group, self.tries as usize);
         match leader {
             Some(leader) => Some(leader).filter(|leader| !self.client.context.is_self(*leader)),
-            None if !self.client.will_hear(group) => {
-                self.client.placement.somebody_of(group, tries)
+            None if !self.client.learns_of_leader(group) => {
+                self.client.placement.node_to_ask(group, tries)
             }
             // The map may promise this node a vote for which it has to learn first, and nobody teaches it yet.
             None if tries.is_multiple_of(HEARS_WITHIN) => {
-                self.client.placement.somebody_of(group, tries / HEARS_WITHIN)
+                self.client.placement.node_to_ask(group, tries / HEARS_WITHIN)
             }
             None => None,
         }
     }
 
-    async fn lead_within(&self, attempt: Attempt, deadline: u64) -> Result<Reply, NotHere> {
+    async fn lead_within(&self, attempt: Attempt, deadline: u64) -> Result<Reply, Unserved> {
         let left = deadline.saturating_sub(runtime::clock::monotonic_us());
         let led = pin!(self.client.local.lead(&self.request, attempt));
         match runtime::timeout(Duration::from_micros(left), led).await {
             Ok(result) => result,
-            Err(_) => Err(NotHere::Unsure),
+            Err(_) => Err(Unserved::Unsure),
         }
     }
 
@@ -406,18 +406,18 @@ impl Errand {
     fn session_gone(&mut self) -> Option<Reply> {
         let session = self.request.stamp?.session;
         self.answered();
-        self.client.origins.borrow_mut()[self.request.group as usize].forget(session);
+        self.client.client_sessions.borrow_mut()[self.request.group as usize].forget(session);
         self.tried.then(|| timed_out(true))
     }
 
     /// Numbers the write, opening a session first if there is none. Whether it has a number now.
     async fn number(&mut self, deadline: u64) -> bool {
         let group = self.request.group;
-        self.request.stamp = self.client.origins.borrow_mut()[group as usize].stamp();
+        self.request.stamp = self.client.client_sessions.borrow_mut()[group as usize].stamp();
         if self.request.stamp.is_some() {
             return true;
         }
-        if self.client.origins.borrow()[group as usize].opening {
+        if self.client.client_sessions.borrow()[group as usize].opening {
             runtime::sleep(SESSION_PAUSE).await;
             return false;
         }
@@ -425,14 +425,14 @@ impl Errand {
         let task = Task::OpenSession { nonce: runtime::random_u64() };
         let request = Request::new(group, task);
         let left = deadline.saturating_sub(runtime::clock::monotonic_us());
-        let opened = Box::pin(Errand::new(&self.client, request, false).run());
+        let opened = Box::pin(RetryLoop::new(&self.client, request, false).run());
         let opened = runtime::timeout(Duration::from_micros(left), opened).await;
         opening.answered();
         if let Ok(Reply::Integer(id)) = opened {
-            let mut origins = self.client.origins.borrow_mut();
-            let origin = &mut origins[group as usize];
-            origin.session = Some(id as u64);
-            self.request.stamp = origin.stamp();
+            let mut client_sessions = self.client.client_sessions.borrow_mut();
+            let client_session = &mut client_sessions[group as usize];
+            client_session.session = Some(id as u64);
+            self.request.stamp = client_session.stamp();
         }
         self.request.stamp.is_some()
     }

@@ -14,7 +14,7 @@ use crate::state_machine::{ABSENT, token_of};
 
 /// What a read saw at its first look.
 #[derive(Debug)]
-pub(crate) enum Sight {
+pub(crate) enum ReadSet {
     /// Its answer.
     Enough,
     /// Somebody else may have led by then, or nobody knows what it is about: only its last look counts.
@@ -33,25 +33,25 @@ pub(crate) enum Version {
 
 impl LocalExecutor {
     /// What the first try at a request saw, which came to `attempt` just now.
-    pub(crate) fn sight(&self, request: &Request, attempt: &Attempt) -> Sight {
+    pub(crate) fn read_set(&self, request: &Request, attempt: &Attempt) -> ReadSet {
         match attempt {
-            Attempt::Confirming(_) => Sight::Unsure,
+            Attempt::Confirming(_) => ReadSet::Unsure,
             Attempt::Fetch(_) | Attempt::Proposed { .. } if request.stamp.is_none() => {
                 match self.groups.get(request.group).lease_holds(now()) {
                     true => self.look(request),
-                    false => Sight::Unsure,
+                    false => ReadSet::Unsure,
                 }
             }
-            _ => Sight::Enough,
+            _ => ReadSet::Enough,
         }
     }
 
     /// What a command would be told of now. A key that is over counts as gone once the log says so: it may be there
     /// a little longer.
-    pub(crate) fn look(&self, request: &Request) -> Sight {
-        let Task::Command(owned) = &request.task else { return Sight::Unsure };
+    pub(crate) fn look(&self, request: &Request) -> ReadSet {
+        let Task::Command(owned) = &request.task else { return ReadSet::Unsure };
         let arguments = owned.arguments();
-        let Ok(command) = parse(&arguments) else { return Sight::Unsure };
+        let Ok(command) = parse(&arguments) else { return ReadSet::Unsure };
         let (group, store) = (self.groups.get(request.group), self.storage.store());
         let machine = group.machine();
         let is_unknown =
@@ -62,19 +62,19 @@ impl LocalExecutor {
         };
         let versions: Box<[Version]> = command::keys(&command).map(version).collect();
         // Whoever asks for all keys names none.
-        if versions.is_empty() { Sight::Unsure } else { Sight::Versions(versions) }
+        if versions.is_empty() { ReadSet::Unsure } else { ReadSet::Versions(versions) }
     }
 
     /// Whether an answer of this very moment may be news to whoever asked at that time.
-    pub(crate) fn is_news(&self, request: &Request, sight: &Sight) -> bool {
-        match sight {
-            Sight::Enough => false,
-            Sight::Unsure => true,
-            Sight::Versions(then) => match self.look(request) {
-                Sight::Versions(now) => {
+    pub(crate) fn has_changed_since(&self, request: &Request, read_set: &ReadSet) -> bool {
+        match read_set {
+            ReadSet::Enough => false,
+            ReadSet::Unsure => true,
+            ReadSet::Versions(then) => match self.look(request) {
+                ReadSet::Versions(now) => {
                     now.iter().zip(then).any(|(now, then)| now.may_differ_from(*then))
                 }
-                Sight::Enough | Sight::Unsure => false,
+                ReadSet::Enough | ReadSet::Unsure => false,
             },
         }
     }

@@ -6,7 +6,7 @@ use super::*;
 use crate::api::Execution;
 use crate::command::{refuse_transaction, reply_too_large};
 use crate::common;
-use crate::pipeline::Order;
+use crate::pipeline::PipelineOrder;
 use crate::server::Node;
 
 fn transaction(lines: &[&str]) -> Vec<OwnedCommand> {
@@ -72,7 +72,7 @@ fn what_is_put_together_is_bounded_as_a_whole() {
         let mget = async |words: &[&[u8]]| {
             let owned = OwnedCommand::of(words);
             let arguments = owned.arguments();
-            match node.mget_in_pieces(&parse(&arguments).unwrap(), &Order::new()) {
+            match node.mget_in_pieces(&parse(&arguments).unwrap(), &PipelineOrder::new()) {
                 Some(Execution::Pending(reply)) => Some(reply.await),
                 Some(Execution::Done(_)) => panic!("it takes a while"),
                 None => None,
@@ -96,8 +96,8 @@ fn what_is_put_together_is_bounded_as_a_whole() {
         assert_eq!(common::run(&node, &words).await, reply_too_large());
 
         let looks = transaction(&["GET key-1"; 16]);
-        assert_eq!(exec(&node, &looks, &Order::new()).await, reply_too_large());
-        assert!(matches!(exec(&node, &looks[..15], &Order::new()).await, Reply::Array(_)));
+        assert_eq!(exec(&node, &looks, &PipelineOrder::new()).await, reply_too_large());
+        assert!(matches!(exec(&node, &looks[..15], &PipelineOrder::new()).await, Reply::Array(_)));
     });
 }
 
@@ -105,7 +105,7 @@ fn what_is_put_together_is_bounded_as_a_whole() {
 fn exec(
     node: &Rc<Node>,
     commands: &[OwnedCommand],
-    order: &Order,
+    order: &PipelineOrder,
 ) -> impl Future<Output = Reply> + use<> {
     common::reply(node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], order))
 }
@@ -123,7 +123,7 @@ async fn roomy_node() -> Rc<Node> {
 #[test]
 fn a_transaction_is_judged_when_it_is_evaluated() {
     runtime::block_on(async {
-        let (node, order) = (roomy_node().await, Order::new());
+        let (node, order) = (roomy_node().await, PipelineOrder::new());
         let begin = |words| common::begin(&node, KEYSPACE_DEFAULT, words, &order);
         let (flush, grow) = (begin(&["FLUSHDB"]), begin(&["SETRANGE", "k", "1048575", "x"]));
         let looks = exec(&node, &transaction(&["GET k"; 16]), &order);
@@ -141,7 +141,7 @@ fn a_transaction_stops_at_what_fits_an_entry() {
         let lines: Vec<String> =
             (0..150).map(|key| format!("SETRANGE {{k}}{key} 1048575 x")).collect();
         let commands = transaction(&lines.iter().map(String::as_str).collect::<Vec<_>>());
-        let Reply::Error(text) = exec(&node, &commands, &Order::new()).await else {
+        let Reply::Error(text) = exec(&node, &commands, &PipelineOrder::new()).await else {
             panic!("it is refused");
         };
         assert!(text.starts_with("ERR the request writes 2097"), "{text}");
@@ -162,7 +162,7 @@ fn a_transaction_in_cache_is_refused_before_it_changes_anything() {
             KEYSPACE_CACHE,
             transaction(commands),
             &[],
-            &Order::new(),
+            &PipelineOrder::new(),
         ) {
             Execution::Done(reply) => reply,
             Execution::Pending(_) => panic!("the cache never waits"),

@@ -1,16 +1,16 @@
 //! HEADER
 
-use evenkeel_core::consensus::{Consensus, HardState, Recovered, Slot, SnapshotMark};
+use evenkeel_core::consensus::{Consensus, HardState, Recovered, LogIndex, SnapshotMark};
 use evenkeel_runtime as runtime;
 
 use crate::diagnostics::observe::{Fact, observe};
-use crate::replication::core_of;
+use crate::replication::build_core;
 use crate::snapshot::receive::SnapshotReceiver;
-use crate::state_machine::{Machine, State};
+use crate::state_machine::{StateMachine, MetaRecord};
 
 impl SnapshotReceiver {
     /// `chosen`: a majority of others has everything up to there. Not if this replica has more, or is in use.
-    pub(crate) async fn give_up(&self, number: u32, chosen: Slot) {
+    pub(crate) async fn give_up(&self, number: u32, chosen: LogIndex) {
         if self.context.is_closing() || self.is_in_use(number) {
             return;
         }
@@ -21,13 +21,13 @@ impl SnapshotReceiver {
                 return; // What it has accepted since may count.
             }
             group.begin_install();
-            let given_up = chosen.max(group.machine().given_up);
-            let machine = Machine { given_up, ..Machine::default() };
+            let discarded_upto = chosen.max(group.machine().discarded_upto);
+            let machine = StateMachine { discarded_upto, ..StateMachine::default() };
             // Of the last voters that it has accepted, it is not known whether they were ever chosen.
             let voters = group.core().configuration_at(group.machine().applied).cloned();
             let (promised, configuration) =
                 (status.promised, voters.unwrap_or(status.configuration));
-            let state = State::Snapshot {
+            let state = MetaRecord::Snapshot {
                 id: 0,
                 promised,
                 configuration: configuration.clone(),
@@ -36,9 +36,9 @@ impl SnapshotReceiver {
             };
             let recovered = Recovered {
                 hard_state: HardState { promised },
-                snapshot: SnapshotMark { slot: Slot(0), configuration },
+                snapshot: SnapshotMark { slot: LogIndex(0), configuration },
                 entries: Vec::new(),
-                commit: Slot(0),
+                commit: LogIndex(0),
             };
             // From here on a restart may find nothing.
             observe(self.context.replica(), number, || Fact::GivenUp);
@@ -51,7 +51,7 @@ impl SnapshotReceiver {
             return;
         }
         let voters = recovered.snapshot.configuration.clone();
-        let core = core_of(
+        let core = build_core(
             self.context.replica(),
             voters,
             self.context.config(),
@@ -59,7 +59,7 @@ impl SnapshotReceiver {
             Some(recovered),
         );
         let mut group = self.groups.get_mut(number);
-        group.begin_again(core, machine);
+        group.reset(core, machine);
         tracing::info!(group = number, "gave up the keys of a shard that others have");
     }
 

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Consensus, Slot};
+use evenkeel_core::consensus::{Consensus, LogIndex};
 use evenkeel_engine::compaction::{self, Plan, ROOM_LOW_SEGMENTS};
 use evenkeel_runtime as runtime;
 
@@ -28,7 +28,7 @@ const FUTILE_COUNT_MAX: u32 = 3;
 
 /// See the module's text.
 #[derive(Default)]
-pub(crate) struct Crowding {
+pub(crate) struct SpaceReservation {
     /// Until then they come one after the other, by this node's monotonic clock.
     until_us: Cell<u64>,
     /// The room that is being made for the next one, in bytes; none may begin meanwhile.
@@ -41,19 +41,19 @@ pub(crate) struct Crowding {
 
 impl SnapshotReceiver {
     /// Whether a snapshot of this group may begin to arrive now.
-    pub(crate) fn lets_arrive(&self, number: u32) -> bool {
+    pub(crate) fn admits_snapshot(&self, number: u32) -> bool {
         let has_others = || {
             self.are_snapshots_arriving() && self.inbound.borrow().keys().any(|of| *of != number)
         };
-        !self.crowding.is_on() || !self.is_making_way() && !has_others()
+        !self.reservation.is_on() || !self.needs_space() && !has_others()
     }
 
     /// One that was arriving is given up; perhaps for want of room.
-    pub(crate) fn note_crowded_out(self: &Rc<Self>, inbound: &Inbound) {
-        if !self.quota.is_low_on_room() || planted(Bug::ArrivalsCrowd) {
+    pub(crate) fn note_abandoned(self: &Rc<Self>, inbound: &Inbound) {
+        if !self.quota.is_low_on_space() || planted(Bug::ArrivalsCrowd) {
             return;
         }
-        let (number, slot) = (inbound.begin.shard, Slot(inbound.begin.slot));
+        let (number, slot) = (inbound.begin.shard, LogIndex(inbound.begin.slot));
         tracing::warn!(
             group = number,
             arrived_bytes = inbound.bytes,
@@ -61,67 +61,67 @@ impl SnapshotReceiver {
              more (`disk_bytes_max`)"
         );
         let room = ROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
-        if self.crowding.is_on() && self.crowding.is_exhausted.get() && number != PLACEMENT_GROUP {
+        if self.reservation.is_on() && self.reservation.is_exhausted.get() && number != PLACEMENT_GROUP {
             drop(runtime::spawn(Rc::clone(self).clear_way(number, slot, room)));
         }
-        self.crowding.want(room);
+        self.reservation.want(room);
     }
 
     /// Gives up the old keys of a shard whose state at `slot` somebody has, and has so much room made.
-    async fn clear_way(self: Rc<Self>, number: u32, slot: Slot, room: u64) {
+    async fn clear_way(self: Rc<Self>, number: u32, slot: LogIndex, room: u64) {
         let (applied, last) = {
             let group = self.groups.get(number);
             (group.machine().applied, group.core().status().last)
         };
-        if Slot(0) < applied && last < slot {
+        if LogIndex(0) < applied && last < slot {
             self.give_up(number, last).await;
-            self.crowding.want(room);
+            self.reservation.want(room);
         }
     }
 
     /// A cycle of compaction that makes room for the next one, if that is wanted and there is any to be made.
-    pub(crate) fn make_way(&self, spoiled: &BTreeSet<u32>) -> Option<Plan> {
-        let wanted = Some(self.crowding.room_wanted.get()).filter(|wanted| *wanted != 0)?;
+    pub(crate) fn plan_compaction(&self, corrupt_segments: &BTreeSet<u32>) -> Option<Plan> {
+        let wanted = Some(self.reservation.room_wanted.get()).filter(|wanted| *wanted != 0)?;
         let (engine, store) = (self.storage.engine(), self.storage.store());
-        let lacking = wanted.saturating_sub(self.quota.room().to_put);
-        if lacking == 0 || FUTILE_COUNT_MAX <= self.crowding.futile.get() {
+        let missing = wanted.saturating_sub(self.quota.room().to_put);
+        if missing == 0 || FUTILE_COUNT_MAX <= self.reservation.futile.get() {
             // What waits for a pin will be room.
-            self.crowding.open(0 < lacking && engine.leaving_count() == 0);
+            self.reservation.open(0 < missing && engine.leaving_count() == 0);
             return None;
         }
-        let victims = compaction::victims(&engine, &store, spoiled, self.quota.owed(), lacking);
+        let victims = compaction::victims(&engine, &store, corrupt_segments, self.quota.reserved_bytes(), missing);
         if victims.is_empty() {
-            self.crowding.note_futile();
+            self.reservation.note_futile();
             return None; // The planner may know another way.
         }
-        Some(Plan { victims, is_short: self.quota.is_low_on_room(), ..Plan::default() })
+        Some(Plan { victims, is_short: self.quota.is_low_on_space(), ..Plan::default() })
     }
 
     /// Whether another part of a group's snapshot fits. Entries that are open for want of it hold back room, which
     /// they give back when it is there: so much may be had beyond the limit. Both would wait for the other else.
-    pub(crate) fn has_room_for_snapshot(&self, number: u32) -> bool {
-        if !self.storage.is_backlogged() && self.quota.is_out_of_room() {
+    pub(crate) fn has_space_for_snapshot(&self, number: u32) -> bool {
+        if !self.storage.is_backlogged() && self.quota.is_out_of_space() {
             let held_back = 2 * self.groups.get(number).unapplied().bytes();
             if self.storage.engine().room_granted() < held_back {
-                self.quota.grant_room_and(compaction::ROOM_DELETE_SEGMENTS + 1);
+                self.quota.grant_space_plus(compaction::ROOM_DELETE_SEGMENTS + 1);
             }
         }
-        !self.storage.is_backlogged() && !self.quota.is_out_of_room()
+        !self.storage.is_backlogged() && !self.quota.is_out_of_space()
     }
 
     /// Whether compaction is to free space for a snapshot.
-    pub(crate) fn is_making_way(&self) -> bool {
-        self.crowding.is_making_way()
+    pub(crate) fn needs_space(&self) -> bool {
+        self.reservation.needs_space()
     }
 
     /// Records a compaction cycle that was to free space for a snapshot and freed none.
     pub(crate) fn note_futile(&self) {
-        self.crowding.note_futile();
+        self.reservation.note_futile();
     }
 }
 
-impl Crowding {
-    pub(crate) fn is_making_way(&self) -> bool {
+impl SpaceReservation {
+    pub(crate) fn needs_space(&self) -> bool {
         self.room_wanted.get() != 0
     }
 
@@ -138,7 +138,7 @@ impl Crowding {
     }
 
     fn is_on(&self) -> bool {
-        self.is_making_way() || runtime::clock::monotonic_us() < self.until_us.get()
+        self.needs_space() || runtime::clock::monotonic_us() < self.until_us.get()
     }
 
     fn go_on(&self) {

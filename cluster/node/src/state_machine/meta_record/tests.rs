@@ -1,4 +1,4 @@
-use evenkeel_core::consensus::Slot;
+use evenkeel_core::consensus::LogIndex;
 
 use super::*;
 
@@ -6,38 +6,38 @@ use super::*;
 #[test]
 fn states_come_back_whole_or_not_at_all() {
     let ballot = Ballot { round: 3, replica: ReplicaId(9) };
-    let mut machine = Machine { applied: Slot(8), time_ms: 5, digest: 6, ..Machine::default() };
+    let mut machine = StateMachine { applied: LogIndex(8), time_ms: 5, digest: 6, ..StateMachine::default() };
     machine.sessions.open(7);
     for state in [
-        State::Promised(ballot),
-        State::Met { name: "node-2".to_string(), replica: ReplicaId(4) },
-        State::Snapshot {
+        MetaRecord::Promised(ballot),
+        MetaRecord::Met { name: "node-2".to_string(), replica: ReplicaId(4) },
+        MetaRecord::Snapshot {
             id: 11,
             promised: ballot,
             configuration: Configuration { voters: vec![ReplicaId(1), ReplicaId(2)] },
             machine,
             map: Some(b"map".to_vec()),
         },
-        State::Part { index: 1, count: 3, bytes: Vec::new() },
+        MetaRecord::Part { index: 1, count: 3, bytes: Vec::new() },
     ] {
         let bytes = state.encode();
-        assert_eq!(State::decode(&bytes), Some(state));
-        for cut in 0..bytes.len() {
-            assert_eq!(State::decode(&bytes[..cut]), None, "cut at byte {cut}");
+        assert_eq!(MetaRecord::decode(&bytes), Some(state));
+        for view in 0..bytes.len() {
+            assert_eq!(MetaRecord::decode(&bytes[..view]), None, "cut at byte {view}");
         }
     }
 }
 
 #[test]
 fn parts_are_a_whole_only_in_order_and_all_of_them() {
-    let state = State::Genesis { founder: true, map: (0..=255).collect() };
+    let state = MetaRecord::Bootstrap { is_initial_member: true, map: (0..=255).collect() };
     assert_eq!(state.payloads(1_000), [state.encode()], "small enough for one record");
     let payloads = state.payloads(100);
     assert_eq!(payloads.len(), 3);
     let parts: Vec<_> = payloads
         .iter()
-        .map(|payload| match State::decode(payload) {
-            Some(State::Part { index, count, bytes }) => (index, count, bytes),
+        .map(|payload| match MetaRecord::decode(payload) {
+            Some(MetaRecord::Part { index, count, bytes }) => (index, count, bytes),
             other => panic!("{other:?} is no part"),
         })
         .collect();

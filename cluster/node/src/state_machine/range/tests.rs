@@ -68,7 +68,7 @@ proptest! {
             let range = KeyRange { min, max, reverse, count, with_values };
             let mut part = page(&store, &range, looked_count_max);
             while let (true, Some(rest)) = (part.items.is_empty(), part.rest.clone()) {
-                let command = from_there_on(&range, &rest);
+                let command = range_from(&range, &rest);
                 let arguments = command.arguments();
                 let Ok(Command::KeyRange(range)) = parse(&arguments) else { panic!("{command:?}") };
                 part = page(&store, &range, looked_count_max);

@@ -1,7 +1,7 @@
 use super::*;
 
-fn stamp(session: u64, sequence: u64, acknowledged_below: u64) -> SessionStamp {
-    SessionStamp { session, sequence, acknowledged_below }
+fn stamp(session: u64, sequence: u64, acknowledged_below: u64) -> RequestId {
+    RequestId { session, sequence, acknowledged_below }
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn the_table_travels_in_a_snapshot() {
     let mut bytes = Vec::new();
     sessions.encode(&mut bytes);
     assert_eq!(Sessions::decode(&mut Reader::new(&bytes)), Some(sessions));
-    for cut in 0..bytes.len() {
-        assert_eq!(Sessions::decode(&mut Reader::new(&bytes[..cut])), None, "cut at {cut}");
+    for view in 0..bytes.len() {
+        assert_eq!(Sessions::decode(&mut Reader::new(&bytes[..view])), None, "cut at {view}");
     }
 }

@@ -20,7 +20,7 @@ fn put(store: &mut Store, key: &str, version: u64) {
 }
 
 /// Does what an entry would: first the cuts hear of it, then the store has it.
-fn write(cut: &Cut, store: &mut Store, version: u64, keys: &[(&str, bool)]) {
+fn write(view: &SnapshotView, store: &mut Store, version: u64, keys: &[(&str, bool)]) {
     let mut batch = BatchBuilder::new(&[]);
     for (key, is_put) in keys {
         match is_put {
@@ -29,7 +29,7 @@ fn write(cut: &Cut, store: &mut Store, version: u64, keys: &[(&str, bool)]) {
         }
     }
     let payload = batch.finish();
-    cut.note(&Batch::decode(&payload).unwrap(), store);
+    view.note(&Batch::decode(&payload).unwrap(), store);
     for (key, is_put) in keys {
         match is_put {
             true => put(store, key, version),
@@ -45,16 +45,16 @@ fn all() -> Range<u16> {
 }
 
 /// What is left of a cut: keys and versions.
-fn rest(cut: &Cut, store: &Store) -> BTreeMap<Bytes, u64> {
+fn rest(view: &SnapshotView, store: &Store) -> BTreeMap<Bytes, u64> {
     let mut found = BTreeMap::new();
     loop {
-        let some = cut.next(store, 100).expect("nothing broke it");
-        if some.is_empty() && cut.is_over() {
+        let some = view.next(store, 100).expect("nothing broke it");
+        if some.is_empty() && view.is_over() {
             return found;
         }
-        for frozen in some {
-            assert_eq!(frozen.home.0.offset, frozen.version as u32 * 64, "its own home");
-            assert!(found.insert(frozen.key, frozen.version).is_none(), "each key once");
+        for view_entry in some {
+            assert_eq!(view_entry.home.0.offset, view_entry.version as u32 * 64, "its own home");
+            assert!(found.insert(view_entry.key, view_entry.version).is_none(), "each key once");
         }
     }
 }
@@ -67,12 +67,12 @@ fn expected(keys: &[(&'static str, u64)]) -> BTreeMap<Bytes, u64> {
 fn what_is_written_later_is_not_in_it() {
     let mut store = store();
     (1..=3).for_each(|version| put(&mut store, ["a", "b", "c"][version as usize - 1], version));
-    let cut = Cut::new(Slot(3), all(), usize::MAX);
-    write(&cut, &mut store, 4, &[("a", true), ("new", true)]);
-    write(&cut, &mut store, 5, &[("b", false), ("a", false)]);
-    write(&cut, &mut store, 6, &[("a", true), ("b", true)]);
-    assert_eq!(rest(&cut, &store), expected(&[("a", 1), ("b", 2), ("c", 3)]));
-    assert_eq!(cut.note_bytes.get(), 0, "all notes are used up");
+    let view = SnapshotView::new(LogIndex(3), all(), usize::MAX);
+    write(&view, &mut store, 4, &[("a", true), ("new", true)]);
+    write(&view, &mut store, 5, &[("b", false), ("a", false)]);
+    write(&view, &mut store, 6, &[("a", true), ("b", true)]);
+    assert_eq!(rest(&view, &store), expected(&[("a", 1), ("b", 2), ("c", 3)]));
+    assert_eq!(view.note_bytes.get(), 0, "all notes are used up");
 }
 
 /// Goal: all hash slots are as of one moment, whenever each is given out. Method: writes of one entry to
@@ -96,22 +96,22 @@ fn check_one_moment(prefix: &str) {
             put(&mut store, name, version);
         }
     }
-    let model = rest(&Cut::new(Slot(200), all(), usize::MAX), &store);
+    let model = rest(&SnapshotView::new(LogIndex(200), all(), usize::MAX), &store);
     assert_eq!(model.len(), 134);
-    let cut = Cut { slice_count: 3, ..Cut::new(Slot(200), all(), usize::MAX) };
+    let view = SnapshotView { slice_count: 3, ..SnapshotView::new(LogIndex(200), all(), usize::MAX) };
     let (mut found, mut version) = (BTreeMap::new(), 1_000);
     loop {
-        let some = cut.next(&store, 200).unwrap();
-        assert!(cut.rest.borrow().len() < 50);
-        if some.is_empty() && cut.is_over() {
+        let some = view.next(&store, 200).unwrap();
+        assert!(view.rest.borrow().len() < 50);
+        if some.is_empty() && view.is_over() {
             break;
         }
-        for frozen in some {
-            assert!(found.insert(frozen.key, frozen.version).is_none(), "each key once");
+        for view_entry in some {
+            assert!(found.insert(view_entry.key, view_entry.version).is_none(), "each key once");
         }
         let keys = (0..7).map(|step| names[(version as usize * 31 + step * 29) % 200].as_str());
         let keys: Vec<_> = keys.zip([true, false].into_iter().cycle()).collect();
-        write(&cut, &mut store, version, &keys);
+        write(&view, &mut store, version, &keys);
         version += 1;
     }
     assert!(1_010 < version, "there were writes in between");
@@ -123,7 +123,7 @@ fn check_one_moment(prefix: &str) {
 fn what_has_gone_or_come_since_is_taken_in_slices_too() {
     let names: Vec<String> = (0..200).map(|number| format!("{{tag}}{number}")).collect();
     let change = |is_put| names.iter().map(|name| (name.as_str(), is_put)).collect::<Vec<_>>();
-    let cut_at = |slot| Cut { slice_count: 3, ..Cut::new(Slot(slot), all(), usize::MAX) };
+    let cut_at = |slot| SnapshotView { slice_count: 3, ..SnapshotView::new(LogIndex(slot), all(), usize::MAX) };
     let (mut store, empty) = (store(), cut_at(0));
     write(&empty, &mut store, 1, &change(true));
     assert_eq!((empty.next(&store, 100), empty.is_over()), (Some(Vec::new()), false));
@@ -138,13 +138,13 @@ fn what_has_gone_or_come_since_is_taken_in_slices_too() {
 fn a_part_has_at_least_one_key_and_no_more_than_fit() {
     let mut store = store();
     (1..=50).for_each(|version| put(&mut store, &format!("{{one}}{version}"), version));
-    let cut = Cut::new(Slot(50), all(), usize::MAX);
-    assert_eq!(cut.next(&store, 0).unwrap().len(), 1);
-    let some = cut.next(&store, 200).unwrap();
-    let bytes = |frozen: &Frozen| ENTRY_OVERHEAD + frozen.key.len() + frozen.size as usize;
+    let view = SnapshotView::new(LogIndex(50), all(), usize::MAX);
+    assert_eq!(view.next(&store, 0).unwrap().len(), 1);
+    let some = view.next(&store, 200).unwrap();
+    let bytes = |view_entry: &ViewEntry| ENTRY_OVERHEAD + view_entry.key.len() + view_entry.size as usize;
     let size: usize = some.iter().map(bytes).sum();
     assert!(size <= 200 && 200 < size + 50, "{size}");
-    assert_eq!(rest(&cut, &store).len(), 50 - 1 - some.len());
+    assert_eq!(rest(&view, &store).len(), 50 - 1 - some.len());
 }
 
 #[test]
@@ -152,28 +152,28 @@ fn a_cut_that_would_need_too_many_notes_breaks_and_says_so() {
     let mut store = store();
     let names: Vec<String> = (0..100).map(|number| format!("key-{number}")).collect();
     names.iter().zip(1..).for_each(|(name, version)| put(&mut store, name, version));
-    let cut = Cut::new(Slot(100), all(), 10 * NOTE_OVERHEAD);
+    let view = SnapshotView::new(LogIndex(100), all(), 10 * NOTE_OVERHEAD);
     for version in 101..1_000 {
         // Keys that come and go cost nothing.
-        write(&cut, &mut store, version, &[("new", true), (&format!("new-{version}"), true)]);
+        write(&view, &mut store, version, &[("new", true), (&format!("new-{version}"), true)]);
     }
-    assert!(!cut.is_broken() && cut.note_bytes.get() == 0);
+    assert!(!view.is_broken() && view.note_bytes.get() == 0);
     for (name, version) in names.iter().zip(1_000..) {
-        write(&cut, &mut store, version, &[(name, true)]);
+        write(&view, &mut store, version, &[(name, true)]);
         // The same key again costs nothing.
-        write(&cut, &mut store, version, &[(name, true)]);
+        write(&view, &mut store, version, &[(name, true)]);
     }
-    assert!(cut.is_broken() && cut.next(&store, 100).is_none());
-    assert_eq!(cut.note_bytes.get(), 0);
+    assert!(view.is_broken() && view.next(&store, 100).is_none());
+    assert_eq!(view.note_bytes.get(), 0);
 }
 
 #[test]
 fn a_write_to_a_slot_that_was_given_out_costs_nothing() {
     let mut store = store();
     put(&mut store, "a", 1);
-    let cut = Rc::new(Cut::new(Slot(1), all(), usize::MAX));
-    assert_eq!(rest(&cut, &store), expected(&[("a", 1)]));
-    write(&cut, &mut store, 2, &[("a", true), ("b", true)]);
-    assert!(cut.notes.borrow().is_empty());
-    assert_eq!(rest(&cut, &store), BTreeMap::new());
+    let view = Rc::new(SnapshotView::new(LogIndex(1), all(), usize::MAX));
+    assert_eq!(rest(&view, &store), expected(&[("a", 1)]));
+    write(&view, &mut store, 2, &[("a", true), ("b", true)]);
+    assert!(view.notes.borrow().is_empty());
+    assert_eq!(rest(&view, &store), BTreeMap::new());
 }

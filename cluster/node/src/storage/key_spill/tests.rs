@@ -7,7 +7,7 @@ use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::api::{KEYSPACE_DEFAULT, Order};
+use crate::api::{KEYSPACE_DEFAULT, PipelineOrder};
 use crate::common::{self, run};
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::server::Node;
@@ -28,13 +28,13 @@ async fn shelved(disk: &MemoryDisk) -> Rc<Node> {
         assert_eq!(run(&node, &["SET", &format!("k{key}"), &key.to_string()]).await, Reply::OK);
     }
     checkpoint(&node).await;
-    assert_eq!(node.spill.shelve_all(), COUNT);
+    assert_eq!(node.spill.spill_all(), COUNT);
     node
 }
 
 async fn checkpoint(node: &Rc<Node>) {
     node.storage.note_relocation();
-    node.storage.keep_what_moved().await;
+    node.storage.checkpoint_relocations().await;
 }
 
 fn device_reads(node: &Node) -> u64 {
@@ -84,7 +84,7 @@ fn commands_find_shelved_keys() {
         for (line, reply) in story {
             assert_eq!(run(&node, &line.split(' ').collect::<Vec<_>>()).await, reply, "{line}");
             checkpoint(&node).await;
-            node.spill.shelve_all();
+            node.spill.spill_all();
         }
         assert_eq!(node.storage.store().live_total().index_bytes, 0);
     });
@@ -107,7 +107,7 @@ fn keys_are_drawn_listed_and_sized_without_all_names() {
 #[test]
 fn what_waits_for_a_name_is_not_overtaken() {
     runtime::block_on(async {
-        let (node, order) = (shelved(&MemoryDisk::new()).await, Order::new());
+        let (node, order) = (shelved(&MemoryDisk::new()).await, PipelineOrder::new());
         let lines = ["DEL k1", "SET k1 a", "APPEND k1 b", "SET k2 c", "GET k2", "GET k1"];
         let begin = |line: &str| {
             let words: Vec<&str> = line.split(' ').collect();
@@ -130,12 +130,12 @@ fn a_name_is_in_its_record_and_in_a_page() {
         let node = shelved(&disk).await;
         run(&node, &["EXISTS", "k1"]).await;
         let (home, _) = node.storage.store().home(slots::slot(b"k1"), b"k1").unwrap();
-        node.spill.shelve_all();
+        node.spill.spill_all();
         rot(&disk, home);
         assert!(
             matches!(run(&node, &["GET", "k1"]).await, Reply::Error(it) if it.contains("damaged"))
         );
-        node.spill.shelve_all();
+        node.spill.spill_all();
         assert_eq!(run(&node, &["SET", "k1", "x"]).await, Reply::OK);
 
         let slot = slots::slot(b"k2");

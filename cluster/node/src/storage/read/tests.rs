@@ -5,7 +5,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
-use crate::api::{KEYSPACE_DEFAULT, Order};
+use crate::api::{KEYSPACE_DEFAULT, PipelineOrder};
 use crate::common;
 use crate::config::NodeConfig;
 use crate::server::Node;
@@ -37,7 +37,7 @@ async fn transaction(node: &Rc<Node>, lines: impl IntoIterator<Item = String>) -
     let command =
         |line: String| OwnedCommand::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let commands = lines.into_iter().map(command).collect();
-    common::reply(node.transaction(KEYSPACE_DEFAULT, commands, &[], &Order::new())).await
+    common::reply(node.transaction(KEYSPACE_DEFAULT, commands, &[], &PipelineOrder::new())).await
 }
 
 fn read_count(node: &Node) -> u64 {

@@ -1,15 +1,15 @@
 //! HEADER
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{ReplicaId, Slot};
+use evenkeel_core::consensus::{ReplicaId, LogIndex};
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::messages::{
     BackupPart, Forward, ForwardOutcome, ForwardedCommand, NotLeader, Watch,
 };
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{NotHere, Request, Task};
-use crate::encoding::entry::SessionStamp;
+use crate::command::{Unserved, Request, Task};
+use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
 use crate::transport::forward::Answer;
 
@@ -17,10 +17,10 @@ pub(crate) fn from_outcome(outcome: ForwardOutcome) -> Answer {
     match outcome {
         ForwardOutcome::Reply(bytes) => Answer::Reply(reply::decode(&bytes)),
         ForwardOutcome::NotLeader(NotLeader { leader }) => {
-            Answer::NotHere(NotHere::Leader(leader.map(ReplicaId)))
+            Answer::Unserved(Unserved::Leader(leader.map(ReplicaId)))
         }
-        ForwardOutcome::StaleEpoch(_) | ForwardOutcome::Busy(_) => Answer::NotHere(NotHere::Busy),
-        ForwardOutcome::UnknownSession(_) => Answer::NotHere(NotHere::NoSession),
+        ForwardOutcome::StaleEpoch(_) | ForwardOutcome::Busy(_) => Answer::Unserved(Unserved::Busy),
+        ForwardOutcome::UnknownSession(_) => Answer::Unserved(Unserved::NoSession),
         ForwardOutcome::Failed(text) => Answer::Reply(Reply::error(text)),
     }
 }
@@ -76,7 +76,7 @@ pub(crate) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
 
 /// `None`: not a request that this release knows.
 pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
-    let stamp = (forward.session != 0).then_some(SessionStamp {
+    let stamp = (forward.session != 0).then_some(RequestId {
         session: forward.session,
         sequence: forward.sequence,
         acknowledged_below: forward.acknowledged_below,
@@ -105,7 +105,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else if let Some(Watch { key, version }) = forward.value_of {
         Task::Value { key, version }
     } else if let Some(upto) = forward.flush_upto {
-        Task::Flush { upto: Slot(upto), from: forward.flush_from }
+        Task::Flush { upto: LogIndex(upto), from: forward.flush_from }
     } else if !forward.versions_of.is_empty() {
         Task::Versions(forward.versions_of)
     } else if forward.transaction {

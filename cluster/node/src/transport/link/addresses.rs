@@ -68,11 +68,11 @@ impl Addresses {
 
     /// The member says where it is. Whether that is news: then it is dialled there next.
     pub(super) fn tell(&mut self, address: SocketAddr) -> bool {
-        let is_news = self.told.replace(address) != Some(address);
-        if is_news {
+        let has_changed_since = self.told.replace(address) != Some(address);
+        if has_changed_since {
             self.choose(address);
         }
-        is_news
+        has_changed_since
     }
 
     /// The member is back: it is dialled where it last was, wherever it was looked for meanwhile. Once: it may be

@@ -23,23 +23,23 @@ const OWN_PAUSE: Duration = Duration::from_secs(5);
 
 /// Where others reach this node; nothing of a name that has not resolved yet.
 #[derive(Default)]
-pub(crate) struct Whereabouts {
+pub(crate) struct AdvertisedAddresses {
     pub(crate) peer: Cell<Option<SocketAddr>>,
     pub(crate) client: Cell<Option<SocketAddr>>,
 }
 
-impl Whereabouts {
-    pub(super) fn of(own: &Member) -> Whereabouts {
-        Whereabouts { peer: Cell::new(own.peer.address()), client: Cell::new(own.client.address()) }
+impl AdvertisedAddresses {
+    pub(super) fn of(own: &Member) -> AdvertisedAddresses {
+        AdvertisedAddresses { peer: Cell::new(own.peer.address()), client: Cell::new(own.client.address()) }
     }
 }
 
 /// One of the two.
-type Whereabout = fn(&Whereabouts) -> &Cell<Option<SocketAddr>>;
+type Whereabout = fn(&AdvertisedAddresses) -> &Cell<Option<SocketAddr>>;
 
 impl Peers {
     /// Until the node stops. Without names it does nothing.
-    pub(crate) fn follow_names(self: &Rc<Peers>, config: &NodeConfig) {
+    pub(crate) fn start_resolvers(self: &Rc<Peers>, config: &NodeConfig) {
         let is_name = |endpoint: &Endpoint| endpoint.address().is_none();
         for Member { name, peer, .. } in &config.cluster.members {
             if let Some(link) = self.link(name).filter(|_| is_name(peer)) {
@@ -58,7 +58,7 @@ impl Peers {
     }
 
     /// A member says where it is, if the map has it elsewhere.
-    pub(crate) fn hear_of_move(&self, name: &str, hello: &Hello) {
+    pub(crate) fn note_advertised_address(&self, name: &str, hello: &Hello) {
         if let (Some(link), Ok(address)) = (self.link(name), hello.peer_address.parse())
             && link.addresses.borrow_mut().tell(address)
         {

@@ -18,7 +18,7 @@ fn alone(address: SocketAddr) -> [Member; 1] {
 /// its removal; but not when another has its name.
 #[test]
 fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
-    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let peers = Rc::new(Peers::new(me, &alone(address)));
     let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
@@ -39,7 +39,7 @@ fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
     let epoch = change(MapCommand::Remove { at_epoch: epoch, name: name() });
     assert!(is_known(2), "removed, and still sent to");
     let mut told = BytesMut::new();
-    peers.link("other").expect("it stays").outbox.borrow_mut().take_turn(&mut told);
+    peers.link("other").expect("it stays").send_queue.borrow_mut().take_turn(&mut told);
     assert!(
         matches!(peer::decode(&mut told), Ok(Some(Frame::MapReply(map))) if map.epoch == epoch)
     );
@@ -51,7 +51,7 @@ fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
 /// Goal: a node says where it is for as long as the map has it elsewhere. Method: a map that follows.
 #[test]
 fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
-    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 2));
     let peers = Rc::new(Peers::new(me, &alone(address)));
     let said = || peers.hello("other").peer_address;
@@ -94,21 +94,21 @@ fn a_slow_peer_is_no_silent_one() {
 /// Goal: an earlier copy is told nothing, but it does not cost a healthy node of its name the link.
 #[test]
 fn only_the_copy_is_shunned() {
-    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let peers = Rc::new(Peers::new(me, &[]));
     peers.update(&PlacementMap::initial(vec![node(1, "me"), node(2, "other")], 1).expect("a map"));
     let link = peers.link("other").expect("the map has it");
     let shuns = |node, age_us| {
-        peers.shun(&Hello { node, name: "other".to_owned(), age_us, ..Hello::default() });
-        link.is_shunned.get()
+        peers.fence_peer(&Hello { node, name: "other".to_owned(), age_us, ..Hello::default() });
+        link.is_fenced.get()
     };
-    link.heard_us.set(runtime::clock::monotonic_us() + 1);
+    link.last_remote_reply_us.set(runtime::clock::monotonic_us() + 1);
     runtime::block_on(async { runtime::sleep(Duration::from_millis(2)).await });
     assert!(!shuns(3, 1), "another life has taken its place");
     assert!(!shuns(2, u64::MAX), "the original runs beside it");
     assert!(shuns(2, 1));
     link.heard();
-    assert!(!link.is_shunned.get());
+    assert!(!link.is_fenced.get());
     runtime::block_on(async { runtime::sleep(Duration::from_micros(SILENCE_US_MAX)).await });
     assert!(
         shuns(2, u64::MAX),
@@ -119,7 +119,7 @@ fn only_the_copy_is_shunned() {
 /// Goal: no vouch leaves without word of how far the log is durable, however soon after the last one.
 #[test]
 fn every_batch_says_how_long_the_log_is() {
-    let me = Introduction { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let (peers, link) = (Peers::new(me, &[]), Link::new("other".to_owned(), None));
     for durable in [7, 8] {
         peers.durable.set(durable);

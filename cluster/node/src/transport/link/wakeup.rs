@@ -5,14 +5,14 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 /// One task listens to it. Who was not listening hears it later, once, however often it rang.
-pub(crate) struct Bell {
+pub(crate) struct Wakeup {
     has_rung: Cell<bool>,
     listener: RefCell<Waker>,
 }
 
-impl Bell {
-    pub(super) fn new() -> Bell {
-        Bell { has_rung: Cell::new(false), listener: RefCell::new(Waker::noop().clone()) }
+impl Wakeup {
+    pub(super) fn new() -> Wakeup {
+        Wakeup { has_rung: Cell::new(false), listener: RefCell::new(Waker::noop().clone()) }
     }
 
     pub(super) fn ring(&self) {

@@ -8,7 +8,7 @@ fn asked(node: &Rc<Node>, version: u64) -> Option<Reply> {
     let task = Task::Value { key: Bytes::from_static(b"key"), version };
     match node.fetcher.attempt_value(&task) {
         Some(Attempt::Answered(reply)) => Some(reply),
-        Some(Attempt::NotHere(NotHere::Busy)) => None,
+        Some(Attempt::Unserved(Unserved::Busy)) => None,
         _ => panic!("neither an answer nor a refusal"),
     }
 }

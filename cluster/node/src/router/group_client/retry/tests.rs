@@ -5,11 +5,11 @@ use evenkeel_wire::command::OwnedCommand;
 
 use super::*;
 use crate::common;
-use crate::pipeline::Order;
+use crate::pipeline::PipelineOrder;
 use crate::replication::ReadOutcome;
 use crate::server::Node;
 
-fn future_size<F>(_: impl FnOnce(Errand) -> F) -> usize {
+fn future_size<F>(_: impl FnOnce(RetryLoop) -> F) -> usize {
     size_of::<F>()
 }
 
@@ -31,7 +31,7 @@ fn a_promised_vote_stops_nobody() {
         let voters = Configuration { voters: vec![promised.context.replica()] };
         let at_epoch = promised.placement.map().epoch();
         let command = MapCommand::SetVoters { at_epoch, shards: vec![(0, voters)] };
-        assert!(!promised.placement.placement_decided(&command.encode()).is_error());
+        assert!(!promised.placement.apply_command(&command.encode()).is_error());
         assert_eq!(common::run(promised, &["SET", "key", "value"]).await, Reply::OK);
     });
 }
@@ -46,22 +46,22 @@ fn a_confirmed_read_is_as_old_as_its_question() {
         common::serving(&[&node]).await;
         common::run(&node, &["SET", "key", "value"]).await;
         for hears in [false, true] {
-            let order = Order::new();
+            let order = PipelineOrder::new();
             let caller =
-                Caller { order: order.clone(), reads_replicas: false, came_us: 0, parts: None };
+                Caller { order: order.clone(), reads_replicas: false, queued_us: 0, parts: None };
             let read = Request::new(1, Task::Command(OwnedCommand::of(&[b"GET", b"key"])));
-            let mut errand = Errand::new(&node.client, read, false).of(caller);
+            let mut retry_loop = RetryLoop::new(&node.client, read, false).of(caller);
             let (confirm, confirmed) = oneshot::channel();
-            errand.note_asked();
-            errand.first = Some((Attempt::Confirming(confirmed), Sight::Unsure));
+            retry_loop.note_asked();
+            retry_loop.first = Some((Attempt::Confirming(confirmed), ReadSet::Unsure));
             let meanwhile = order.now();
             if hears {
                 order.hear();
             }
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
-            let answer = errand.try_once(runtime::clock::monotonic_us() + 1_000_000).await;
+            let answer = retry_loop.try_once(runtime::clock::monotonic_us() + 1_000_000).await;
             assert!(matches!(answer, Answer::Reply(reply) if reply == Reply::bulk("value")));
-            assert_eq!(errand.span.first < meanwhile, hears);
+            assert_eq!(retry_loop.span.first < meanwhile, hears);
         }
     });
 }
@@ -69,6 +69,6 @@ fn a_confirmed_read_is_as_old_as_its_question() {
 /// Goal: a client that waits costs less than 1 KiB, which the allocator has at hand.
 #[test]
 fn a_pending_request_is_small() {
-    let size = future_size(Errand::run);
+    let size = future_size(RetryLoop::run);
     assert!(size <= 1024, "{size} bytes");
 }

@@ -39,20 +39,20 @@ fn what_has_changed_is_news() {
         common::run(&node, &["MSET", "a", "1", "b", "1"]).await;
         let (both, all) = (read(&["MGET", "a", "b"]), read(&["DBSIZE"]));
         let (seen, of_all) = (local.look(&both), local.look(&all));
-        assert!(!local.is_news(&both, &seen) && local.is_news(&all, &of_all));
+        assert!(!local.has_changed_since(&both, &seen) && local.has_changed_since(&all, &of_all));
         common::run(&node, &["SET", "b", "2"]).await;
-        assert!(local.is_news(&both, &seen));
+        assert!(local.has_changed_since(&both, &seen));
 
         common::run(&node, &["SET", "b", "3", "PX", "20"]).await;
         let seen = local.look(&both);
-        assert!(!local.is_news(&both, &seen));
+        assert!(!local.has_changed_since(&both, &seen));
         while common::run(&node, &["GET", "b"]).await != Reply::Null {}
-        assert!(local.is_news(&both, &seen), "it need not be deleted yet");
+        assert!(local.has_changed_since(&both, &seen), "it need not be deleted yet");
 
         let absent = read(&["GET", "c"]);
         let seen = local.look(&absent);
         common::run(&node, &["SET", "c", "1"]).await;
         common::run(&node, &["DEL", "c"]).await;
-        assert!(local.is_news(&absent, &seen), "a read behind it may have seen it in between");
+        assert!(local.has_changed_since(&absent, &seen), "a read behind it may have seen it in between");
     });
 }
