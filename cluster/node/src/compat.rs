@@ -1,16 +1,16 @@
 //! Deprecated aliases of public items that were renamed after release 0.1.0.
 
-use crate::buggify::BuggifyPoint;
+use crate::diagnostics::buggify::BuggifyPoint;
 
 /// Aliases in `api`.
 pub(crate) mod api {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `PipelineOrder`")]
-    pub type Order = crate::api::PipelineOrder;
+    pub type Order = crate::pipeline::PipelineOrder;
 
     #[doc(hidden)]
     #[deprecated(note = "renamed to `KeySpillStatus`")]
-    pub type ShelvingStatus = crate::api::KeySpillStatus;
+    pub type ShelvingStatus = crate::diagnostics::status::KeySpillStatus;
 }
 
 /// Aliases in the crate root.
@@ -18,7 +18,7 @@ pub(crate) mod root {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `buggify`")]
     pub mod whims {
-        use crate::buggify::{self, BuggifyPoint};
+        use crate::diagnostics::buggify::{self, BuggifyPoint};
 
         #[deprecated(note = "renamed to `BuggifyPoint`")]
         pub type Whim = BuggifyPoint;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::encoding::Reader;
 use crate::encoding::entry::{self, Context};
-use crate::state_machine::{CheckpointState, StateMachine, MetaRecord};
+use crate::state_machine::{CheckpointState, MetaRecord, StateMachine};
 
 /// Reads bytes as all that they may be: a `MetaRecord` record, a checkpoint's parts put together, a group's machine, an
 /// entry, and an entry's context. Panics if something that can be read is not written the same way again.

@@ -132,7 +132,8 @@ fn a_write_answers_with_the_largest_value() {
         assert_eq!(run(&node, &["GETEX", "{k}", "EX", "100"]).await, Reply::bulk(old.clone()));
         assert_eq!(run(&node, &["SET", "{k}", &new, "GET"]).await, Reply::bulk(old));
         let commands = ["GET", "GETDEL"].map(|name| OwnedCommand::of(&[name.as_bytes(), b"{k}"]));
-        let both = node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], &PipelineOrder::new());
+        let both =
+            node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], &PipelineOrder::new());
         let both = match both {
             Execution::Done(reply) => reply,
             Execution::Pending(reply) => reply.await,

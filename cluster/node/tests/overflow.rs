@@ -9,7 +9,7 @@ use evenkeel_engine::disk::Disk;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::flash::Options;
 use evenkeel_engine::store::Eviction;
-use evenkeel_node::api::{Execution, KEYSPACE_CACHE, PipelineOrder, PendingReply};
+use evenkeel_node::api::{Execution, KEYSPACE_CACHE, PendingReply, PipelineOrder};
 use evenkeel_node::config::{CacheDisk, ClusterConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;

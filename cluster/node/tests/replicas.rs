@@ -101,7 +101,10 @@ fn every_replica_answers_as_fresh_as_the_leader() {
 fn keys_end_everywhere_at_the_leaders_time() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
-        assert_eq!(ask(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "300"]).await, Reply::OK);
+        assert_eq!(
+            ask(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "300"]).await,
+            Reply::OK
+        );
         for node in &nodes {
             assert_eq!(ask(node, &reader(), &["GET", "k"]).await, Reply::bulk("v"));
         }
@@ -169,7 +172,9 @@ fn a_request_whose_client_has_gone_is_forgotten() {
         set(&nodes, "key", "value").await;
         let mut awaited = 0;
         for node in &nodes {
-            if let Execution::Pending(mut reply) = begin(node, &PipelineOrder::new(), &["GET", "key"]) {
+            if let Execution::Pending(mut reply) =
+                begin(node, &PipelineOrder::new(), &["GET", "key"])
+            {
                 let polled = std::future::poll_fn(|context| {
                     std::task::Poll::Ready(reply.as_mut().poll(context).is_pending())
                 });

@@ -3,6 +3,7 @@
 //! A node that replies `MOVED` has not executed the command, so sending it to another node cannot
 //! execute it twice.
 
+use evenkeel_wire::error::ErrorKind;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -87,7 +88,7 @@ impl ClusterClient {
 
 /// Extracts the address from an error such as `MOVED 3999 127.0.0.1:7002`.
 pub fn moved_to(error: &str) -> Option<SocketAddr> {
-    address(error.strip_prefix("MOVED ")?.split(' ').nth(1)?)
+    address(error.strip_prefix(ErrorKind::Moved.prefix())?.split(' ').nth(1)?)
 }
 
 /// Parses `ip:port`. An IPv6 address may have brackets or, as in Redis, omit them.

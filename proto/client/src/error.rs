@@ -1,5 +1,6 @@
 //! Client errors, classified by what the caller can do next.
 
+use evenkeel_wire::error::{ErrorKind, Outcome};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -59,10 +60,19 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// The kind of the error that the node replied with. `None` if there was no reply.
+    pub fn kind(&self) -> Option<ErrorKind> {
+        match self {
+            ClientError::Server(text) => Some(ErrorKind::of(text)),
+            _ => None,
+        }
+    }
+
     /// Returns true if the command may have been executed, or may still be.
     pub fn is_outcome_unknown(&self) -> bool {
         match self {
-            ClientError::Refused { .. } | ClientError::Server(_) => false,
+            ClientError::Refused { .. } => false,
+            ClientError::Server(text) => ErrorKind::of(text).outcome() != Outcome::NotApplied,
             ClientError::Disconnected { .. }
             | ClientError::TimedOut { .. }
             | ClientError::Protocol { .. } => true,

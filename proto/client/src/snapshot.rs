@@ -4,6 +4,7 @@
 //! A snapshot cannot be resumed if the node that holds it fails or releases it. The caller then
 //! decides whether to restart that shard.
 
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,9 +19,7 @@ use crate::error::ClientError;
 
 /// Delay between retries.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Prefixes of the error replies that are transient.
-const TRANSIENT_ERRORS: &[&str] =
-    &["TIMEOUT ", "CLUSTERDOWN ", "BUSY ", "LOADING ", "ERR the node is stopping"];
+
 /// Length of the node id suffix that all nodes of a cluster share, in hexadecimal digits.
 const CLUSTER_DIGIT_COUNT: usize = 8;
 
@@ -147,10 +146,9 @@ impl SnapshotClient {
             Ok(Reply::Bulk(part)) => Ok(Step::Part(part)),
             Ok(Reply::Null) => Ok(Step::Done),
             Ok(_) => Err(unexpected_reply()),
-            Err(ClientError::Server(text)) => match text.strip_prefix("NOSNAPSHOT ") {
-                Some(reason) => Ok(Step::Gone(reason.to_string())),
-                None => Err(ClientError::Server(text)),
-            },
+            Err(ClientError::Server(text)) if ErrorKind::of(&text) == ErrorKind::SnapshotGone => {
+                Ok(Step::Gone(RequestError::decode(text).detail().to_string()))
+            }
             Err(error) => Err(error),
         }
     }
@@ -204,7 +202,7 @@ impl SnapshotClient {
 /// Returns true if the error is transient, so that a retry may succeed.
 pub fn is_retryable(error: &ClientError) -> bool {
     match error {
-        ClientError::Server(text) => TRANSIENT_ERRORS.iter().any(|start| text.starts_with(start)),
+        ClientError::Server(text) => ErrorKind::of(text).is_transient(),
         ClientError::Refused { .. }
         | ClientError::Disconnected { .. }
         | ClientError::TimedOut { .. } => true,

@@ -152,6 +152,14 @@ fn refused_connection_has_a_known_outcome() {
 }
 
 #[test]
+fn a_timeout_reply_has_an_unknown_outcome() {
+    let is_unknown = |text: &str| ClientError::Server(text.to_owned()).is_outcome_unknown();
+    assert!(is_unknown("TIMEOUT no quorum answered in time"));
+    assert!(!is_unknown("CLUSTERDOWN no leader answered in time"));
+    assert!(!is_unknown("ERR syntax error"));
+}
+
+#[test]
 fn pipeline_returns_all_replies() {
     let (address, node) =
         node(vec![Exchange { request_size: 3 * PING, reply: b":1\r\n:2\r\n:3\r\n" }]);

@@ -12,6 +12,7 @@ pub mod arguments;
 pub mod backup;
 pub mod command;
 mod compat;
+pub mod error;
 pub mod glob;
 pub mod limits;
 pub mod number;

@@ -1,6 +1,7 @@
 //! The `cache` keyspace: this node's memory. No log, no peer, and no waiting, unless some of it has
 //! overflowed to disk (`disk_tier`).
 
+use evenkeel_wire::error::ErrorKind;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use crate::command::{
 };
 use crate::context::NodeContext;
 use crate::pipeline::PipelineOrder;
-use crate::state_machine::{ABSENT, Fetched, is_over, key_scan, look, unordered, touch_keys};
+use crate::state_machine::{ABSENT, Fetched, is_over, key_scan, look, touch_keys, unordered};
 
 mod disk_tier;
 
@@ -399,13 +400,13 @@ fn out_of_memory(store: &Store, size: usize) -> Reply {
     let memory_bytes_max = store.memory_bytes_max();
     match store.eviction() {
         // As Redis begins it: clients look for these words.
-        Eviction::None => Reply::error(format!(
-            "OOM command not allowed when used memory > 'maxmemory': the keyspace `cache` has \
+        Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
+            "command not allowed when used memory > 'maxmemory': the keyspace `cache` has \
              {memory_bytes_max} bytes (`keyspaces.cache.memory_max`) and evicts nothing \
              (`keyspaces.cache.eviction`)"
         )),
-        _ => Reply::error(format!(
-            "OOM key and value are {size} bytes, the keyspace `cache` has {memory_bytes_max} in all \
+        _ => ErrorKind::OutOfMemory.reply(format_args!(
+            "key and value are {size} bytes, the keyspace `cache` has {memory_bytes_max} in all \
              (`keyspaces.cache.memory_max`)"
         )),
     }

@@ -4,12 +4,14 @@
 //! very map it was made for, and carried out by the shards' leaders, one voter at a time. So whoever
 //! does not hear whether it was decided looks at the map, and asks again for what is still missing.
 
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Configuration, ReplicaId, LogIndex};
-use evenkeel_core::placement::plan::{self, ShardLeader, Plan};
+use evenkeel_core::consensus::{Configuration, LogIndex, ReplicaId};
+use evenkeel_core::placement::plan::{self, Plan, ShardLeader};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
@@ -17,7 +19,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Decided, ShardState};
 use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::placement::{Placement, STALE};
+use crate::placement::Placement;
 use crate::replication::{Groups, ReadIndex};
 use crate::router::GroupClient;
 use crate::transport::Peers;
@@ -86,19 +88,24 @@ impl Admin {
     ///
     /// # Errors
     /// As `operate`.
-    pub(crate) async fn transfer_leader(&self, shard: u16, to: Option<&str>) -> Result<(), String> {
+    pub(crate) async fn transfer_leader(
+        &self,
+        shard: u16,
+        to: Option<&str>,
+    ) -> Result<(), RequestError> {
         let number = self.placement.group_of_shard(shard)?;
         let wanted = to.map(|name| self.placement.replica_named(name)).transpose()?;
         let before = self.describe(number).await?;
         let takes = |voter: ReplicaId| before.voters.contains(voter);
         if let Some(name) = to.filter(|_| wanted.is_some_and(|to| !takes(to))) {
             let voters = self.placement.names(&before.voters.voters).join(", ");
-            return Err(format!(
-                "ERR `{name}` has no vote on shard {shard}: it can be led by {voters}"
-            ));
+            return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                "`{name}` has no vote on shard {shard}: it can be led by {voters}"
+            )));
         }
         if wanted.is_none() && before.voters.voters.len() == 1 {
-            return Err(format!("ERR shard {shard} has one voter: nobody else can lead it"));
+            return Err(ErrorKind::FailedPrecondition
+                .error(format_args!("shard {shard} has one voter: nobody else can lead it")));
         }
         let is_done = |leader| wanted.map_or(leader != before.leader, |wanted| leader == wanted);
         let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
@@ -106,10 +113,10 @@ impl Admin {
         while !is_done(leader) {
             if end <= runtime::clock::monotonic_us() {
                 let name = self.placement.name_of(leader);
-                return Err(format!(
-                    "ERR shard {shard} is still led by `{name}`: nobody took over in time; is the \
+                return Err(ErrorKind::Incomplete.error(format_args!(
+                    "shard {shard} is still led by `{name}`: nobody took over in time; is the \
                      target connected, and does it keep up?"
-                ));
+                )));
             }
             if looks % LOOKS_PER_TRANSFER == 0 {
                 self.client.ask(number, Task::Transfer(wanted)).await?;
@@ -129,14 +136,16 @@ impl Admin {
         &self,
         shard: u16,
         voters: &[String],
-    ) -> Result<Decided, String> {
+    ) -> Result<Decided, RequestError> {
         self.placement.group_of_shard(shard)?;
         self.decide(|map| {
             let named = voters.iter().map(|name| self.placement.replica_named(name));
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
             plan::move_shard(map, shard, &voters).map_err(|refusal| match refusal {
-                MapError::Duplicate(name) => format!("ERR `{name}` is named twice"),
-                refusal => format!("ERR {refusal}"),
+                MapError::Duplicate(name) => {
+                    ErrorKind::Rejected.error(format_args!("`{name}` is named twice"))
+                }
+                refusal => ErrorKind::Rejected.error(refusal),
             })
         })
         .await
@@ -147,7 +156,7 @@ impl Admin {
     ///
     /// # Errors
     /// As `operate`.
-    pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, String> {
+    pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, RequestError> {
         let is_there = |replica: ReplicaId| {
             let map = self.placement.map();
             let name = map.node(replica).map(|node| &node.name);
@@ -156,7 +165,8 @@ impl Admin {
         let decided = self.decide(|map| {
             // By name each time: it may be born again while this waits, and is another replica then.
             let node = self.placement.replica_named(name)?;
-            plan::drain(map, node, is_there).map_err(|refusal| format!("ERR {refusal}"))
+            plan::drain(map, node, is_there)
+                .map_err(|refusal| ErrorKind::FailedPrecondition.error(refusal))
         });
         let decided = decided.await?;
         for state in self.shard_states().await {
@@ -174,12 +184,15 @@ impl Admin {
     ///
     /// # Errors
     /// As `operate`.
-    pub(crate) async fn balance(self: &Rc<Self>, without: &[String]) -> Result<Decided, String> {
+    pub(crate) async fn balance(
+        self: &Rc<Self>,
+        without: &[String],
+    ) -> Result<Decided, RequestError> {
         let named = || without.iter().map(|name| self.placement.replica_named(name));
         let decided = self.decide(|map| {
             let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;
             if without.len() == map.nodes().len() {
-                return Err("ERR no node is left to vote".to_string());
+                return Err(ErrorKind::Rejected.error("no node is left to vote"));
             }
             Ok(plan::balance(map, &without))
         });
@@ -191,7 +204,7 @@ impl Admin {
     }
 
     /// A shard takes no writes while it is handed over: so none is that a voter lags in, or whose voters change.
-    async fn spread_leaders(self: &Rc<Self>, without: &[String]) -> Result<(), String> {
+    async fn spread_leaders(self: &Rc<Self>, without: &[String]) -> Result<(), RequestError> {
         let is_able = |name: &&String| {
             !without.contains(name)
                 && (**name == self.context.config().name || self.peers.is_connected(name))
@@ -285,8 +298,8 @@ impl Admin {
         Some(chosen)
     }
 
-    async fn describe(&self, number: u32) -> Result<Described, String> {
-        let strange = || "ERR another node sent a strange description".to_string();
+    async fn describe(&self, number: u32) -> Result<Described, RequestError> {
+        let strange = || ErrorKind::InvalidPeerReply.error("a strange description");
         let Reply::Array(parts) = self.client.ask(number, Task::Describe).await? else {
             return Err(strange());
         };
@@ -310,8 +323,8 @@ impl Admin {
     /// Thinks a change out and has it decided; if the map has changed meanwhile, once more.
     async fn decide(
         &self,
-        think: impl Fn(&PlacementMap) -> Result<Plan, String>,
-    ) -> Result<Decided, String> {
+        think: impl Fn(&PlacementMap) -> Result<Plan, RequestError>,
+    ) -> Result<Decided, RequestError> {
         let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
         let mut first: Option<Plan> = None;
         loop {
@@ -333,8 +346,8 @@ impl Admin {
     /// epoch of the map of which that holds.
     pub(crate) async fn change_map(
         &self,
-        think: impl Fn(&PlacementMap) -> Result<Option<MapCommand>, String>,
-    ) -> Result<u64, String> {
+        think: impl Fn(&PlacementMap) -> Result<Option<MapCommand>, RequestError>,
+    ) -> Result<u64, RequestError> {
         let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
         loop {
             let map = self.placement.map().clone();
@@ -346,21 +359,31 @@ impl Admin {
     }
 
     /// Has a change of the map decided, and waits until this node's map has it, or whatever was faster.
-    pub(crate) async fn place(&self, command: &MapCommand, end: u64) -> Result<Placed, String> {
+    pub(crate) async fn place(
+        &self,
+        command: &MapCommand,
+        end: u64,
+    ) -> Result<Placed, RequestError> {
         let task = Task::Place(Bytes::from(command.encode()));
-        let reply = self.client.call(PLACEMENT_GROUP, task).await;
-        let epoch = match &reply {
-            Reply::Integer(epoch) => *epoch as u64,
-            Reply::Error(text) => match text.strip_prefix(STALE) {
-                Some(epoch) => epoch.parse().map_err(|_| text.to_string())?,
-                None => return Err(undecided(text)),
+        let (epoch, is_applied) = match self.client.call(PLACEMENT_GROUP, task).await.into_result()
+        {
+            Ok(Reply::Integer(epoch)) => (epoch as u64, true),
+            Ok(_) => return Err(ErrorKind::InvalidPeerReply.error("a strange reply")),
+            Err(error) => match (error.kind(), error.detail().parse()) {
+                (ErrorKind::StaleEpoch, Ok(epoch)) => (epoch, false),
+                // A request without a session is reported as not applied, but this one may be in the log.
+                (ErrorKind::NoLeader, _) => return Err(ErrorKind::Timeout.error(
+                    "the placement group did not answer in time; the outcome is unknown: look at \
+                     the shards, and ask again",
+                )),
+                _ => return Err(error),
             },
-            _ => return Err("ERR another node sent a strange reply".to_string()),
         };
         if !self.has_map(epoch, end).await {
-            return Err(format!("TIMEOUT the map of epoch {epoch} has not arrived here in time"));
+            return Err(ErrorKind::Timeout
+                .error(format_args!("the map of epoch {epoch} has not arrived here in time")));
         }
-        Ok(if matches!(reply, Reply::Integer(_)) { Placed::At(epoch) } else { Placed::Stale })
+        Ok(if is_applied { Placed::At(epoch) } else { Placed::Stale })
     }
 
     /// Waits until this node's map is this new.
@@ -385,18 +408,5 @@ impl Admin {
             lower_bound: plan.lower_bound,
             stuck: plan.stuck.clone(),
         }
-    }
-}
-
-/// `serve` says of what has no session that nothing was changed; of a change of the map that was
-/// proposed, nobody knows.
-fn undecided(text: &str) -> String {
-    match text.strip_prefix("CLUSTERDOWN ") {
-        Some(_) => {
-            "TIMEOUT the placement group did not answer in time; the outcome is unknown: look at \
-                    the shards, and ask again"
-                .to_string()
-        }
-        None => text.to_string(),
     }
 }

@@ -1,5 +1,7 @@
 //! HEADER
 
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -59,16 +61,16 @@ impl BackupClient {
     ///
     /// # Errors
     /// As `operate`.
-    pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, String> {
+    pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, RequestError> {
         let number = self.placement.group_of_shard(shard)?;
         let id = runtime::random_u64() >> 1;
         let Reply::Array(parts) = self.client.ask(number, Task::BackupBegin { id }).await? else {
-            return Err("ERR another node sent a strange reply".to_string());
+            return Err(ErrorKind::InvalidPeerReply.error("a strange reply"));
         };
         let [Reply::Integer(holder), Reply::Integer(position), Reply::Integer(taken_ms)] =
             parts[..]
         else {
-            return Err("ERR another node sent a strange reply".to_string());
+            return Err(ErrorKind::InvalidPeerReply.error("a strange reply"));
         };
         let holder = ReplicaId(holder as u64);
         let (epoch, shard_count) = {
@@ -90,7 +92,11 @@ impl BackupClient {
     ///
     /// # Errors
     /// `NOSNAPSHOT`: begin again. Others: ask again.
-    pub(crate) async fn next_backup_part(&self, token: &str, index: u64) -> Result<Reply, String> {
+    pub(crate) async fn next_backup_part(
+        &self,
+        token: &str,
+        index: u64,
+    ) -> Result<Reply, RequestError> {
         let token = self.token(token)?;
         self.ask_holder(token, Task::BackupNext { id: token.id, index }).await
     }
@@ -99,22 +105,23 @@ impl BackupClient {
     ///
     /// # Errors
     /// The holder cannot be reached: it will notice by itself.
-    pub(crate) async fn end_backup(&self, token: &str) -> Result<Reply, String> {
+    pub(crate) async fn end_backup(&self, token: &str) -> Result<Reply, RequestError> {
         let token = self.token(token)?;
         self.ask_holder(token, Task::BackupEnd { id: token.id }).await
     }
 
-    fn token(&self, text: &str) -> Result<Token, String> {
+    fn token(&self, text: &str) -> Result<Token, RequestError> {
         let token = Token::parse(text);
         let token = token.filter(|token| self.placement.group_of_shard(token.shard).is_ok());
         token.ok_or_else(|| {
-            "ERR this is no snapshot of this cluster: EVENKEEL SNAPSHOT BEGIN names one".to_string()
+            ErrorKind::Rejected
+                .error("this is no snapshot of this cluster: EVENKEEL SNAPSHOT BEGIN names one")
         })
     }
 
     /// Asks until there is an answer. A holder that takes long is not given up for as long as it is heard of
     /// at all: values that are read one by one from a slow disk take their time.
-    async fn ask_holder(&self, token: Token, task: Task) -> Result<Reply, String> {
+    async fn ask_holder(&self, token: Token, task: Task) -> Result<Reply, RequestError> {
         let request = Request::new(u32::from(token.shard) + 1, task);
         let us = |duration: Duration| duration.as_micros() as u64;
         let mut last_remote_reply_us = runtime::clock::monotonic_us();
@@ -130,10 +137,7 @@ impl BackupClient {
                 self.forwarder.forward(token.holder, &request, deadline).await
             };
             if let Answer::Reply(reply) = answer {
-                return match reply {
-                    Reply::Error(text) => Err(text),
-                    reply => Ok(reply),
-                };
+                return reply.into_result();
             }
             let now_us = runtime::clock::monotonic_us();
             if self.placement.is_responsive(token.holder) {
@@ -144,10 +148,10 @@ impl BackupClient {
                 return Err(gone(&format!("the node that holds shard {shard} is not heard of")));
             }
             if deadline <= now_us {
-                return Err(format!(
-                    "TIMEOUT the node that holds the snapshot of shard {} takes long: ask again",
+                return Err(ErrorKind::Timeout.error(format_args!(
+                    "the node that holds the snapshot of shard {} takes long: ask again",
                     token.shard
-                ));
+                )));
             }
             runtime::sleep(RETRY_PAUSE).await;
         }

@@ -21,7 +21,7 @@ use evenkeel_wire::peer::messages::{Join, JoinReply, KnownMember};
 use crate::config::{ClusterConfig, Endpoint, Lookup, Member, NodeConfig};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::error::NodeError;
-use crate::placement::{bootstrap_token, initial_replica_id, initial_map};
+use crate::placement::{bootstrap_token, initial_map, initial_replica_id};
 use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, encode, next_frame};
 
 /// How long one member may take to answer.
@@ -164,7 +164,11 @@ async fn check_name(config: &NodeConfig, here: Here) -> Result<(), NodeError> {
 }
 
 /// Becomes a node of a cluster that runs, as a replica that never was.
-async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<Bootstrap, NodeError> {
+async fn join(
+    config: &NodeConfig,
+    here: Here,
+    others: &mut [Other],
+) -> Result<Bootstrap, NodeError> {
     let replica = ReplicaId(runtime::random_u64().max(1));
     tracing::info!(replica = replica.0, "this disk is empty: joining the cluster as a new node");
     let (mut told, mut met) = (None, Vec::new());
@@ -174,8 +178,10 @@ async fn join(config: &NodeConfig, here: Here, others: &mut [Other]) -> Result<B
                 continue;
             };
             // Who answers may be of another founding: birthmarks count only from who lets this node in.
-            let lives =
-                reply.met.into_iter().map(|KnownMember { name, replica }| (name, ReplicaId(replica)));
+            let lives = reply
+                .met
+                .into_iter()
+                .map(|KnownMember { name, replica }| (name, ReplicaId(replica)));
             let (marks, lives): (Vec<_>, Vec<_>) =
                 lives.partition(|(name, _)| bootstrap_token::is_one(name));
             for life in lives {

@@ -24,7 +24,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::Groups;
 use crate::router::GroupClient;
-use crate::transport::{REFUSED_AS_KNOWN, Peers, AdvertisedAddresses};
+use crate::transport::{AdvertisedAddresses, Peers, REFUSED_AS_KNOWN};
 
 mod reconcile;
 

@@ -59,7 +59,9 @@ impl ReplicaGc {
     /// Whether this replica has, or had, keys of a shard that is others' by the map.
     pub(crate) fn has_moved_away(&self, number: u32) -> bool {
         let group = self.groups.get(number);
-        !group.is_leader() && LogIndex(0) < group.machine().applied && !self.placement.is_voter(number)
+        !group.is_leader()
+            && LogIndex(0) < group.machine().applied
+            && !self.placement.is_voter(number)
     }
 
     /// Gives up what has moved away, if there is anything and others can do without it.

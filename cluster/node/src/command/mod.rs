@@ -23,7 +23,7 @@ use crate::api::KEYSPACE_NAMES;
 use crate::diagnostics::observe::digest;
 
 pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, refuse_transaction, returns_values};
-pub(crate) use self::request::{GONE, Unserved, Request, Task, is_refusal};
+pub(crate) use self::request::{GONE, Request, Task, Unserved, is_refusal};
 
 mod keys;
 mod number;

@@ -1,8 +1,9 @@
 //! One request for one group, wherever its leader may be.
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{ReplicaId, LogIndex};
+use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::is_write;
@@ -144,5 +145,5 @@ impl Request {
 
 /// Whether a reply says that a write was refused for want of room.
 pub(crate) fn is_refusal(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with("DISKFULL") || text.starts_with("OOM"))
+    reply.error_kind().is_some_and(ErrorKind::is_out_of_capacity)
 }

@@ -4,3 +4,5 @@ pub mod buggify;
 pub mod bugs;
 pub(crate) mod counters;
 pub mod observe;
+
+pub(crate) mod status;

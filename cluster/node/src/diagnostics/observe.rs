@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, LogIndex};
+use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 
 /// A fact about one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]

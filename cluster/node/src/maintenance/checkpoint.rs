@@ -103,7 +103,8 @@ impl Checkpointer {
         {
             let mut store = self.storage.store_mut();
             let engine = self.storage.engine();
-            let allowance = compaction::allowance(&engine, &store, self.quota.reserved_bytes(), &plan);
+            let allowance =
+                compaction::allowance(&engine, &store, self.quota.reserved_bytes(), &plan);
             store.choose_bases(allowance);
         }
         let mut victims = plan.victims;
@@ -218,7 +219,11 @@ impl Checkpointer {
             machine: group.machine().clone(),
             pages,
             map: if is_placement { self.placement.map().encode() } else { Vec::new() },
-            bootstrap_map: if is_placement { self.placement.initial_map().encode() } else { Vec::new() },
+            bootstrap_map: if is_placement {
+                self.placement.initial_map().encode()
+            } else {
+                Vec::new()
+            },
             is_initial_member: self.placement.is_initial_member(),
             met: if is_placement { self.members.all_known() } else { Vec::new() },
         };
@@ -233,7 +238,8 @@ impl Checkpointer {
         }
         let mut upto = None;
         for (index, part) in (0..).zip(&parts) {
-            let part = MetaRecord::Checkpoint { index, count: parts.len() as u32, bytes: part.to_vec() };
+            let part =
+                MetaRecord::Checkpoint { index, count: parts.len() as u32, bytes: part.to_vec() };
             let part = part.encode();
             upto = Some(self.storage.append(&to_log_record(number, slot, &part)).0);
         }
@@ -245,8 +251,11 @@ impl Checkpointer {
         if number == PLACEMENT_GROUP {
             return;
         }
-        let (size_min, page_count) =
-            if buggify(BuggifyPoint::KeyByKey) { (0, 0) } else { (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT) };
+        let (size_min, page_count) = if buggify(BuggifyPoint::KeyByKey) {
+            (0, 0)
+        } else {
+            (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT)
+        };
         let mut slots = self.context.slots_of(number);
         while !slots.is_empty() {
             if self.context.is_stopping() {

@@ -189,7 +189,8 @@ impl Compactor {
     /// A checkpoint that somebody wishes for.
     fn repair(&self) -> Plan {
         let (engine, store) = (self.storage.engine(), self.storage.store());
-        let grant = compaction::repair_size(&store, self.quota.reserved_bytes(), engine.segment_size());
+        let grant =
+            compaction::repair_size(&store, self.quota.reserved_bytes(), engine.segment_size());
         Plan { grant, ..Plan::default() }
     }
 

@@ -135,7 +135,8 @@ impl Caller {
     /// group was up. Else those that wait for the same lost leader would do so one after the other.
     pub(crate) fn timeout_start_us(&self, group: u32, now_us: u64) -> u64 {
         let gave_up_us = self.order.shared.borrow().gave_up_us.get(&group).copied();
-        let has_waited = 0 < self.queued_us && gave_up_us.is_some_and(|up_us| self.queued_us <= up_us);
+        let has_waited =
+            0 < self.queued_us && gave_up_us.is_some_and(|up_us| self.queued_us <= up_us);
         if has_waited { self.queued_us } else { now_us }
     }
 }
@@ -207,7 +208,8 @@ impl PipelineOrder {
     /// be behind.
     pub(crate) fn hear(&self) {
         let mut shared = self.shared.borrow_mut();
-        (shared.last_remote_reply_us, shared.heard) = (runtime::clock::monotonic_us(), shared.now());
+        (shared.last_remote_reply_us, shared.heard) =
+            (runtime::clock::monotonic_us(), shared.now());
     }
 
     /// Whether that has happened since.

@@ -101,7 +101,9 @@ impl KnownMembers {
         let me = (self.context.config().name.clone(), self.context.replica());
         let met = self.met.borrow();
         let lives = met.iter().chain([&me]);
-        lives.map(|(name, replica)| KnownMember { name: name.clone(), replica: replica.0 }).collect()
+        lives
+            .map(|(name, replica)| KnownMember { name: name.clone(), replica: replica.0 })
+            .collect()
     }
 
     /// Whether this node has seen any replica under this name.

@@ -1,5 +1,7 @@
 //! The placement map on this node: what the placement group decides, and what follows from it.
 
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::RequestError;
 use std::cell::{Ref, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -15,15 +17,12 @@ use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::Peers;
 
-pub(crate) use self::initial::{initial_replica_id, initial_map, placement_voters};
+pub(crate) use self::initial::{initial_map, initial_replica_id, placement_voters};
 pub(crate) use self::members::KnownMembers;
 
 pub(crate) mod bootstrap_token;
 mod initial;
 mod members;
-
-/// How the refusal of a change begins that was made for an older map; the map's epoch follows.
-pub(crate) const STALE: &str = "STALE ";
 
 /// This node's copy of the placement map.
 pub(crate) struct Placement {
@@ -68,7 +67,7 @@ impl Placement {
                 Reply::Integer(map.epoch() as i64)
             }
             Err(MapError::StaleEpoch { now, .. }) => stale(now),
-            Err(refusal) => Reply::error(format!("ERR {refusal}")),
+            Err(refusal) => ErrorKind::FailedPrecondition.reply(refusal),
         }
     }
 
@@ -122,20 +121,26 @@ impl Placement {
         }
     }
 
-    pub(crate) fn group_of_shard(&self, shard: u16) -> Result<u32, String> {
+    pub(crate) fn group_of_shard(&self, shard: u16) -> Result<u32, RequestError> {
         let count = self.map().shards().len();
         if usize::from(shard) < count {
             Ok(u32::from(shard) + 1)
         } else {
-            Err(format!("ERR there is no shard {shard}: this cluster has 0 to {}", count - 1))
+            Err(ErrorKind::Rejected.error(format_args!(
+                "there is no shard {shard}: this cluster has 0 to {}",
+                count - 1
+            )))
         }
     }
 
-    pub(crate) fn replica_named(&self, name: &str) -> Result<ReplicaId, String> {
+    pub(crate) fn replica_named(&self, name: &str) -> Result<ReplicaId, RequestError> {
         let map = self.map();
         map.node_named(name).map(|node| node.replica).ok_or_else(|| {
             let names: Vec<&str> = map.nodes().iter().map(|node| &*node.name).collect();
-            format!("ERR no node is called `{name}`: this cluster has {}", names.join(", "))
+            ErrorKind::FailedPrecondition.error(format_args!(
+                "no node is called `{name}`: this cluster has {}",
+                names.join(", ")
+            ))
         })
     }
 
@@ -172,8 +177,9 @@ impl Placement {
         let shard = (number as usize).checked_sub(1).and_then(|shard| map.shards().get(shard));
         let votes = |replica: &ReplicaId| shard.is_none_or(|shard| shard.voters.contains(*replica));
         let everybody = map.nodes().iter().map(|node| node.replica);
-        let there = everybody
-            .filter(|replica| !self.context.is_self(*replica) && self.peers.is_responsive(*replica));
+        let there = everybody.filter(|replica| {
+            !self.context.is_self(*replica) && self.peers.is_responsive(*replica)
+        });
         let (voters, others): (Vec<_>, Vec<_>) = there.partition(votes);
         let (round, place) = (tries / (voters.len() + 1), tries % (voters.len() + 1));
         voters.get(place).or_else(|| others.get(round % others.len().max(1))).copied()
@@ -211,5 +217,5 @@ pub(crate) fn apply(map: &mut PlacementMap, command: &[u8]) -> Result<(), MapErr
 
 /// The refusal of a change that was made for an older map.
 pub(crate) fn stale(epoch: u64) -> Reply {
-    Reply::error(format!("{STALE}{epoch}"))
+    ErrorKind::StaleEpoch.reply(epoch)
 }

@@ -198,7 +198,8 @@ impl PendingShards {
     /// Those of them that do not know what they have lost.
     pub(crate) fn groups_with_unknown_loss(&self) -> Vec<u32> {
         let groups = self.groups.borrow();
-        let forgetful = groups.iter().filter(|(_, group)| group.machine.discarded_upto == UNKNOWN_LOSS);
+        let forgetful =
+            groups.iter().filter(|(_, group)| group.machine.discarded_upto == UNKNOWN_LOSS);
         forgetful.map(|(number, _)| *number).collect()
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Ballot, Configuration, Entry, HardState, Recovered, ReplicaId, LogIndex, SnapshotMark,
+    Ballot, Configuration, Entry, HardState, LogIndex, Recovered, ReplicaId, SnapshotMark,
 };
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::store::Store;
@@ -20,7 +20,9 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::placement;
 use crate::replication::{EntryLocations, RETAINED_BYTES_MAX, fencing};
-use crate::state_machine::{SnapshotItems, CheckpointState, StateMachine, Outcome, Parts, MetaRecord};
+use crate::state_machine::{
+    CheckpointState, MetaRecord, Outcome, Parts, SnapshotItems, StateMachine,
+};
 
 /// How many applied entries a group keeps at hand, so that a peer a little behind needs no snapshot; they have
 /// `RETAINED_BYTES_MAX` bytes at most.
@@ -225,9 +227,12 @@ impl<'a> Recovery<'a> {
             }
             // What the checkpoint says of the group comes later, and counts. If that is damaged, the group has nothing:
             // of this snapshot, what came before the checkpoint is not here.
-            MetaRecord::Snapshot { promised, machine, .. } if self.from_checkpoint && !group.begun => {
+            MetaRecord::Snapshot { promised, machine, .. }
+                if self.from_checkpoint && !group.begun =>
+            {
                 group.promised = group.promised.max(promised);
-                group.machine.discarded_upto = group.machine.discarded_upto.max(machine.discarded_upto);
+                group.machine.discarded_upto =
+                    group.machine.discarded_upto.max(machine.discarded_upto);
             }
             MetaRecord::Snapshot { id, configuration, machine, map, promised } => {
                 group.sort_in();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::consensus::{Configuration, Consensus, Entry, Input, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{Configuration, Consensus, Entry, Input, LogIndex, ReplicaId};
 use evenkeel_runtime as runtime;
 
 use crate::config::NodeConfig;
@@ -11,7 +11,7 @@ use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry;
 use crate::placement::Placement;
 use crate::recovery::replay::RecoveredGroup;
-use crate::replication::{Group, EntryLocations, Unapplied, build_core, fencing};
+use crate::replication::{EntryLocations, Group, Unapplied, build_core, fencing};
 use crate::state_machine::StateMachine;
 use crate::storage::{Storage, UnappliedBytes};
 

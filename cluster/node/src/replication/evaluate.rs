@@ -110,7 +110,8 @@ impl Evaluator {
         // Of one key what was relied on first counts, and of its watches the last.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
-        let (speculative, sees_unlogged_expiry) = (view.was_speculative(), view.saw_unlogged_expiry());
+        let (speculative, sees_unlogged_expiry) =
+            (view.was_speculative(), view.saw_unlogged_expiry());
         Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry })
     }
 

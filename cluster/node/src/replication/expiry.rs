@@ -194,8 +194,13 @@ fn expiry_payload(term_of_evaluation: LeaderTerm, keys: &[Bytes], now_ms: u64) -
     let absent: Vec<_> = keys.iter().map(|key| (key.clone(), 0)).collect();
     let conditions = Conditions::Given(&absent);
     let session = RequestId::default();
-    let context =
-        WriteContext { term_of_evaluation, time_ms: now_ms, session, reply: b"+OK\r\n", conditions };
+    let context = WriteContext {
+        term_of_evaluation,
+        time_ms: now_ms,
+        session,
+        reply: b"+OK\r\n",
+        conditions,
+    };
     let mut batch = BatchBuilder::new(&context.encode());
     keys.iter().for_each(|key| batch.delete(key));
     batch.finish()

@@ -1,6 +1,6 @@
 //! HEADER
 
-use evenkeel_core::consensus::{Input, Message, LogIndex};
+use evenkeel_core::consensus::{Input, LogIndex, Message};
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
@@ -66,7 +66,9 @@ impl Group {
                 message: Message::PrePrepare { .. } | Message::Prepare { .. },
                 ..
             } if nacks => false,
-            Input::Receive { .. } if self.awaits_fence() && !planted(Bug::LostPromiseBroken) => true,
+            Input::Receive { .. } if self.awaits_fence() && !planted(Bug::LostPromiseBroken) => {
+                true
+            }
             Input::Receive { message, .. } => match message {
                 // Who knows chosen what is up to there asks for nothing of it.
                 Message::PrePrepare { commit, .. } => *commit < discarded_upto,

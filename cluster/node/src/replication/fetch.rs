@@ -18,7 +18,7 @@ use crate::command::Unserved;
 use crate::context::{NodeContext, group_of};
 use crate::placement::Placement;
 use crate::replication::groups::Groups;
-use crate::state_machine::{SnapshotView, Fetched, ViewEntry, Missing};
+use crate::state_machine::{Fetched, Missing, SnapshotView, ViewEntry};
 use crate::storage::{Hold, KeySpill, Quota, Storage};
 use crate::transport::Forwarder;
 
@@ -77,7 +77,11 @@ impl ValueFetcher {
     }
 
     /// As `SnapshotView::next`, which gets no further than names are in memory. `None` too if the node ends.
-    pub(crate) async fn next_view_keys(&self, view: &SnapshotView, bytes_max: usize) -> Option<Vec<ViewEntry>> {
+    pub(crate) async fn next_view_keys(
+        &self,
+        view: &SnapshotView,
+        bytes_max: usize,
+    ) -> Option<Vec<ViewEntry>> {
         let spilled_slot = view.spilled_slot(&self.storage.store());
         if let Some(slot) = spilled_slot {
             view.set_hold(Hold::default());

@@ -19,7 +19,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Ballot, Input, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{Ballot, Input, LogIndex, ReplicaId};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::{Notify, oneshot};
@@ -140,7 +140,11 @@ impl FollowerReads {
         runtime::timeout(PATIENCE.min(Duration::from_micros(left_us)), reading).await.ok()?
     }
 
-    async fn read_up_to_date(self: &Rc<Self>, request: &Request, last_remote_reply_us: u64) -> Option<Reply> {
+    async fn read_up_to_date(
+        self: &Rc<Self>,
+        request: &Request,
+        last_remote_reply_us: u64,
+    ) -> Option<Reply> {
         let known = self.time_if_known(&self.groups.get(request.group), last_remote_reply_us);
         let time_ms = match known {
             Some(time_ms) => time_ms,
@@ -177,7 +181,8 @@ impl FollowerReads {
             _ if is_unsettled(group) => None,
             0 => None,
             age_us_max => {
-                let time_ms = group.following.time_within(Moment::now(), age_us_max, last_remote_reply_us)?;
+                let time_ms =
+                    group.following.time_within(Moment::now(), age_us_max, last_remote_reply_us)?;
                 Some(time_ms.max(group.machine.time_ms)) // An entry may have said that it is later.
             }
         }

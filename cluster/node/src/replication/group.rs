@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 use bytes::Bytes;
 use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{
-    Consensus, Message, Micros, ProposalId, ReadId, ReplicaId, Role, LogIndex, Token,
+    Consensus, LogIndex, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Token,
 };
 use evenkeel_core::paxos::Paxos;
 use evenkeel_engine::batch::Batch;
@@ -25,7 +25,7 @@ use crate::replication::follower_read::FollowerState;
 use crate::replication::lagging::LaggingFollower;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
-use crate::state_machine::{Clock, SnapshotView, StateMachine, Moment, Outcome, Overlay};
+use crate::state_machine::{Clock, Moment, Outcome, Overlay, SnapshotView, StateMachine};
 use crate::storage::UnappliedBytes;
 
 /// One replica of one group.
@@ -230,7 +230,11 @@ impl Group {
     }
 
     /// Opens a snapshot view of these hash slots at the applied index.
-    pub(crate) fn open_view(&mut self, slots: Range<u16>, note_bytes_max: usize) -> Rc<SnapshotView> {
+    pub(crate) fn open_view(
+        &mut self,
+        slots: Range<u16>,
+        note_bytes_max: usize,
+    ) -> Rc<SnapshotView> {
         let view = Rc::new(SnapshotView::new(self.machine.applied, slots, note_bytes_max));
         self.views.push(Rc::downgrade(&view));
         view
@@ -280,7 +284,12 @@ impl Group {
 }
 
 impl Group {
-    pub(crate) fn new(number: u32, core: Paxos, machine: StateMachine, unapplied: Unapplied) -> Group {
+    pub(crate) fn new(
+        number: u32,
+        core: Paxos,
+        machine: StateMachine,
+        unapplied: Unapplied,
+    ) -> Group {
         let role = core.status().role;
         let mut clock = Clock::default();
         clock.hear(machine.time_ms, runtime::clock::monotonic_us());

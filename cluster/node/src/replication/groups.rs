@@ -6,7 +6,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Configuration, Consensus, Effect, Input, Micros, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{
+    Configuration, Consensus, Effect, Input, LogIndex, Micros, ReplicaId,
+};
 use evenkeel_engine::Histogram;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
@@ -107,7 +109,11 @@ impl Groups {
         let lagging_follower = Rc::new(LaggingFollower::default());
         lagging_follower.lacks(first);
         group.lagging_followers.insert(to, Rc::clone(&lagging_follower));
-        self.on_lagging_follower.get().expect("registered before the node runs")(group.number, to, lagging_follower);
+        self.on_lagging_follower.get().expect("registered before the node runs")(
+            group.number,
+            to,
+            lagging_follower,
+        );
     }
 
     /// Up to where a peer's disk has all entries of a group that this node leads. `None`: it leads nobody of that name.
@@ -120,11 +126,15 @@ impl Groups {
     /// If the histories of all groups with laggards have more than so many places, the longest is given up: without its
     /// beginning none of it is of use.
     pub(crate) fn limit_entry_locations(&self, count_max: usize) {
-        let lagging = || self.groups.iter().filter(|group| !group.borrow().lagging_followers.is_empty());
+        let lagging =
+            || self.groups.iter().filter(|group| !group.borrow().lagging_followers.is_empty());
         let len = |group: &&RefCell<Group>| group.borrow().entry_locations.len();
         if count_max < lagging().map(|group| len(&group)).sum() {
             let mut group = lagging().max_by_key(len).expect("one has places").borrow_mut();
-            group.lagging_followers.values().for_each(|lagging_follower| lagging_follower.hold_from(None));
+            group
+                .lagging_followers
+                .values()
+                .for_each(|lagging_follower| lagging_follower.hold_from(None));
             group.entry_locations.release(self.context.history_max());
         }
     }
@@ -148,7 +158,10 @@ impl Groups {
     }
 
     /// Registers the function that is called when a follower needs entries that are no longer in memory.
-    pub(crate) fn on_lagging_follower(&self, handler: impl Fn(u32, ReplicaId, Rc<LaggingFollower>) + 'static) {
+    pub(crate) fn on_lagging_follower(
+        &self,
+        handler: impl Fn(u32, ReplicaId, Rc<LaggingFollower>) + 'static,
+    ) {
         assert!(self.on_lagging_follower.set(Box::new(handler)).is_ok(), "registered once");
     }
 

@@ -47,7 +47,11 @@ impl LaggingFollower {
     }
 
     /// What it lacks next. `None`: nothing for a while, or nobody can afford to wait for it.
-    pub(crate) async fn next(&self, quota: &Quota, is_behind: impl Fn() -> bool) -> Option<LogIndex> {
+    pub(crate) async fn next(
+        &self,
+        quota: &Quota,
+        is_behind: impl Fn() -> bool,
+    ) -> Option<LogIndex> {
         let mut idle = Duration::ZERO;
         let is_patient = |idle| idle < IDLE_MAX || idle < SILENCE_MAX && is_behind();
         while self.first.get().is_none() && is_patient(idle) && !quota.is_blocked_by_pins() {

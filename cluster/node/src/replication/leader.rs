@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Input, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{Consensus, Input, LogIndex, ReplicaId};
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::{Unserved, Request, Task};
+use crate::command::{Request, Task, Unserved};
 use crate::context::{NodeContext, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
@@ -25,7 +25,7 @@ use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
-use crate::replication::group::{Recipient, ProposalResult, Group, Proposed, ReadOutcome, Waiter};
+use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome, Recipient, Waiter};
 use crate::replication::groups::Groups;
 use crate::state_machine::{Fetched, Missing, Outcome, PendingWrite, Seen, VERSION_OF_NONE, Write};
 use crate::storage::{Quota, Storage, WriteRefusal};
@@ -311,7 +311,11 @@ impl Leader {
     }
 
     /// The leader's part: what is not evaluated on keys. `None`: something that is.
-    pub(crate) fn attempt_control(&self, group: &mut Group, task: &Task) -> Option<Attempt<LogIndex>> {
+    pub(crate) fn attempt_control(
+        &self,
+        group: &mut Group,
+        task: &Task,
+    ) -> Option<Attempt<LogIndex>> {
         match task {
             Task::OpenSession { nonce } => {
                 let payload = entry::open_session(group.time_ms(), *nonce);
@@ -340,7 +344,9 @@ impl Leader {
 
     fn description(&self, group: &Group) -> Reply {
         let status = group.core.status();
-        let lag = |(_, acknowledged): &(ReplicaId, LogIndex)| status.commit.0.saturating_sub(acknowledged.0);
+        let lag = |(_, acknowledged): &(ReplicaId, LogIndex)| {
+            status.commit.0.saturating_sub(acknowledged.0)
+        };
         let lag_max = status.progress.iter().map(lag).max().unwrap_or_default();
         let head =
             [self.context.replica().0, status.learner.map_or(0, |learner| learner.0), lag_max];

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use evenkeel_core::consensus::{ReadId, LogIndex};
+use evenkeel_core::consensus::{LogIndex, ReadId};
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::{Group, ReadOutcome};

@@ -1,5 +1,6 @@
 //! The way of a command: which groups own its keys, who leads them, and what to do when nobody answers.
 
+use evenkeel_wire::error::ErrorKind;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,7 +22,7 @@ use crate::command::{
 };
 use crate::config::ClusterMode;
 use crate::context::NodeContext;
-use crate::pipeline::{Caller, Entry, Kind, PipelineOrder, Parts, Slots, Permit};
+use crate::pipeline::{Caller, Entry, Kind, Parts, Permit, PipelineOrder, Slots};
 use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
@@ -35,7 +36,7 @@ mod large_mget;
 mod range;
 
 /// As Redis says it: cluster clients look for the first word.
-const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
 
 /// Dispatches the commands of clients by keyspace and shard.
 pub(crate) struct Router {
@@ -193,7 +194,7 @@ impl Router {
                 match reply {
                     Reply::Array(versions) => match versions.first() {
                         Some(Reply::Integer(version)) => *version as u64,
-                        _ => return Err(Reply::error("ERR another node sent a strange version")),
+                        _ => return Err(ErrorKind::InvalidPeerReply.reply("a strange version")),
                     },
                     error => return Err(error),
                 }
@@ -240,7 +241,7 @@ impl Router {
                 Split::Refused(refusal) => Err(refusal),
                 // Each part might be answered `MOVED`, after another one had its effect.
                 Split::Many { .. } if self.context.config().mode == ClusterMode::Redirect => {
-                    Err(Reply::error(CROSS_SLOT))
+                    Err(ErrorKind::CrossSlot.reply(CROSS_SLOT))
                 }
                 Split::Many { parts, plan } => {
                     let requests = parts
@@ -319,7 +320,8 @@ impl Router {
                 let parts: Vec<_> = requests
                     .into_iter()
                     .map(|request| {
-                        let retry_loop = RetryLoop::new(&self.client, request, writes).of(caller.clone());
+                        let retry_loop =
+                            RetryLoop::new(&self.client, request, writes).of(caller.clone());
                         runtime::spawn(retry_loop.run())
                     })
                     .collect();
@@ -349,7 +351,7 @@ pub(super) fn combine_outcome(reply: Reply, is_begun: bool) -> Reply {
 
 /// Whether a part of a write says that it has changed nothing.
 fn did_nothing(reply: &Reply) -> bool {
-    is_refusal(reply) || *reply == timed_out(false)
+    is_refusal(reply) || reply.error_kind() == Some(ErrorKind::NoLeader)
 }
 
 /// An argument larger than any value can be is refused before it costs anything. The parser has seen to keys.
@@ -367,7 +369,7 @@ fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
 }
 
 pub(crate) fn gone() -> Reply {
-    Reply::error("ERR the node is stopping")
+    ErrorKind::Stopping.reply("")
 }
 
 /// The one hash slot of a transaction's keys.
@@ -389,5 +391,9 @@ pub(super) fn transaction_slot(
         check_limits(&arguments)?;
         slots.extend(slots_named(&command));
     }
-    if slots.len() <= 1 { Ok(slots.first().copied()) } else { Err(Reply::error(CROSS_SLOT)) }
+    if slots.len() <= 1 {
+        Ok(slots.first().copied())
+    } else {
+        Err(ErrorKind::CrossSlot.reply(CROSS_SLOT))
+    }
 }

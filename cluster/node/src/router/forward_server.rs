@@ -1,5 +1,6 @@
 //! HEADER
 
+use evenkeel_wire::error::ErrorKind;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,10 +15,10 @@ use evenkeel_wire::peer::messages::{
 use evenkeel_wire::reply::Reply;
 
 use self::admission::{Asked, Queue};
-use crate::command::{GONE, Unserved, Request, Task};
+use crate::command::{GONE, Request, Task, Unserved};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::encoding::reply;
-use crate::replication::{Recipient, Attempt, ProposalResult, Groups, to_response};
+use crate::replication::{Attempt, Groups, ProposalResult, Recipient, to_response};
 use crate::router::local::LocalExecutor;
 use crate::router::local::read_validation::ReadSet;
 use crate::router::reply_size::ReplySizes;
@@ -125,13 +126,15 @@ impl ForwardServer {
             first.unwrap_or_else(|| (self.local.attempt(&asked.request), ReadSet::Unsure));
         let led = self.local.lead(&asked.request, first);
         let led = runtime::timeout(self.context.config().request_timeout, led).await;
-        asked.is_late = asked.request.stamp.is_none() && self.local.has_changed_since(&asked.request, &read_set);
+        asked.is_late = asked.request.stamp.is_none()
+            && self.local.has_changed_since(&asked.request, &read_set);
         self.answer_forward(&asked, led.unwrap_or(Err(Unserved::Unsure)));
     }
 
     /// What another node asked for has been proposed, and this became of it.
     pub(crate) fn answer_with_result(self: &Rc<Self>, mut asked: Asked, result: ProposalResult) {
-        if let ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = result {
+        if let ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = result
+        {
             return self.send_outcome(&asked, ForwardOutcome::Reply(bytes), false);
         }
         match to_response(result) {
@@ -178,8 +181,8 @@ impl ForwardServer {
             Frame::ForwardReply(ForwardReply { id, outcome, may_still_come, is_late })
         };
         if self.peers.answer(&asked.promise, &answer(outcome)).is_err() {
-            let text = "ERR the reply is too large to be sent on by another node: ask for less";
-            let failed = answer(ForwardOutcome::Failed(text.to_string()));
+            let error = ErrorKind::ReplyTooLarge.error(": ask for less");
+            let failed = answer(ForwardOutcome::Failed(error.into()));
             self.peers.answer(&asked.promise, &failed).expect("a sentence fits into a frame");
         }
     }

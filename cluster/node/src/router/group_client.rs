@@ -1,5 +1,6 @@
 //! HEADER
 
+use evenkeel_wire::error::RequestError;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -52,16 +53,19 @@ impl GroupClient {
             groups: Rc::clone(groups),
             follower_reads: Rc::clone(follower_reads),
             local: Rc::clone(local),
-            client_sessions: RefCell::new((0..context.group_count()).map(|_| ClientSession::default()).collect()),
+            client_sessions: RefCell::new(
+                (0..context.group_count()).map(|_| ClientSession::default()).collect(),
+            ),
             forwarded: Cell::default(),
         })
     }
 
-    pub(crate) async fn ask(self: &Rc<Self>, number: u32, task: Task) -> Result<Reply, String> {
-        match self.call(number, task).await {
-            Reply::Error(text) => Err(text.to_string()),
-            reply => Ok(reply),
-        }
+    pub(crate) async fn ask(
+        self: &Rc<Self>,
+        number: u32,
+        task: Task,
+    ) -> Result<Reply, RequestError> {
+        self.call(number, task).await.into_result()
     }
 
     /// Whether this replica hears of a new leader as soon as anybody: it votes, is awake, and has its keys.
@@ -84,6 +88,7 @@ impl GroupClient {
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.forwarded = self.forwarded.get();
-        status.writes_awaited = self.client_sessions.borrow().iter().map(ClientSession::awaited).sum();
+        status.writes_awaited =
+            self.client_sessions.borrow().iter().map(ClientSession::awaited).sum();
     }
 }

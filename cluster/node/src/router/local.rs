@@ -6,10 +6,11 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{Unserved, Request, Task};
+use crate::command::{Request, Task, Unserved};
 use crate::context::NodeContext;
 use crate::replication::{
-    Recipient, Attempt, ProposalResult, Groups, Known, Leader, ReadOutcome, ValueFetcher, to_response,
+    Attempt, Groups, Known, Leader, ProposalResult, ReadOutcome, Recipient, ValueFetcher,
+    to_response,
 };
 use crate::snapshot::Backups;
 use crate::storage::Storage;
@@ -76,7 +77,9 @@ impl LocalExecutor {
                 // Whoever led may lead no more: the next try tells.
                 Attempt::Later(receiver) => drop(receiver.await),
                 Attempt::Proposed { result, .. } => {
-                    if let Some(to_response) = to_response(result.await.unwrap_or(ProposalResult::Unknown)) {
+                    if let Some(to_response) =
+                        to_response(result.await.unwrap_or(ProposalResult::Unknown))
+                    {
                         return to_response;
                     }
                 }

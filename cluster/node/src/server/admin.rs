@@ -1,5 +1,6 @@
 //! HEADER
 
+use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 
 use evenkeel_wire::reply::Reply;
@@ -8,11 +9,14 @@ use crate::api::{Decided, NodeState, Operated, Operation, ShardState};
 use crate::server::Node;
 
 impl Node {
-    /// Does what an operator asks for; it may take seconds.
+    /// Runs an admin command, which may take seconds.
     ///
     /// # Errors
-    /// Why not, for people, beginning as a RESP error does. Nothing was changed then, unless it says so.
-    pub async fn operate(self: Rc<Node>, operation: Operation) -> Result<Operated, String> {
+    /// The error says whether the command was not applied or its outcome is unknown.
+    pub async fn run_admin_command(
+        self: Rc<Node>,
+        operation: Operation,
+    ) -> Result<Operated, RequestError> {
         match operation {
             Operation::Shards => Ok(Operated::Shards(self.admin.shard_states().await)),
             Operation::Transfer { shard, to } => {
@@ -49,6 +53,14 @@ impl Node {
         }
     }
 
+    /// [`Node::run_admin_command`], with the error as the text of a RESP error reply.
+    ///
+    /// # Errors
+    /// As `run_admin_command`.
+    pub async fn operate(self: Rc<Node>, operation: Operation) -> Result<Operated, String> {
+        Ok(self.run_admin_command(operation).await?)
+    }
+
     /// How many groups lack this replica's vote until it has from others what it has lost.
     pub fn repair_count(&self) -> usize {
         self.log_repair.repair_count()
@@ -64,7 +76,7 @@ impl Node {
     /// # Errors
     /// As `operate`.
     pub async fn expect_node(self: &Rc<Node>, name: &str) -> Result<u64, String> {
-        self.admin.expect_node(name).await
+        Ok(self.admin.expect_node(name).await?)
     }
 
     /// Removes a node that votes on no shard, or a name that is expected. Returns the epoch at which it
@@ -73,7 +85,7 @@ impl Node {
     /// # Errors
     /// As `operate`.
     pub async fn remove_node(self: &Rc<Node>, name: &str) -> Result<u64, String> {
-        self.admin.remove_node(name).await
+        Ok(self.admin.remove_node(name).await?)
     }
 
     /// Every node of the map, and every name that is expected, by name.
@@ -95,7 +107,7 @@ impl Node {
         shard: u16,
         to: Option<&str>,
     ) -> Result<(), String> {
-        self.admin.transfer_leader(shard, to).await
+        Ok(self.admin.transfer_leader(shard, to).await?)
     }
 
     /// Gives a shard these voters. Returns once that is decided.
@@ -107,7 +119,7 @@ impl Node {
         shard: u16,
         voters: &[String],
     ) -> Result<Decided, String> {
-        self.admin.move_shard(shard, voters).await
+        Ok(self.admin.move_shard(shard, voters).await?)
     }
 
     /// Takes every vote from a node, and leadership before that: afterwards it may go for good. What
@@ -116,7 +128,7 @@ impl Node {
     /// # Errors
     /// As `operate`.
     pub async fn drain_node(self: &Rc<Node>, name: &str) -> Result<Decided, String> {
-        self.admin.drain_node(name).await
+        Ok(self.admin.drain_node(name).await?)
     }
 
     /// Spreads votes evenly over all nodes but some, and returns once that is decided. If they are, it spreads leaders,
@@ -125,7 +137,7 @@ impl Node {
     /// # Errors
     /// As `operate`.
     pub async fn balance(self: &Rc<Node>, without: &[String]) -> Result<Decided, String> {
-        self.admin.balance(without).await
+        Ok(self.admin.balance(without).await?)
     }
 
     /// Every shard as its leader sees it.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_engine::DamagedRange;
 use evenkeel_runtime as runtime;
 
-use crate::replication::{HELD_COUNT_MAX, ExpiryCursor};
+use crate::replication::{ExpiryCursor, HELD_COUNT_MAX};
 use crate::server::Node;
 
 const TASK_INTERVAL: Duration = Duration::from_millis(50);

@@ -76,7 +76,13 @@ impl Node {
     }
 
     /// The common `SET` without a `Reply` in between. False: nothing was done, go the long way.
-    pub fn cache_set(&self, key: &[u8], value: &[u8], options: SetOptions, order: &PipelineOrder) -> bool {
+    pub fn cache_set(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        options: SetOptions,
+        order: &PipelineOrder,
+    ) -> bool {
         self.cache.cache_set(key, value, options, order)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Micros, Role, LogIndex, Status};
+use evenkeel_core::consensus::{Consensus, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::{Found, Named, Rank};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{ReplicaId, LogIndex};
+use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::store::{Store, StoreOptions, Tier};
@@ -191,8 +191,9 @@ async fn recover(
             if recovery.repairs { log_repair::assess_damage } else { salvage::assess_damage };
         assess_damage(&mut recovery, &damaged);
     }
-    let Recovery { groups: recovered, bootstrap_map, map, met, page_segments, lacks_shards, .. } =
-        recovery;
+    let Recovery {
+        groups: recovered, bootstrap_map, map, met, page_segments, lacks_shards, ..
+    } = recovery;
     let page_segments = match lacks_shards {
         true => engine.segments().map(|(segment, _)| segment).chain(page_segments).collect(),
         false => page_segments,

@@ -1,5 +1,6 @@
 //! What there is to tell about this node and its cluster.
 
+use evenkeel_wire::error::ErrorKind;
 use std::cell::Ref;
 use std::rc::Rc;
 
@@ -118,7 +119,7 @@ impl Node {
         Execution::Pending(Box::pin(async move {
             match node.spill.reload_bucket(slot, &mut Hold::default()).await {
                 Some(()) => list(&node.storage.store()),
-                None => Reply::error("TRYAGAIN this node is stopping: ask another one"),
+                None => ErrorKind::TryAgain.reply("this node is stopping: ask another one"),
             }
         }))
     }

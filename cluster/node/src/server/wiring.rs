@@ -98,7 +98,8 @@ pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: S
         &client,
     );
     let pending_shards = PendingShards::new(recovered, page_segments);
-    let loader = Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);
+    let loader =
+        Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);
     let log_repair = LogRepair::new(
         &context,
         &storage,

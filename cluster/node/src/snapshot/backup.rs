@@ -17,6 +17,8 @@
 //! silent, the disk is short of what the pin holds back, too much changes) is given up as a whole, and
 //! the client hears `NOSNAPSHOT`.
 
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::RequestError;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -30,7 +32,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::{Unserved, Task};
+use crate::command::{Task, Unserved};
 use crate::context::{NodeContext, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
@@ -121,16 +123,14 @@ impl Backups {
             return Attempt::Answered(self.introduced(&backup)); // The answer was lost.
         }
         if BACKUP_COUNT_MAX <= self.backups.borrow().len() {
-            return Attempt::Answered(Reply::error(format!(
-                "BUSY {BACKUP_COUNT_MAX} snapshots are being fetched from this node, which is all it \
+            return Attempt::Answered(ErrorKind::Busy.reply(format_args!(
+                "{BACKUP_COUNT_MAX} snapshots are being fetched from this node, which is all it \
                  hands out at a time: try again later"
             )));
         }
         if !self.quota.has_space_for_put() {
-            return Attempt::Answered(Reply::error(
-                "BUSY the disk of the node that leads this shard is short of room, which a snapshot would \
-                 hold back: try again later",
-            ));
+            return Attempt::Answered(ErrorKind::Busy.reply("the disk of the node that leads this shard is short of room, which a snapshot would \
+                 hold back: try again later"));
         }
         let leads = confirmed || group.lease_holds(now()) || planted(Bug::BackupUnconfirmed);
         if !leads {
@@ -169,7 +169,7 @@ impl Backups {
         match *task {
             Task::BackupNext { id, index } => Some(match self.part_of_backup(id, index) {
                 Ok(attempt) => attempt,
-                Err(refusal) => Attempt::Answered(Reply::error(refusal)),
+                Err(refusal) => Attempt::Answered(refusal.into()),
             }),
             Task::BackupEnd { id } => {
                 self.give_up_backup(id);
@@ -179,7 +179,11 @@ impl Backups {
         }
     }
 
-    fn part_of_backup(self: &Rc<Self>, id: u64, index: u64) -> Result<Attempt<LogIndex>, String> {
+    fn part_of_backup(
+        self: &Rc<Self>,
+        id: u64,
+        index: u64,
+    ) -> Result<Attempt<LogIndex>, RequestError> {
         let backup = self.backups.borrow().get(&id).cloned();
         let backup = backup.ok_or_else(|| {
             gone(
@@ -213,7 +217,7 @@ impl Backups {
             Ok(reply) => reply,
             Err(reason) => {
                 self.give_up_backup(id);
-                Reply::error(reason)
+                reason.into()
             }
         };
         let mut making = backup.making.borrow_mut();
@@ -224,10 +228,11 @@ impl Backups {
         }
     }
 
-    async fn next_part(&self, backup: &Backup) -> Result<Reply, String> {
+    async fn next_part(&self, backup: &Backup) -> Result<Reply, RequestError> {
         let mut part = PartBuilder::new(backup.group - 1);
         while part.count() == 0 {
-            let Some(view_entry) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await else {
+            let Some(view_entry) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await
+            else {
                 return Err(gone("the shard has changed too much since it was begun"));
             };
             if view_entry.is_empty() && backup.view.is_over() {
@@ -292,6 +297,6 @@ impl Backups {
 }
 
 /// What the client hears when it has to begin again.
-pub(crate) fn gone(why: &str) -> String {
-    format!("NOSNAPSHOT {why}: begin again")
+pub(crate) fn gone(why: &str) -> RequestError {
+    ErrorKind::SnapshotGone.error(format_args!("{why}: begin again"))
 }

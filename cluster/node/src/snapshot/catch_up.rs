@@ -14,7 +14,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, Input, Payload, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{Consensus, Input, LogIndex, Payload, ReplicaId};
 use evenkeel_engine::{Location, Pin};
 use evenkeel_runtime as runtime;
 use tokio::sync::Semaphore;
@@ -101,7 +101,9 @@ impl CatchUp {
         // Where it began to ask, and where it will go on if all that was read arrives.
         let (mut start, mut end) = (None, None);
         let (mut pause, mut is_retry) = (Duration::ZERO, false);
-        while let Some(first) = lagging_follower.next(&self.quota, || self.awaits(number, to, end)).await {
+        while let Some(first) =
+            lagging_follower.next(&self.quota, || self.awaits(number, to, end)).await
+        {
             let needed = first.min(self.groups.acknowledged(number, to).unwrap_or_default().next());
             lagging_follower.hold_from(Some(needed));
             hold.move_to(needed);
@@ -164,8 +166,11 @@ impl CatchUp {
         let (group, engine) = (self.groups.get(number), self.storage.engine());
         let mut before = None;
         let missing = group.core().status().first.0.saturating_sub(first.0); // The core has the rest.
-        let segments =
-            group.entry_locations().locations_from(first).take(missing as usize).map(|place| place.segment);
+        let segments = group
+            .entry_locations()
+            .locations_from(first)
+            .take(missing as usize)
+            .map(|place| place.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
         segments.all(|segment| engine.has_segment(segment)) || planted(Bug::ReplayedInVain)
     }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, Input, ReplicaId, LogIndex, SnapshotMark};
+use evenkeel_core::consensus::{Consensus, Input, LogIndex, ReplicaId, SnapshotMark};
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::{Record, RecordKind, Sequence};
@@ -34,7 +34,7 @@ use crate::encoding::Reader;
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::snapshot::send::{ACK_TIMEOUT, PATIENCE};
-use crate::state_machine::{SnapshotItems, StateMachine, MetaRecord};
+use crate::state_machine::{MetaRecord, SnapshotItems, StateMachine};
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, codec};
 
@@ -137,8 +137,16 @@ impl SnapshotReceiver {
         let checkpoints = self.groups.get(number).checkpoints();
         let (state, items) = (begin.state.to_vec(), SnapshotItems::default());
         let last_remote_reply_us = runtime::clock::monotonic_us();
-        let inbound =
-            Inbound { from, begin, state, items, chunks: 0, last_remote_reply_us, checkpoints, bytes: 0 };
+        let inbound = Inbound {
+            from,
+            begin,
+            state,
+            items,
+            chunks: 0,
+            last_remote_reply_us,
+            checkpoints,
+            bytes: 0,
+        };
         // With the bug, a checkpoint does not find it here, and so does not give it up.
         let place = if planted(Bug::SnapshotAcrossCheckpoint) { !number } else { number };
         self.inbound.borrow_mut().insert(place, inbound);
@@ -252,7 +260,10 @@ impl SnapshotReceiver {
         let Inbound { begin, state, items, checkpoints, .. } = inbound;
         let mut reader = Reader::new(&state);
         let discarded_upto = self.groups.get(number).machine().discarded_upto; // Not the sender's.
-        let machine = StateMachine { discarded_upto, ..StateMachine::decode(&mut Reader::new(reader.sized()?))? };
+        let machine = StateMachine {
+            discarded_upto,
+            ..StateMachine::decode(&mut Reader::new(reader.sized()?))?
+        };
         let map = Some(reader.sized()?.to_vec()).filter(|map| !map.is_empty());
         let decoded = match &map {
             Some(bytes) => Some(PlacementMap::decode(bytes).ok()?),
@@ -263,7 +274,8 @@ impl SnapshotReceiver {
             true => self.groups.get(number).core().configuration().clone(),
             false => configuration,
         };
-        let mark = SnapshotMark { slot: LogIndex(begin.slot), configuration: configuration.clone() };
+        let mark =
+            SnapshotMark { slot: LogIndex(begin.slot), configuration: configuration.clone() };
         if machine.applied != mark.slot {
             return None;
         }
@@ -277,7 +289,8 @@ impl SnapshotReceiver {
         }
         group.begin_install();
         let (id, promised) = (begin.id, group.core().status().promised);
-        let state = MetaRecord::Snapshot { id, promised, configuration, machine: machine.clone(), map };
+        let state =
+            MetaRecord::Snapshot { id, promised, configuration, machine: machine.clone(), map };
         let sequence = state.append(&self.storage, number);
         Some(Sealed { sequence, mark, machine, map: decoded, items })
     }

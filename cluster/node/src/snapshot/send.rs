@@ -151,7 +151,9 @@ impl SnapshotSender {
             }
             let mut items = Vec::with_capacity(view_entry.len());
             let take = |view_entry: &ViewEntry, value: &[u8]| items.push(item(view_entry, value));
-            if let Err(key) = stream.keep_alive(self.fetcher.read_view_values(view_entry, take)).await? {
+            if let Err(key) =
+                stream.keep_alive(self.fetcher.read_view_values(view_entry, take)).await?
+            {
                 let key = key.escape_ascii();
                 tracing::error!(%key, "a value cannot be read, so that its shard cannot be sent: write it anew, or delete it");
                 self.groups.step(number, Input::Unreadable);

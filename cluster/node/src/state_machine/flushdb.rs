@@ -98,7 +98,12 @@ impl Deletes {
     }
 
     /// The keys that were written up to a slot of the log; whether all of them fit.
-    fn take_old(&mut self, store: &Store, slots: Range<u16>, upto: LogIndex) -> Result<bool, Missing> {
+    fn take_old(
+        &mut self,
+        store: &Store,
+        slots: Range<u16>,
+        upto: LogIndex,
+    ) -> Result<bool, Missing> {
         for slot in slots {
             named(store, slot)?;
             let mut old = store.keys_in(slot).filter(|(_, found)| found.version <= upto.0);

@@ -122,7 +122,11 @@ fn walk(
             // One bucket's names at a time.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
         }
-        let enough = if buggify(BuggifyPoint::KeyByKey) { 1 } else { count.max(looked_at + SCANNED_TOGETHER) };
+        let enough = if buggify(BuggifyPoint::KeyByKey) {
+            1
+        } else {
+            count.max(looked_at + SCANNED_TOGETHER)
+        };
         let mut last = None;
         for (rank, key, found) in store.keys_from(slot, std::mem::take(&mut first)) {
             let is_full =

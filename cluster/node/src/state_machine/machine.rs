@@ -230,7 +230,12 @@ pub(crate) fn version_of(store: &Store, key: &[u8], time_ms: u64) -> u64 {
 /// What `WATCH` remembers of a key: its version, or, of one that is not there, since when at the
 /// earliest. Without the latter, a key that came and went between `WATCH` and `EXEC` would look
 /// untouched to a client that has seen it in between.
-pub(crate) fn token_of(store: &Store, vanished: &DeleteWatermarks, key: &[u8], time_ms: u64) -> u64 {
+pub(crate) fn token_of(
+    store: &Store,
+    vanished: &DeleteWatermarks,
+    key: &[u8],
+    time_ms: u64,
+) -> u64 {
     let slot = slots::slot(key);
     match store.peek(slot, key) {
         Some(found) if found.expires_at_ms != 0 && found.expires_at_ms <= time_ms => {

@@ -16,7 +16,7 @@
 //! Integers are little-endian. A snapshot's record makes its items (which stand before it in the log)
 //! and its hard state valid in one stroke: a crash leaves either all of them or none.
 
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId};
 use evenkeel_engine::Sequence;
 
 use crate::encoding::Reader;
@@ -239,8 +239,9 @@ impl MetaRecord {
     /// Appends this record for a group, in parts if it is large. It is valid once all parts are durable.
     pub(crate) fn append(&self, storage: &Storage, group: u32) -> Sequence {
         let payloads = self.payloads(part_size(storage.engine().segment_size()));
-        let appended =
-            payloads.iter().map(|payload| storage.append(&to_log_record(group, LogIndex(0), payload)).0);
+        let appended = payloads
+            .iter()
+            .map(|payload| storage.append(&to_log_record(group, LogIndex(0), payload)).0);
         appended.last().expect("there is at least one part")
     }
 }

@@ -87,7 +87,11 @@ impl ViewEntry {
 impl SnapshotView {
     /// As of now, of these hash slots; `position` is the last slot of the log that was applied.
     /// `Group::views` must know it before the next write is applied.
-    pub(crate) fn new(position: LogIndex, slots: Range<u16>, note_bytes_max: usize) -> SnapshotView {
+    pub(crate) fn new(
+        position: LogIndex,
+        slots: Range<u16>,
+        note_bytes_max: usize,
+    ) -> SnapshotView {
         SnapshotView {
             position,
             left: RefCell::new(slots),

@@ -4,7 +4,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Micros, LogIndex};
+use evenkeel_core::consensus::{LogIndex, Micros};
 use evenkeel_engine::limits::PENDING_SIZE_MAX;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{

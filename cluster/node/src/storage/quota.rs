@@ -1,5 +1,6 @@
 //! HEADER
 
+use evenkeel_wire::error::ErrorKind;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -127,13 +128,13 @@ impl Quota {
         } else {
             ("not even a delete can be written now, reads go on", "try again in a moment")
         };
-        Reply::error(match self.context.config().engine.log_size_max {
+        ErrorKind::DiskFull.reply(match self.context.config().engine.log_size_max {
             0 => format!(
-                "DISKFULL the disk of node `{name}` is full, the log has {used} bytes: {refused}; give \
+                "the disk of node `{name}` is full, the log has {used} bytes: {refused}; give \
                  the disk more room, or {way_out}"
             ),
             max => format!(
-                "DISKFULL the log of node `{name}` takes {used} of {max} bytes (`disk_bytes_max`), and \
+                "the log of node `{name}` takes {used} of {max} bytes (`disk_bytes_max`), and \
                  the {room} that are left in it are kept for giving space back: {refused}; raise the \
                  limit, or {way_out}"
             ),
@@ -150,8 +151,7 @@ impl Quota {
         }
         count(&self.memory_refusals);
         // As Redis begins it: clients look for these words.
-        Some(Reply::error(format!(
-            "OOM command not allowed when used memory > 'maxmemory': the keys of `default` take {used} bytes \
+        Some(ErrorKind::OutOfMemory.reply(format_args!("command not allowed when used memory > 'maxmemory': the keys of `default` take {used} bytes \
              on node `{}`, which has {max} for them (`keyspaces.default.memory_max`); reads and deletes go \
              on; raise the limit, or delete keys",
             self.context.config().name
@@ -207,8 +207,11 @@ impl Quota {
     /// Room for the next checkpoint, and so many segments more.
     pub(crate) fn grant_space_plus(&self, segments: u64) {
         let mut engine = self.storage.engine_mut();
-        let next =
-            compaction::checkpoint_size(&self.storage.store(), self.reserved_bytes(), engine.segment_size());
+        let next = compaction::checkpoint_size(
+            &self.storage.store(),
+            self.reserved_bytes(),
+            engine.segment_size(),
+        );
         let more = segments * engine.segment_size();
         engine.grant_room(next + more);
     }

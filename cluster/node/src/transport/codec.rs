@@ -3,7 +3,9 @@
 //! `None` on the way back: a peer left out what no release leaves out. The message is dropped, as the
 //! network might have.
 
-use evenkeel_core::consensus::{Ballot, Configuration, Entry, Message, Payload, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{
+    Ballot, Configuration, Entry, LogIndex, Message, Payload, ReplicaId,
+};
 use evenkeel_wire::peer::consensus as wire;
 use evenkeel_wire::peer::consensus::{ConsensusMessage, PayloadKind};
 

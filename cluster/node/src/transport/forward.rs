@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use self::wire::{encode_request, from_outcome};
 use crate::api::NodeStatus;
-use crate::command::{Unserved, Request, is_refusal};
+use crate::command::{Request, Unserved, is_refusal};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::link::Peers;
 

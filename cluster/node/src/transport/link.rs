@@ -22,7 +22,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::Either;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::consensus::{ConsensusBatch, Envelope};
-use evenkeel_wire::peer::messages::{Hello, MapReply, KnownMember};
+use evenkeel_wire::peer::messages::{Hello, KnownMember, MapReply};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
@@ -31,9 +31,9 @@ use self::resolver::AdvertisedAddresses;
 use self::wakeup::Wakeup;
 use crate::config::Member;
 use crate::diagnostics::counters::count;
-use crate::transport::clock_drift::{ClockDrift, Reading, REPORT_INTERVAL_US};
+use crate::transport::clock_drift::{ClockDrift, REPORT_INTERVAL_US, Reading};
 use crate::transport::codec;
-use crate::transport::send_queue::{SendQueue, Outgoing};
+use crate::transport::send_queue::{Outgoing, SendQueue};
 
 mod addresses;
 pub(super) mod resolver;
@@ -434,7 +434,8 @@ impl Peers {
     /// Compares a peer's clock, which showed `theirs_us` when it sent a frame, with this node's.
     pub(crate) fn compare_clocks(&self, name: &str, theirs_us: u64, ppm_max: u32) {
         let reading = Reading { theirs_us, ours_us: runtime::clock::monotonic_us() };
-        let drift = self.link(name).and_then(|link| link.clock_drift.borrow_mut().hear(reading, ppm_max));
+        let drift =
+            self.link(name).and_then(|link| link.clock_drift.borrow_mut().hear(reading, ppm_max));
         if let Some(ppm) = drift {
             count(&self.clock_alarms);
             tracing::warn!(

@@ -14,7 +14,7 @@ use evenkeel_wire::peer::{self, Message as Frame};
 
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
-use crate::transport::link::{NodeIdentity, Link, Peers, encode};
+use crate::transport::link::{Link, NodeIdentity, Peers, encode};
 use crate::transport::rollback_guard::RollbackGuard;
 
 /// What `JoinReply::refused` says of a member whose life is known.
@@ -215,7 +215,10 @@ impl<H: PeerHandler> ListenerState<H> {
     }
 }
 
-pub(crate) async fn run_listener<H: PeerHandler>(listener_state: Rc<ListenerState<H>>, listener: TcpListener) {
+pub(crate) async fn run_listener<H: PeerHandler>(
+    listener_state: Rc<ListenerState<H>>,
+    listener: TcpListener,
+) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) if listener_state.connections.get() < CONNECTION_COUNT_MAX => {
@@ -279,7 +282,9 @@ async fn serve<H: PeerHandler>(
             met = true;
         }
         // Asked after the meeting, which waits for the disk: the answer may have been given meanwhile.
-        if known != Some(listener_state.news.get()) && listener_state.is_of_a_past_life(&hello.name, number) {
+        if known != Some(listener_state.news.get())
+            && listener_state.is_of_a_past_life(&hello.name, number)
+        {
             return Err("it speaks for a life that nobody has met and that is over".to_string());
         }
         known = news;

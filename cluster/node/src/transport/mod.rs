@@ -4,7 +4,9 @@ pub(crate) use self::forward::wire::decode_request;
 pub(crate) use self::forward::{Answer, Forwarder};
 pub(crate) use self::link::resolver::AdvertisedAddresses;
 pub(crate) use self::link::{NodeIdentity, Peers, Promise, encode};
-pub(crate) use self::listener::{ListenerState, REFUSED_AS_KNOWN, PeerHandler, Phase, next_frame, run_listener};
+pub(crate) use self::listener::{
+    ListenerState, PeerHandler, Phase, REFUSED_AS_KNOWN, next_frame, run_listener,
+};
 pub(crate) use self::send_queue::{SendQueue, payload_size};
 
 mod clock_drift;

@@ -16,10 +16,10 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use evenkeel_core::consensus::{Message, Payload, ReplicaId, LogIndex};
+use evenkeel_core::consensus::{LogIndex, Message, Payload, ReplicaId};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 
-use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify, buggify_sometimes};
 
 /// The most bytes of consensus messages kept for a peer that does not take them, and of frames that are no answers.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -79,7 +79,8 @@ impl SendQueue {
     pub(crate) fn consensus(&mut self, group: u32, to: ReplicaId, message: Message) {
         let size = message_size(&message);
         let reserve = if size <= SMALL_BYTES_MAX { OUTBOX_BYTES_MAX / 8 } else { 0 };
-        if OUTBOX_BYTES_MAX + reserve < self.message_bytes + size || buggify_sometimes(BuggifyPoint::OutboxFull)
+        if OUTBOX_BYTES_MAX + reserve < self.message_bytes + size
+            || buggify_sometimes(BuggifyPoint::OutboxFull)
         {
             self.dropped += 1;
             return;
@@ -303,7 +304,8 @@ mod tests {
     fn a_peer_that_takes_nothing_cannot_grow_our_memory() {
         let mut send_queue = SendQueue::default();
         let frame = large_frame();
-        let sent = (0..64).filter(|_| send_queue.frame(&frame).expect("it is not too large")).count();
+        let sent =
+            (0..64).filter(|_| send_queue.frame(&frame).expect("it is not too large")).count();
         assert_eq!(sent, 15, "sixteen, but for their headers");
         assert_eq!(send_queue.dropped, 64 - sent as u64);
         let messages = (0..64).map(|index| accept(index, 1));
@@ -325,7 +327,11 @@ mod tests {
             send_queue.answer(&frame).expect("it is not too large");
         }
         assert!(3 << 20 < send_queue.answer_bytes());
-        assert_eq!(send_queue.frame(&frame), Ok(false), "they take no room from others, and give none");
+        assert_eq!(
+            send_queue.frame(&frame),
+            Ok(false),
+            "they take no room from others, and give none"
+        );
         let (mut bytes, mut count) = (BytesMut::new(), 0);
         send_queue.take_turn(&mut bytes);
         while !bytes.is_empty() {

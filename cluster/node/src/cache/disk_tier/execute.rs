@@ -58,7 +58,9 @@ impl LocalCache {
         keep: impl FnOnce() -> OwnedCommand,
         order: &PipelineOrder,
     ) -> Execution {
-        if !self.disk_tier.is_there.get() || !self.must_wait(command, AccessIntent::of(command), order) {
+        if !self.disk_tier.is_there.get()
+            || !self.must_wait(command, AccessIntent::of(command), order)
+        {
             return Execution::Done(self.execute_in_memory(command, &Recalled::default()));
         }
         let run = |this: &Self, commands: &[OwnedCommand], recalled: &Recalled| match commands
@@ -99,7 +101,12 @@ impl LocalCache {
         })
     }
 
-    fn must_wait(&self, command: &Command<'_>, intent: AccessIntent, order: &PipelineOrder) -> bool {
+    fn must_wait(
+        &self,
+        command: &Command<'_>,
+        intent: AccessIntent,
+        order: &PipelineOrder,
+    ) -> bool {
         let disk_tier = &self.disk_tier;
         if intent.changes || intent.clears {
             let mut waits = disk_tier.awaited.get() != 0 && !order.is_idle();

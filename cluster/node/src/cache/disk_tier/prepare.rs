@@ -58,8 +58,9 @@ impl LocalCache {
             if self.recall_all(intents, &mut recalled).await? {
                 continue; // Others may have changed something meanwhile.
             }
-            let forgets =
-                |(key, intent): &(&Bytes, &AccessIntent)| intent.changes || self.is_expired(key, &recalled);
+            let forgets = |(key, intent): &(&Bytes, &AccessIntent)| {
+                intent.changes || self.is_expired(key, &recalled)
+            };
             let doomed: Vec<&Bytes> = intents.iter().filter(forgets).map(|(key, _)| key).collect();
             let doomed = doomed.iter().map(|key| &key[..]);
             match self.disk_tier.with(|flash| flash.forget(doomed)).flatten() {

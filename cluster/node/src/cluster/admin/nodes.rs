@@ -1,5 +1,7 @@
 //! HEADER
 
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ impl Admin {
     ///
     /// # Errors
     /// As `operate`.
-    pub(crate) async fn expect_node(&self, name: &str) -> Result<u64, String> {
+    pub(crate) async fn expect_node(&self, name: &str) -> Result<u64, RequestError> {
         let command = |map: &PlacementMap| {
             let is_there = map.node_named(name).is_some();
             if is_there || map.expects(name) {
@@ -28,9 +30,9 @@ impl Admin {
             }
             let count = map.nodes().len() + map.expected().len() + 1;
             if NODE_COUNT_MAX < count {
-                return Err(format!(
-                    "ERR `{name}` would be node {count} of at most {NODE_COUNT_MAX}"
-                ));
+                return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                    "`{name}` would be node {count} of at most {NODE_COUNT_MAX}"
+                )));
             }
             Ok(Some(MapCommand::Expect { at_epoch: map.epoch(), name: name.to_owned() }))
         };
@@ -42,7 +44,7 @@ impl Admin {
     ///
     /// # Errors
     /// As `operate`.
-    pub(crate) async fn remove_node(self: &Rc<Self>, name: &str) -> Result<u64, String> {
+    pub(crate) async fn remove_node(self: &Rc<Self>, name: &str) -> Result<u64, RequestError> {
         if !self.placement.map().expects(name) {
             self.placement.replica_named(name)?;
         }
@@ -73,7 +75,7 @@ impl Admin {
 
     /// Waits until a node that the map has no more has no vote on it either: whoever asked for its removal may switch
     /// it off next, and without its vote nobody could be chosen in its place.
-    async fn outvote(&self, gone: ReplicaId, name: &str, end: u64) -> Result<(), String> {
+    async fn outvote(&self, gone: ReplicaId, name: &str, end: u64) -> Result<(), RequestError> {
         if self.context.is_self(gone) {
             return Ok(()); // Nobody tells it any more.
         }
@@ -85,10 +87,9 @@ impl Admin {
         };
         while votes() {
             if end <= runtime::clock::monotonic_us() {
-                return Err(format!(
-                    "ERR `{name}` is removed, but too few of the others are up to take its vote on the map \
+                return Err(ErrorKind::Incomplete.error(format_args!("`{name}` is removed, but too few of the others are up to take its vote on the map \
                      from it: leave it running until they are"
-                ));
+                )));
             }
             runtime::sleep(VOTE_PAUSE).await;
         }
@@ -96,28 +97,27 @@ impl Admin {
     }
 
     /// Whether a node can be spared.
-    async fn check_removal(self: &Rc<Self>, name: &str) -> Result<(), String> {
+    async fn check_removal(self: &Rc<Self>, name: &str) -> Result<(), RequestError> {
         self.check_majority_without(name)?;
         for state in self.shard_states().await {
             let is_on_the_way = state.learner.as_deref() == Some(name);
             if state.voters.iter().any(|voter| voter == name) || is_on_the_way {
                 let shard = state.shard;
-                return Err(format!(
-                    "ERR `{name}` still votes on shard {shard}: drain it, and wait until it has no votes"
-                ));
+                return Err(ErrorKind::FailedPrecondition.error(format_args!("`{name}` still votes on shard {shard}: drain it, and wait until it has no votes"
+                )));
             }
             if state.leader.is_none() {
                 let shard = state.shard;
-                return Err(format!(
-                    "ERR shard {shard} has no leader: nobody knows whether `{name}` votes on it"
-                ));
+                return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                    "shard {shard} has no leader: nobody knows whether `{name}` votes on it"
+                )));
             }
         }
         Ok(())
     }
 
     /// The map itself is kept by a majority of all nodes: of those that stay, so many must be there.
-    fn check_majority_without(&self, name: &str) -> Result<(), String> {
+    fn check_majority_without(&self, name: &str) -> Result<(), RequestError> {
         let map = self.placement.map();
         let others = map.nodes().iter().filter(|node| node.name != name);
         let there = others.clone().filter(|node| {
@@ -125,13 +125,14 @@ impl Admin {
         });
         let (count, there) = (others.count(), there.count());
         if count == 0 {
-            return Err(format!("ERR `{name}` is the cluster's last node"));
+            return Err(ErrorKind::FailedPrecondition
+                .error(format_args!("`{name}` is the cluster's last node")));
         }
         if there <= count / 2 {
-            return Err(format!(
-                "ERR of the {count} nodes that would stay, {there} can be reached from here: bring one \
+            return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                "of the {count} nodes that would stay, {there} can be reached from here: bring one \
                  back first, without a majority of them nothing could be changed any more"
-            ));
+            )));
         }
         Ok(())
     }

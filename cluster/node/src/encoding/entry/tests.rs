@@ -5,7 +5,10 @@ static CONDITIONS: [(Bytes, u64); 2] =
 
 fn write() -> WriteContext<'static> {
     WriteContext {
-        term_of_evaluation: LeaderTerm { ballot: Ballot { round: 3, replica: ReplicaId(8) }, opening: 4 },
+        term_of_evaluation: LeaderTerm {
+            ballot: Ballot { round: 3, replica: ReplicaId(8) },
+            opening: 4,
+        },
         time_ms: 7,
         session: RequestId { session: 1, sequence: 2, acknowledged_below: 2 },
         reply: b"+OK\r\n",

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use evenkeel_core::consensus::{Ballot, Entry, Payload, LogIndex};
+use evenkeel_core::consensus::{Ballot, Entry, LogIndex, Payload};
 use evenkeel_engine::Location;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;

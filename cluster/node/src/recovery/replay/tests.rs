@@ -99,7 +99,11 @@ fn a_snapshot_without_its_items_does_not_count() {
     recovery.record(&state(&snapshot.encode()), LOG);
     assert_eq!(recovery.foreign, None);
     let group = &recovery.groups[&GROUP];
-    assert_eq!((group.machine.applied, group.promised), (LogIndex(0), promised), "a promise is kept");
+    assert_eq!(
+        (group.machine.applied, group.promised),
+        (LogIndex(0), promised),
+        "a promise is kept"
+    );
 }
 
 /// Goal: what a group remembers of its clients may be larger than a record, and counts when all of it

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{ReplicaId, LogIndex};
+use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Value};
@@ -22,7 +22,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{Unserved, Request, Task};
+use crate::command::{Request, Task, Unserved};
 use crate::context::group_of;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;

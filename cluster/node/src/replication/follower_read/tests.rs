@@ -35,7 +35,8 @@ fn a_state_is_young_by_both_clocks() {
 #[test]
 fn a_question_counts_for_a_client_if_it_left_after_its_last_answer() {
     let known = following(at(1_000, 0));
-    let time = |last_remote_reply_us| known.time_within(at(1_001, 0), 1_000_000, last_remote_reply_us);
+    let time =
+        |last_remote_reply_us| known.time_within(at(1_001, 0), 1_000_000, last_remote_reply_us);
     assert_eq!([time(999), time(1_000), time(1_001)], [Some(7), None, None]);
 }
 
@@ -63,7 +64,11 @@ fn what_a_leader_tells_survives_the_way() {
     let told = ReadIndex { ballot, chosen: LogIndex(9), time_ms: 1 << 42 };
     assert_eq!(ReadIndex::read(&told.reply()), Some(told));
     assert_eq!(ReadIndex::read(&Reply::Array(vec![Reply::Integer(1)])), None);
-    assert_eq!(ReadIndex::read(&Reply::error("ERR a request for no shard")), None, "an older release");
+    assert_eq!(
+        ReadIndex::read(&Reply::error("ERR a request for no shard")),
+        None,
+        "an older release"
+    );
 }
 
 /// Three nodes with one shard.

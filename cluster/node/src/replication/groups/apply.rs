@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Input, Payload, LogIndex};
+use evenkeel_core::consensus::{Consensus, Input, LogIndex, Payload};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store;
@@ -21,9 +21,9 @@ use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
-use crate::replication::group::{ProposalResult, Group};
+use crate::replication::group::{Group, ProposalResult};
 use crate::replication::groups::Groups;
-use crate::state_machine::{Outcome, MetaRecord, VERSION_OF_NONE};
+use crate::state_machine::{MetaRecord, Outcome, VERSION_OF_NONE};
 use crate::storage::{Hold, to_log_record};
 
 /// So many chosen entries have their keys fetched side by side: more would not stay close to the processor.
@@ -76,7 +76,11 @@ impl Groups {
             self.storage.append(&to_log_record(group.number, slot, &promised));
         }
         let home = group.unapplied.remove(slot).expect("appended before it was chosen here");
-        let held = group.lagging_followers.values().filter_map(|lagging_follower| lagging_follower.held()).min();
+        let held = group
+            .lagging_followers
+            .values()
+            .filter_map(|lagging_follower| lagging_follower.held())
+            .min();
         group.entry_locations.push(slot, home, self.context.history_max(), held);
         group.copy_on_write(&payload, &self.storage.store());
         let outcome = group.machine.apply(slot, &payload, home, &mut self.storage.store_mut());
@@ -106,7 +110,11 @@ impl Groups {
                 (Outcome::Applied(_), Some(reply)) => Outcome::Applied(reply),
                 (outcome, _) => outcome,
             };
-            waiter.recipient.tell(if is_its_own { ProposalResult::Settled(outcome) } else { ProposalResult::Displaced });
+            waiter.recipient.tell(if is_its_own {
+                ProposalResult::Settled(outcome)
+            } else {
+                ProposalResult::Displaced
+            });
         }
     }
 
@@ -156,7 +164,8 @@ impl Groups {
     fn next_lacking(&self, number: u32, hold: &mut Hold) -> Option<Vec<Bytes>> {
         let (group, store) = (self.get(number), self.storage.store());
         let mut missing = Vec::new();
-        let slots = (1..=AHEAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
+        let slots =
+            (1..=AHEAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
         for entry in slots.map_while(|slot| group.core.entry(slot)) {
             let Payload::Application(payload) = &entry.payload else { continue };
             let before = missing.len();

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{
-    Ballot, Consensus, Entry, Input, Message, Payload, ReplicaId, LogIndex,
+    Ballot, Consensus, Entry, Input, LogIndex, Message, Payload, ReplicaId,
 };
 use evenkeel_engine::compaction;
 use evenkeel_engine::limits::{PENDING_SIZE_MAX, RECORD_OVERHEAD_MAX};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
-    Consensus, Effect, Entry, HardState, Input, Micros, Refusal, Role, LogIndex, Token,
+    Consensus, Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, Role, Token,
 };
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
@@ -20,7 +20,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
 use crate::encoding::entry::{self, LeaderTerm};
-use crate::replication::group::{ProposalResult, Group, Proposed, ReadOutcome};
+use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome};
 use crate::replication::groups::Groups;
 use crate::state_machine::MetaRecord;
 use crate::storage::to_log_record;

@@ -23,7 +23,8 @@ fn a_key_is_gone_once_the_log_says_that_it_is_so_late() {
             let Reply::Integer(end_ms) = common::run(&node, &["PEXPIRETIME", &key]).await else {
                 panic!("it has an end");
             };
-            let at_once = || node.get_now(key.as_bytes(), &PipelineOrder::new(), |value| value.is_none());
+            let at_once =
+                || node.get_now(key.as_bytes(), &PipelineOrder::new(), |value| value.is_none());
             loop {
                 let is_gone = match index % 2 {
                     0 => common::run(&node, &["GET", &key]).await == Reply::Null,

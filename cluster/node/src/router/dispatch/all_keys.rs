@@ -1,5 +1,6 @@
 //! HEADER
 
+use evenkeel_wire::error::ErrorKind;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::LogIndex;
@@ -29,7 +30,7 @@ impl Router {
         let told = self.call_shard(group, Task::Progress, caller).await;
         let upto = match (ReadIndex::read(&told), told) {
             (Some(told), _) => told.chosen,
-            (None, Reply::Error(error)) if !error.starts_with("ERR") => {
+            (None, Reply::Error(error)) if ErrorKind::of(&error) != ErrorKind::Rejected => {
                 return Reply::Error(error);
             }
             (None, _) => LogIndex(u64::MAX), // An older release does not say.
@@ -128,7 +129,7 @@ impl Router {
                 return reply;
             }
             let Some((next, more)) = scan::parts(reply) else {
-                return Reply::error("ERR another node sent a strange answer to a scan");
+                return ErrorKind::InvalidPeerReply.reply("a strange answer to a scan");
             };
             size += more.iter().map(value_size).sum::<usize>();
             if REPLY_SIZE_MAX < size {
@@ -146,5 +147,5 @@ impl Router {
 }
 
 fn strange() -> Reply {
-    Reply::error("ERR another node sent a strange answer to a flush")
+    ErrorKind::InvalidPeerReply.reply("a strange answer to a flush")
 }

@@ -1,5 +1,6 @@
 //! HEADER
 
+use evenkeel_wire::error::ErrorKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -53,7 +54,8 @@ impl Router {
                 let ask = |groups: &Vec<u32>| {
                     let task = Task::Range { command: command.clone(), groups: groups.clone() };
                     let request = Request::new(groups[0], task);
-                    let retry_loop = RetryLoop::new(&self.client, request, false).of(caller.clone());
+                    let retry_loop =
+                        RetryLoop::new(&self.client, request, false).of(caller.clone());
                     runtime::spawn(retry_loop.run())
                 };
                 for answer in some.iter().map(ask).collect::<Vec<_>>() {
@@ -62,7 +64,7 @@ impl Router {
                         return Err(reply);
                     }
                     let (groups, part) = Part::decode(reply, range)
-                        .ok_or_else(|| Reply::error("ERR another node sent a strange range"))?;
+                        .ok_or_else(|| ErrorKind::InvalidPeerReply.reply("a strange range"))?;
                     whole.merge(part, range);
                     left.retain(|group| !groups.contains(group));
                 }

@@ -69,8 +69,11 @@ impl ForwardServer {
     /// Takes a request up as soon as its answer has room.
     pub(crate) fn admit(self: &Rc<Self>, from: ReplicaId, id: u64, request: Request) {
         self.served.set(self.served.get() + 1);
-        let is_pressed_by_pins = self.held.borrow().contains_key(&from) && keeps_order(&request.task);
-        if !is_pressed_by_pins && let Some(promise) = self.peers.promise(from, self.answer_size(&request)) {
+        let is_pressed_by_pins =
+            self.held.borrow().contains_key(&from) && keeps_order(&request.task);
+        if !is_pressed_by_pins
+            && let Some(promise) = self.peers.promise(from, self.answer_size(&request))
+        {
             return self.serve_admitted(Asked { id, request, promise, is_late: false });
         }
         let mut held = self.held.borrow_mut();

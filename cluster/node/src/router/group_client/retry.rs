@@ -1,5 +1,6 @@
 //! One request on its way to whoever leads its group: asked, asked again, and answered within its time.
 
+use evenkeel_wire::error::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{GONE, Unserved, Request, Task, is_refusal, slots_named};
+use crate::command::{GONE, Request, Task, Unserved, is_refusal, slots_named};
 use crate::config::ClusterMode;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
-use crate::pipeline::{Caller, Moment, ReadInterval, Permit};
+use crate::pipeline::{Caller, Moment, Permit, ReadInterval};
 use crate::replication::Attempt;
 use crate::router::dispatch::transaction_slot;
 use crate::router::group_client::GroupClient;
@@ -165,7 +166,9 @@ impl RetryLoop {
                 Task::Range { groups, .. } => groups.as_slice(),
                 _ => &[self.request.group],
             };
-            parts.borrow_mut().extend(groups.iter().map(|&group| ReadInterval { group, ..self.span }));
+            parts
+                .borrow_mut()
+                .extend(groups.iter().map(|&group| ReadInterval { group, ..self.span }));
         }
         self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(self.span))
     }
@@ -196,8 +199,8 @@ impl RetryLoop {
             let limit = self.client.context.config().request_timeout.as_micros() as u64;
             let now = runtime::clock::monotonic_us();
             let group = self.request.group;
-            let deadline =
-                limit + self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
+            let deadline = limit
+                + self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
             let reply = loop {
                 let has_answer = matches!(self.first, Some((Attempt::Answered(_), _)));
                 if has_answer && let Some(earlier) = self.reads_before() {
@@ -344,7 +347,8 @@ impl RetryLoop {
         }
         self.client.client_sessions.borrow_mut()[self.request.group as usize].leader = led;
         // Whoever says that it does not lead, or does not know the session, has done nothing.
-        let untouched = matches!(answer, Answer::Unserved(Unserved::Leader(_) | Unserved::NoSession));
+        let untouched =
+            matches!(answer, Answer::Unserved(Unserved::Leader(_) | Unserved::NoSession));
         self.tried |= !untouched;
         answer
     }
@@ -362,7 +366,11 @@ impl RetryLoop {
         let last_remote_reply_us = caller.order.last_remote_reply_us();
         self.note_asked(); // This node may have led until now, and have taken its time.
         let read_set = self.client.local.look(&self.request);
-        let reading = self.client.follower_reads.read_as_replica(&self.request, last_remote_reply_us, deadline);
+        let reading = self.client.follower_reads.read_as_replica(
+            &self.request,
+            last_remote_reply_us,
+            deadline,
+        );
         let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
         if self.client.local.has_changed_since(&self.request, &read_set) {
             // It is behind all that this replica has told, but may be older than what a leader has told meanwhile.
@@ -374,7 +382,9 @@ impl RetryLoop {
 
     /// Whether a leader elsewhere has answered this connection since this was asked.
     fn has_heard(&self) -> bool {
-        self.caller.as_ref().is_some_and(|caller| caller.order.has_remote_reply_since(self.span.first))
+        self.caller
+            .as_ref()
+            .is_some_and(|caller| caller.order.has_remote_reply_since(self.span.first))
     }
 
     /// Whoever is said to lead; if nobody is, somebody who should know.
@@ -465,16 +475,18 @@ impl RetryLoop {
         };
         let address = self.client.placement.client_address(leader)?;
         // No brackets around IPv6: clients cut at the last colon.
-        Some(Reply::error(format!("MOVED {slot} {}:{}", address.ip(), address.port())))
+        Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))
     }
 }
 
 pub(crate) fn timed_out(maybe_done: bool) -> Reply {
-    Reply::error(if maybe_done && !planted(Bug::TimeoutReportedAsFailure) {
-        "TIMEOUT no quorum answered in time; the outcome is unknown: the write may or may not happen"
+    if maybe_done && !planted(Bug::TimeoutReportedAsFailure) {
+        ErrorKind::Timeout.reply(
+            "no quorum answered in time; the outcome is unknown: the write may or may not happen",
+        )
     } else {
-        "CLUSTERDOWN no leader answered in time; nothing was changed: try again"
-    })
+        ErrorKind::NoLeader.reply("no leader answered in time; nothing was changed: try again")
+    }
 }
 
 #[cfg(test)]

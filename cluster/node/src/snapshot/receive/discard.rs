@@ -1,12 +1,12 @@
 //! HEADER
 
-use evenkeel_core::consensus::{Consensus, HardState, Recovered, LogIndex, SnapshotMark};
+use evenkeel_core::consensus::{Consensus, HardState, LogIndex, Recovered, SnapshotMark};
 use evenkeel_runtime as runtime;
 
 use crate::diagnostics::observe::{Fact, observe};
 use crate::replication::build_core;
 use crate::snapshot::receive::SnapshotReceiver;
-use crate::state_machine::{StateMachine, MetaRecord};
+use crate::state_machine::{MetaRecord, StateMachine};
 
 impl SnapshotReceiver {
     /// `chosen`: a majority of others has everything up to there. Not if this replica has more, or is in use.

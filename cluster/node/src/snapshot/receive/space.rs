@@ -61,7 +61,10 @@ impl SnapshotReceiver {
              more (`disk_bytes_max`)"
         );
         let room = ROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
-        if self.reservation.is_on() && self.reservation.is_exhausted.get() && number != PLACEMENT_GROUP {
+        if self.reservation.is_on()
+            && self.reservation.is_exhausted.get()
+            && number != PLACEMENT_GROUP
+        {
             drop(runtime::spawn(Rc::clone(self).clear_way(number, slot, room)));
         }
         self.reservation.want(room);
@@ -89,7 +92,13 @@ impl SnapshotReceiver {
             self.reservation.open(0 < missing && engine.leaving_count() == 0);
             return None;
         }
-        let victims = compaction::victims(&engine, &store, corrupt_segments, self.quota.reserved_bytes(), missing);
+        let victims = compaction::victims(
+            &engine,
+            &store,
+            corrupt_segments,
+            self.quota.reserved_bytes(),
+            missing,
+        );
         if victims.is_empty() {
             self.reservation.note_futile();
             return None; // The planner may know another way.

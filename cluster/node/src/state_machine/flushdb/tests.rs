@@ -57,7 +57,8 @@ fn what_is_only_proposed_is_flushed_too() {
     runtime::block_on(async {
         let node = node().await;
         assert_eq!(common::run(&node, &["SET", "a", "old"]).await, Reply::OK);
-        let renamed = common::begin(&node, KEYSPACE_DEFAULT, &["RENAME", "a", "b"], &PipelineOrder::new());
+        let renamed =
+            common::begin(&node, KEYSPACE_DEFAULT, &["RENAME", "a", "b"], &PipelineOrder::new());
         assert_eq!(common::run(&node, &["FLUSHDB"]).await, Reply::OK);
         assert_eq!(renamed.await, Reply::OK);
         assert_eq!(common::run(&node, &["DBSIZE"]).await, Reply::Integer(0));
@@ -72,7 +73,8 @@ fn whoever_writes_all_the_time_does_not_hold_a_flush_up() {
         let node = node().await;
         set_many(&node, "new", 2 * COUNT_MAX + 5).await;
         let (store, overlay) = (node.storage.store(), Overlay::default());
-        let ask = |from| step(&store, &overlay, node.context.slots_of(1), LogIndex(0), from).unwrap();
+        let ask =
+            |from| step(&store, &overlay, node.context.slots_of(1), LogIndex(0), from).unwrap();
         let (mut keys, mut from, mut step_count) = (Vec::new(), Some(0), 0);
         while from.is_some() {
             let (Reply::Array(said), writes) = ask(from) else { panic!("it has a cursor") };

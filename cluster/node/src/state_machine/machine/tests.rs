@@ -87,7 +87,8 @@ fn what_a_deposed_leader_wrote_behind_a_lost_entry_is_lost_too() {
 #[test]
 fn the_state_that_an_earlier_release_wrote_is_read() {
     let ballot = Ballot { round: 3, replica: ReplicaId(7) };
-    let machine = StateMachine { applied: LogIndex(8), ballot, wrote: 5, ..StateMachine::default() };
+    let machine =
+        StateMachine { applied: LogIndex(8), ballot, wrote: 5, ..StateMachine::default() };
     let bytes = machine.encode();
     let old = StateMachine::decode(&mut Reader::new(&bytes[..bytes.len() - 40]));
     assert_eq!(old, Some(StateMachine { ballot: Ballot::default(), wrote: 0, ..machine }));

@@ -6,7 +6,8 @@ use super::*;
 #[test]
 fn states_come_back_whole_or_not_at_all() {
     let ballot = Ballot { round: 3, replica: ReplicaId(9) };
-    let mut machine = StateMachine { applied: LogIndex(8), time_ms: 5, digest: 6, ..StateMachine::default() };
+    let mut machine =
+        StateMachine { applied: LogIndex(8), time_ms: 5, digest: 6, ..StateMachine::default() };
     machine.sessions.open(7);
     for state in [
         MetaRecord::Promised(ballot),

@@ -98,7 +98,8 @@ fn check_one_moment(prefix: &str) {
     }
     let model = rest(&SnapshotView::new(LogIndex(200), all(), usize::MAX), &store);
     assert_eq!(model.len(), 134);
-    let view = SnapshotView { slice_count: 3, ..SnapshotView::new(LogIndex(200), all(), usize::MAX) };
+    let view =
+        SnapshotView { slice_count: 3, ..SnapshotView::new(LogIndex(200), all(), usize::MAX) };
     let (mut found, mut version) = (BTreeMap::new(), 1_000);
     loop {
         let some = view.next(&store, 200).unwrap();
@@ -123,7 +124,10 @@ fn check_one_moment(prefix: &str) {
 fn what_has_gone_or_come_since_is_taken_in_slices_too() {
     let names: Vec<String> = (0..200).map(|number| format!("{{tag}}{number}")).collect();
     let change = |is_put| names.iter().map(|name| (name.as_str(), is_put)).collect::<Vec<_>>();
-    let cut_at = |slot| SnapshotView { slice_count: 3, ..SnapshotView::new(LogIndex(slot), all(), usize::MAX) };
+    let cut_at = |slot| SnapshotView {
+        slice_count: 3,
+        ..SnapshotView::new(LogIndex(slot), all(), usize::MAX)
+    };
     let (mut store, empty) = (store(), cut_at(0));
     write(&empty, &mut store, 1, &change(true));
     assert_eq!((empty.next(&store, 100), empty.is_over()), (Some(Vec::new()), false));
@@ -141,7 +145,8 @@ fn a_part_has_at_least_one_key_and_no_more_than_fit() {
     let view = SnapshotView::new(LogIndex(50), all(), usize::MAX);
     assert_eq!(view.next(&store, 0).unwrap().len(), 1);
     let some = view.next(&store, 200).unwrap();
-    let bytes = |view_entry: &ViewEntry| ENTRY_OVERHEAD + view_entry.key.len() + view_entry.size as usize;
+    let bytes =
+        |view_entry: &ViewEntry| ENTRY_OVERHEAD + view_entry.key.len() + view_entry.size as usize;
     let size: usize = some.iter().map(bytes).sum();
     assert!(size <= 200 && 200 < size + 50, "{size}");
     assert_eq!(rest(&view, &store).len(), 50 - 1 - some.len());

@@ -12,14 +12,24 @@ fn every_message_of_the_core_survives_the_wire() {
         Payload::Application(entry::open_session(1, 2)),
         Payload::Configuration(voters),
     ];
-    let entry = |slot| Entry { slot: LogIndex(slot), ballot, payload: payloads[slot as usize].clone() };
+    let entry =
+        |slot| Entry { slot: LogIndex(slot), ballot, payload: payloads[slot as usize].clone() };
     let messages = [
         Message::PrePrepare { ballot, last: LogIndex(1), commit: LogIndex(2), transfer: true },
         Message::PrePromise { ballot, granted: true, promised },
         Message::Prepare { ballot, from: LogIndex(4), transfer: false },
-        Message::Promise { ballot, accepted: vec![entry(0), entry(1), entry(2)], commit: LogIndex(0) },
+        Message::Promise {
+            ballot,
+            accepted: vec![entry(0), entry(1), entry(2)],
+            commit: LogIndex(0),
+        },
         Message::Reject { promised },
-        Message::Accept { ballot, after: LogIndex(3), payloads: payloads.clone(), commit: LogIndex(3) },
+        Message::Accept {
+            ballot,
+            after: LogIndex(3),
+            payloads: payloads.clone(),
+            commit: LogIndex(3),
+        },
         Message::Accepted { ballot, upto: LogIndex(6) },
         Message::Gap { ballot, have: LogIndex(2) },
         Message::Heartbeat { ballot, commit: LogIndex(1), round: 9 },

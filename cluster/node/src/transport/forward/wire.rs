@@ -1,14 +1,14 @@
 //! HEADER
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{ReplicaId, LogIndex};
+use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::messages::{
     BackupPart, Forward, ForwardOutcome, ForwardedCommand, NotLeader, Watch,
 };
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{Unserved, Request, Task};
+use crate::command::{Request, Task, Unserved};
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
 use crate::transport::forward::Answer;

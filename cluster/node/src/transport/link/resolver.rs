@@ -30,7 +30,10 @@ pub(crate) struct AdvertisedAddresses {
 
 impl AdvertisedAddresses {
     pub(super) fn of(own: &Member) -> AdvertisedAddresses {
-        AdvertisedAddresses { peer: Cell::new(own.peer.address()), client: Cell::new(own.client.address()) }
+        AdvertisedAddresses {
+            peer: Cell::new(own.peer.address()),
+            client: Cell::new(own.client.address()),
+        }
     }
 }
 

@@ -53,6 +53,9 @@ fn what_has_changed_is_news() {
         let seen = local.look(&absent);
         common::run(&node, &["SET", "c", "1"]).await;
         common::run(&node, &["DEL", "c"]).await;
-        assert!(local.has_changed_since(&absent, &seen), "a read behind it may have seen it in between");
+        assert!(
+            local.has_changed_since(&absent, &seen),
+            "a read behind it may have seen it in between"
+        );
     });
 }
