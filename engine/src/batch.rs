@@ -1,10 +1,10 @@
-//! A batch: the puts and deletes that one log entry does to the keys, all of them or none.
+//! The encoding of a batch: the puts and deletes that one log entry applies atomically.
 //!
 //! ```text
 //! offset  size  field
 //!      0     1  format         1
 //!      1     …  context_size   varint, 0..=CONTEXT_SIZE_MAX
-//!      …     …  context        the caller's own bytes: who asked, when, on what condition
+//!      …     …  context        opaque to the engine: request ID, time, conditions
 //!      …     …  operations     one after another, to the end of the payload
 //!
 //! an operation:
@@ -16,30 +16,29 @@
 //!      …     …  value
 //! ```
 //!
-//! A varint is LEB128: seven bits a byte, lowest first, the high bit says that more follow; at most
-//! five bytes. Operations carry no version: a key's version is the position of the entry that wrote
-//! it, and the record around the payload knows that. The record also has the size and the checksum,
-//! so a batch repeats neither. Decoding checks the whole payload once; what it then hands out borrows
-//! from the payload.
+//! A varint is LEB128 (seven bits per byte, least significant first, high bit set if more follow)
+//! of at most five bytes. Operations carry no version, because a key's version is the position of
+//! the enclosing record. That record also holds the size and the checksum. Decoding validates the
+//! whole payload once, and the decoded operations borrow from it.
 
 use std::iter::FusedIterator;
 
 use bytes::Bytes;
 
-/// Longest key, in bytes. The empty key is a key.
+/// Maximum key size, in bytes. The empty key is valid.
 pub const KEY_SIZE_MAX: usize = 64 * 1024;
-/// Largest value, in bytes.
+/// Maximum value size, in bytes.
 pub const VALUE_SIZE_MAX: usize = 16 * 1024 * 1024;
-/// Largest context, in bytes.
+/// Maximum context size, in bytes.
 pub const CONTEXT_SIZE_MAX: usize = 16 * 1024 * 1024;
-/// Most operations in one batch.
+/// Maximum number of operations in a batch.
 pub const OPERATION_COUNT_MAX: usize = 1 << 20;
 
 const FORMAT: u8 = 1;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
 const TAG_PUT_EXPIRING: u8 = 2;
-/// Enough for every size above.
+/// Large enough to encode each of the limits above.
 const VARINT_SIZE_MAX: usize = 5;
 
 const _: () = {
@@ -49,41 +48,42 @@ const _: () = {
     assert!(OPERATION_COUNT_MAX <= u32::MAX as usize);
 };
 
-/// Why a payload is not a batch. The record's checksum held, so these mean another release or a bug.
+/// A payload is not a valid batch. The record's checksum matched, so the cause is a different
+/// release or a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// The payload ends within a field.
+    /// The payload ends in the middle of a field.
     #[error("batch is cut short")]
     Torn,
-    /// Written by a newer release, or not a batch at all.
+    /// The payload was written by a newer release or is not a batch.
     #[error("batch has format {0}, this release reads format {FORMAT}")]
     Format(u8),
-    /// A field has a value that no batch of this format has.
+    /// The named field has a value that is invalid in this format.
     #[error("batch field `{0}` is out of range")]
     Field(&'static str),
 }
 
-/// One change to one key.
+/// A change to one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation<'a> {
-    /// The key now has this value and this deadline, whatever it had before.
+    /// Sets the key's value and expiry time, replacing any previous ones.
     Put {
         /// At most `KEY_SIZE_MAX` bytes.
         key: &'a [u8],
         /// At most `VALUE_SIZE_MAX` bytes.
         value: &'a [u8],
-        /// Unix milliseconds, 0 for never.
+        /// Expiry time in Unix milliseconds, or 0 for none.
         expires_at_ms: u64,
     },
-    /// The key is gone, whether or not it was there.
+    /// Deletes the key if it exists.
     Delete {
         /// At most `KEY_SIZE_MAX` bytes.
         key: &'a [u8],
     },
 }
 
-/// Writes a batch into one allocation.
+/// Encodes a batch into a single allocation.
 #[derive(Debug)]
 pub struct BatchBuilder {
     bytes: Vec<u8>,
@@ -91,32 +91,34 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A batch without operations, with room for a small one. See `with_capacity`.
+    /// Creates an empty batch with capacity for a few small operations. See `with_capacity`.
     ///
     /// # Panics
-    /// `context` is larger than `CONTEXT_SIZE_MAX`.
+    /// If `context` is larger than `CONTEXT_SIZE_MAX`.
     pub fn new(context: &[u8]) -> BatchBuilder {
         BatchBuilder::with_capacity(context, 128)
     }
 
-    /// A batch with room for `operations_size` bytes of operations; add up `operation_size_max`.
+    /// Creates an empty batch with capacity for `operations_size` bytes of operations. Sum
+    /// `operation_size_max` to compute that size.
     ///
     /// # Panics
-    /// `context` is larger than `CONTEXT_SIZE_MAX`.
+    /// If `context` is larger than `CONTEXT_SIZE_MAX`.
     pub fn with_capacity(context: &[u8], operations_size: usize) -> BatchBuilder {
-        assert!(context.len() <= CONTEXT_SIZE_MAX, "contexts are small");
+        assert!(context.len() <= CONTEXT_SIZE_MAX, "the context is within its size limit");
         let mut bytes = Vec::with_capacity(1 + VARINT_SIZE_MAX + context.len() + operations_size);
         bytes.push(FORMAT);
         push_sized(&mut bytes, context);
         BatchBuilder { bytes, operation_count: 0 }
     }
 
-    /// Adds a put. `expires_at_ms` is Unix milliseconds, 0 for never.
+    /// Adds a put. `expires_at_ms` is in Unix milliseconds, or 0 for no expiry.
     ///
     /// # Panics
-    /// The key, the value or the batch is over its limit: the doors refuse such commands first.
+    /// If the key, the value or the batch exceeds its limit. The front end rejects such commands
+    /// earlier.
     pub fn put(&mut self, key: &[u8], value: &[u8], expires_at_ms: u64) {
-        assert!(value.len() <= VALUE_SIZE_MAX, "the doors refuse values over the limit");
+        assert!(value.len() <= VALUE_SIZE_MAX, "the front end rejects oversized values");
         let tag = if expires_at_ms == 0 { TAG_PUT } else { TAG_PUT_EXPIRING };
         self.bytes.reserve(operation_size_max(key.len(), value.len()));
         self.start(tag, key);
@@ -129,54 +131,58 @@ impl BatchBuilder {
     /// Adds a delete.
     ///
     /// # Panics
-    /// The key or the batch is over its limit: the doors refuse such commands first.
+    /// If the key or the batch exceeds its limit. The front end rejects such commands earlier.
     pub fn delete(&mut self, key: &[u8]) {
         self.start(TAG_DELETE, key);
     }
 
-    /// How many operations were added.
+    /// Returns the number of operations added.
     pub fn operation_count(&self) -> usize {
         self.operation_count
     }
 
-    /// The payload so far, in bytes.
+    /// Returns the current payload size in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The payload.
+    /// Returns the encoded payload.
     pub fn finish(self) -> Bytes {
         Bytes::from(self.bytes)
     }
 
     fn start(&mut self, tag: u8, key: &[u8]) {
-        assert!(key.len() <= KEY_SIZE_MAX, "the doors refuse keys over the limit");
-        assert!(self.operation_count < OPERATION_COUNT_MAX, "the doors refuse such commands");
+        assert!(key.len() <= KEY_SIZE_MAX, "the front end rejects oversized keys");
+        assert!(
+            self.operation_count < OPERATION_COUNT_MAX,
+            "the front end rejects oversized batches"
+        );
         self.operation_count += 1;
         self.bytes.push(tag);
         push_sized(&mut self.bytes, key);
     }
 }
 
-/// The most that a put of these sizes (in bytes) takes in a batch, in bytes; a delete takes less.
+/// Returns an upper bound on the encoded size of a put with these key and value sizes, in bytes. A
+/// delete is smaller.
 pub fn operation_size_max(key_size: usize, value_size: usize) -> usize {
     1 + VARINT_SIZE_MAX + key_size + 8 + VARINT_SIZE_MAX + value_size
 }
 
-/// A payload that was checked whole.
+/// A validated batch that borrows from its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch<'a> {
     context: &'a [u8],
-    /// Decodes to its end without an error.
+    /// The encoded operations, known to decode without error.
     operations: &'a [u8],
     operation_count: usize,
 }
 
 impl<'a> Batch<'a> {
-    /// Checks every field. Costs a few nanoseconds an operation and no allocation.
+    /// Validates every field. Takes a few nanoseconds per operation and does not allocate.
     ///
     /// # Errors
-    /// The payload is not a batch of this format.
+    /// If the payload is not a batch in this format.
     pub fn decode(payload: &'a [u8]) -> Result<Batch<'a>, BatchError> {
         let (&format, mut rest) = payload.split_first().ok_or(BatchError::Torn)?;
         if format != FORMAT {
@@ -195,28 +201,28 @@ impl<'a> Batch<'a> {
         Ok(Batch { context, operations, operation_count })
     }
 
-    /// The caller's own bytes.
+    /// Returns the caller-defined context.
     pub fn context(&self) -> &'a [u8] {
         self.context
     }
 
-    /// How many operations there are.
+    /// Returns the number of operations.
     pub fn operation_count(&self) -> usize {
         self.operation_count
     }
 
-    /// All operations, in the order in which they happen.
+    /// Returns the operations in the order in which they apply.
     pub fn operations(&self) -> Operations<'a> {
         Operations { rest: self.operations, left: self.operation_count }
     }
 
-    /// The operation at `index`, from 0; walks there.
+    /// Returns the operation at the zero-based `index`, in linear time.
     pub fn operation(&self, index: u32) -> Option<Operation<'a>> {
         self.operations().nth(index as usize)
     }
 }
 
-/// Walks a batch.
+/// Iterator over the operations of a batch.
 #[derive(Debug, Clone)]
 pub struct Operations<'a> {
     rest: &'a [u8],
@@ -228,7 +234,7 @@ impl<'a> Iterator for Operations<'a> {
 
     fn next(&mut self) -> Option<Operation<'a>> {
         self.left = self.left.checked_sub(1)?;
-        Some(take_operation(&mut self.rest).expect("`Batch::decode` checked all of it"))
+        Some(take_operation(&mut self.rest).expect("`Batch::decode` validated the payload"))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

@@ -1,93 +1,98 @@
-//! Bugs planted on purpose, at the real code sites: a check that finds none of them is no check.
+//! Planted bugs: deliberate faults in production code paths, used to verify that the tests detect
+//! them.
 //!
-//! Without the feature `planted-bugs` nothing can be planted and `planted` is a constant `false`.
+//! Without the `planted-bugs` feature, `plant` does nothing and `planted` is a constant `false`.
 
 #[cfg(feature = "planted-bugs")]
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// What is broken, and where.
+/// A bug that can be planted. Each variant's comment names the module that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Bug {
-    /// Payload and record checksums are not compared: half a write counts as whole
+    /// Payload and record checksums are not verified, so a torn write is accepted
     /// (`format::checksum_matches`).
     TornTakenAsValid = 1,
-    /// Damage below `durable_upto` is taken for the torn tail and cut off (`log::recovery`).
+    /// Corruption below `durable_upto` is treated as a torn tail and truncated (`log::recovery`).
     WrongTailDecision,
-    /// A failed flush counts as done (`log::Engine`, on completion).
+    /// A failed flush is treated as successful (`log::Engine`).
     FlushErrorIgnored,
-    /// Records are reported durable when they are written, before the flush (`log::Engine`).
+    /// Records are reported durable after the write, before the flush (`log::Engine`).
     DurableBeforeFlush,
-    /// The flush is asked for, and then vouched for, when the first of several writes is done
+    /// A group is flushed and acknowledged as soon as the first of its writes completes
     /// (`log::Engine`).
     CompletionsOutOfOrder,
-    /// Neither place nor incarnation of what is read is compared with what was asked for
-    /// (`format::chunk`, `format::record`, `log::recovery`).
+    /// Reads verify neither the address nor the incarnation of the data (`format::chunk`,
+    /// `format::record`, `log::recovery`).
     StaleBlockAccepted,
-    /// After a crash the old incarnation goes on in the same segment, over what may lie there
-    /// (`log::recovery`).
+    /// After a crash, writing continues in the same incarnation and segment, over possible remains
+    /// of earlier writes (`log::recovery`).
     IncarnationReusedAfterCrash,
-    /// Whatever has the right tag is taken for the key that was asked for (`store::change`).
+    /// A lookup matches on the hash tag without comparing keys (`store::change`).
     TagTakenForKey,
-    /// An item moves, and the index goes on pointing at where it was (`store::change`).
+    /// The index is not updated when an item moves in memory (`store::change`).
     MoveNotIndexed,
-    /// Memory counts as free and is not given back (`store::arena`).
+    /// Memory is accounted as free but not deallocated (`store::arena`).
     BudgetLeak,
-    /// The superblock refers to a checkpoint that is not durable yet (`log::errand`).
+    /// The superblock points to a checkpoint that is not yet durable (`log::superblock_update`).
     CheckpointAheadOfLog,
-    /// A segment is given up when its values have been copied, before the copies and what refers to
-    /// them are durable (`log::errand`).
+    /// A compacted segment is released before the copies and the checkpoint that refers to them are
+    /// durable (`log::superblock_update`).
     VictimFreedEarly,
-    /// Compaction moves one value of a record and takes the others for moved too (`compaction`).
+    /// Compaction records a wrong operation index for copied values of a multi-value record
+    /// (`compaction`).
     CompactionDropsLive,
-    /// A checkpoint says nothing of keys that are gone (`store::pages`).
+    /// A checkpoint omits the tombstones of deleted keys (`store::pages`).
     TombstoneForgotten,
-    /// A checkpoint's list of pages lacks the last one (`store::pages`).
+    /// A checkpoint's page list omits the last page (`store::pages`).
     PageListOffByOne,
-    /// The nonce is the place of a block, not that of a record (`keys`).
+    /// The nonce is derived from the block address instead of the record address (`keys`).
     ReusedNonce,
-    /// The data key follows from the incarnation alone, which a copy of a directory repeats (`keys`).
+    /// The data key depends only on the incarnation, which a copied directory repeats (`keys`).
     DataKeyOutlivesProcess,
-    /// Neither nonce nor what is authenticated has the record's place (`keys`).
+    /// Neither the nonce nor the associated data includes the record's address (`keys`).
     WrongPlaceDecrypted,
-    /// A record's fields beside its payload are not authenticated (`keys`).
+    /// A record's header fields are not authenticated (`keys`).
     FieldsNotAuthenticated,
-    /// Both copies of the superblock are written with the new wrap before either is durable
+    /// Key rotation overwrites both copies of the superblock before either is durable
     /// (`log::rekey`).
     KeyRotationLosesOldWrap,
-    /// A compressed value counts in the index as if it were not (`store::census`).
+    /// The segment usage table counts a compressed value at its uncompressed size
+    /// (`store::segment_usage`).
     CompressedCountsWhole,
-    /// `log::segments`: a log that wants no segment never learns that its disk is full no more.
-    FullForGood,
-    /// `scrub`: whatever is missing, nobody goes through the keys for it.
+    /// A log that needs no new segment never notices that the disk has space again
+    /// (`log::segments`).
+    DiskFullNeverCleared,
+    /// Scrubbing never searches the index for lost values (`scrub`).
     ScrubBlind,
-    /// `compaction`: what would give room back is not done for want of room.
-    RoomNotGranted,
-    /// `flash`: what is forgotten leaves the index, and no note of it is written.
-    DeathNotNoted,
-    /// `flash::claim`: a ring is taken whoever has had it since, and whatever became of the machine.
-    StaleRingTaken,
-    /// `flash::reads`: whatever lies where the index points is taken for the key that was asked for.
-    MarkTakenForKey,
-    /// `flash::evict`: the keys of a segment that has gone stay in the index.
-    EvictedStaysKnown,
-    /// `flash::stream`: an item that a crash has cut short ends in the footers that were written behind it.
+    /// Compaction is not granted the extra space that it needs to reclaim space (`compaction`).
+    SpaceNotGranted,
+    /// An invalidated key is removed from the index without writing a tombstone (`flash`).
+    TombstoneNotWritten,
+    /// The disk tier is reused even after a reboot or after another process invalidated it
+    /// (`flash::superblock`).
+    StaleTierReused,
+    /// A read matches on the fingerprint without comparing keys (`flash::reads`).
+    FingerprintTakenForKey,
+    /// The keys of an evicted segment stay in the index (`flash::evict`).
+    EvictedStaysIndexed,
+    /// Footers written after a crash are read as the rest of a truncated item (`flash::stream`).
     FootersTakenForItems,
-    /// `store::order`: a page that is full is cut in two, and the upper half forgotten.
-    OrderMissesSplit,
-    /// What lies in the right segment is believed, at whatever offset it was meant to be (`format::chunk`,
-    /// `format::record`).
+    /// Splitting a full page of the ordered index loses the upper half (`store::ordered_index`).
+    OrderedIndexMissesSplit,
+    /// Reads verify the segment number but not the offset (`format::chunk`, `format::record`).
     MisdirectedWriteAccepted,
-    /// Chunks are written before the superblock says that the log may get so far (`log::reach`).
-    ReachNotAwaited,
-    /// A key is shelved that no page has as it is (`store::shelving`).
-    ChangedKeyShelved,
-    /// A shelved key is taken for whatever a page says first of one with its tag (`store::shelving`).
-    StaleNameUnshelved,
+    /// Chunks are written before the superblock's high-water mark covers them (`log::high_water`).
+    HighWaterMarkNotAwaited,
+    /// A key is spilled although no index page holds its current state (`store::spill`).
+    ChangedKeySpilled,
+    /// A spilled key is reloaded from the first page entry with its tag, even a stale one
+    /// (`store::spill`).
+    StaleKeyReloaded,
 }
 
 impl Bug {
-    /// All of them.
+    /// All bugs.
     pub const ALL: &[Bug] = &[
         Bug::TornTakenAsValid,
         Bug::WrongTailDecision,
@@ -110,41 +115,41 @@ impl Bug {
         Bug::FieldsNotAuthenticated,
         Bug::KeyRotationLosesOldWrap,
         Bug::CompressedCountsWhole,
-        Bug::FullForGood,
+        Bug::DiskFullNeverCleared,
         Bug::ScrubBlind,
-        Bug::RoomNotGranted,
-        Bug::DeathNotNoted,
-        Bug::StaleRingTaken,
-        Bug::MarkTakenForKey,
-        Bug::EvictedStaysKnown,
+        Bug::SpaceNotGranted,
+        Bug::TombstoneNotWritten,
+        Bug::StaleTierReused,
+        Bug::FingerprintTakenForKey,
+        Bug::EvictedStaysIndexed,
         Bug::FootersTakenForItems,
-        Bug::OrderMissesSplit,
+        Bug::OrderedIndexMissesSplit,
         Bug::MisdirectedWriteAccepted,
-        Bug::ReachNotAwaited,
-        Bug::ChangedKeyShelved,
-        Bug::StaleNameUnshelved,
+        Bug::HighWaterMarkNotAwaited,
+        Bug::ChangedKeySpilled,
+        Bug::StaleKeyReloaded,
     ];
 
-    /// Whether clients of a cluster can run into it. The others need more keys or more memory than a
-    /// simulated world has, or somebody who reads or changes the disk on purpose; `tests/planted_bugs.rs`
-    /// finds them all.
+    /// Returns whether clients of a simulated cluster can observe this bug. The other bugs need
+    /// more keys or memory than a simulation has, or direct access to the disk.
+    /// `tests/planted_bugs.rs` detects all of them.
     pub fn shows_in_a_cluster(self) -> bool {
         let hidden = [
-            Bug::ReachNotAwaited,
+            Bug::HighWaterMarkNotAwaited,
             Bug::DataKeyOutlivesProcess,
             Bug::WrongPlaceDecrypted,
             Bug::FieldsNotAuthenticated,
             Bug::KeyRotationLosesOldWrap,
             Bug::CompressedCountsWhole,
-            Bug::StaleRingTaken,
-            Bug::MarkTakenForKey,
-            Bug::EvictedStaysKnown,
+            Bug::StaleTierReused,
+            Bug::FingerprintTakenForKey,
+            Bug::EvictedStaysIndexed,
             Bug::FootersTakenForItems,
         ];
         !hidden.contains(&self)
     }
 
-    /// In kebab-case, as a person types it.
+    /// Returns the bug's kebab-case name, as used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Bug::TornTakenAsValid => "torn-taken-as-valid",
@@ -168,30 +173,30 @@ impl Bug {
             Bug::FieldsNotAuthenticated => "fields-not-authenticated",
             Bug::KeyRotationLosesOldWrap => "key-rotation-loses-old-wrap",
             Bug::CompressedCountsWhole => "compressed-counts-whole",
-            Bug::FullForGood => "full-for-good",
+            Bug::DiskFullNeverCleared => "full-for-good",
             Bug::ScrubBlind => "scrub-blind",
-            Bug::RoomNotGranted => "room-not-granted",
-            Bug::DeathNotNoted => "death-not-noted",
-            Bug::StaleRingTaken => "stale-ring-taken",
-            Bug::MarkTakenForKey => "mark-taken-for-key",
-            Bug::EvictedStaysKnown => "evicted-stays-known",
+            Bug::SpaceNotGranted => "room-not-granted",
+            Bug::TombstoneNotWritten => "death-not-noted",
+            Bug::StaleTierReused => "stale-ring-taken",
+            Bug::FingerprintTakenForKey => "mark-taken-for-key",
+            Bug::EvictedStaysIndexed => "evicted-stays-known",
             Bug::FootersTakenForItems => "footers-taken-for-items",
-            Bug::OrderMissesSplit => "order-misses-split",
+            Bug::OrderedIndexMissesSplit => "order-misses-split",
             Bug::MisdirectedWriteAccepted => "misdirected-write-accepted",
-            Bug::ReachNotAwaited => "reach-not-awaited",
-            Bug::ChangedKeyShelved => "changed-key-shelved",
-            Bug::StaleNameUnshelved => "stale-name-unshelved",
+            Bug::HighWaterMarkNotAwaited => "reach-not-awaited",
+            Bug::ChangedKeySpilled => "changed-key-shelved",
+            Bug::StaleKeyReloaded => "stale-name-unshelved",
         }
     }
 }
 
 #[cfg(feature = "planted-bugs")]
 static PLANTED: AtomicU32 = AtomicU32::new(0);
-/// A bit for each bug whose site was passed.
+/// One bit per bug whose code site has been reached.
 #[cfg(feature = "planted-bugs")]
 static PASSED: AtomicU64 = AtomicU64::new(0);
 
-/// Plants one bug in this process, or none. Without the feature it does nothing.
+/// Plants one bug in this process, or none. Does nothing without the `planted-bugs` feature.
 pub fn plant(bug: Option<Bug>) {
     #[cfg(feature = "planted-bugs")]
     PLANTED.store(bug.map_or(0, |bug| bug as u32), Ordering::Relaxed);
@@ -199,7 +204,7 @@ pub fn plant(bug: Option<Bug>) {
     let _ = bug;
 }
 
-/// Whether this bug is planted.
+/// Returns whether `bug` is planted, and records that its code site was reached.
 #[cfg(feature = "planted-bugs")]
 pub fn planted(bug: Bug) -> bool {
     if !was_passed(bug) {
@@ -208,14 +213,14 @@ pub fn planted(bug: Bug) -> bool {
     PLANTED.load(Ordering::Relaxed) == bug as u32
 }
 
-/// Whether this process has come to where this bug makes a difference. If not, planting it would have changed
-/// nothing.
+/// Returns whether this process has reached the code site of `bug`. If not, planting the bug would
+/// have had no effect.
 #[cfg(feature = "planted-bugs")]
 pub fn was_passed(bug: Bug) -> bool {
     PASSED.load(Ordering::Relaxed) & 1 << bug as u64 != 0
 }
 
-/// Whether this bug is planted: never, in this build.
+/// Returns `false`: this build has no planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
 pub const fn planted(bug: Bug) -> bool {
     let _ = bug;

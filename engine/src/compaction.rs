@@ -1,183 +1,193 @@
-//! Giving the log's space back: which segments are worth emptying, and how one record is moved.
+//! Compaction: chooses the segments to reclaim and copies their live records.
 //!
 //! ```text
-//! choose victims ─► scan each, copy aside what the index refers to ─► mark the log
-//!   ─► checkpoint: pages of what changed, each shard's state and open entries ─► commit
-//!   ─► what was before the mark is found by its place only, and the victims are free
+//! choose victims ─► scan each, copy live records to the cold stream ─► mark the log
+//!   ─► checkpoint: pages of changed keys, each shard's state and unapplied entries ─► commit
+//!   ─► replay starts at the mark, and the victims are released
 //! ```
 //!
-//! Invariant: a segment is given up only when a restart would come to an index that does not refer to
-//! it. The checkpoint behind the moves is what makes that so: it needs no older record, so neither does
-//! it need tombstones for what older records say. Whoever drives this owes it three things: between the
-//! mark and the commit no entry that lies in a victim may still be waiting to be applied, what a
-//! checkpoint says of a shard is its state at one moment, and nobody takes more of the log than is theirs
-//! (`Room`): the next cycle must always fit.
+//! Invariant: a segment is released only when the index that a restart would recover does not refer
+//! to it. The checkpoint after the copies ensures this. Recovery needs no older record, so it needs
+//! no tombstones for older records either.
 //!
-//! All in here is pure but for the store and the log that it is handed.
+//! The caller must guarantee three things. Between the mark and the commit, no entry in a victim is
+//! still unapplied. The checkpoint holds each shard's state as of one instant. No writer exceeds
+//! its part of the free space (`Headroom`), so that the next cycle always fits.
+//!
+//! This module has no effects other than on the store and the engine passed to it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-pub use self::room::{Room, Share, checkpoint_size};
+pub use self::headroom::{Headroom, WriteReserve, checkpoint_size};
 use crate::batch::{Batch, BatchBuilder, Operation};
+use crate::buggify::{BuggifyPoint, buggify};
 use crate::bugs::{Bug, planted};
+pub use crate::compat::compaction::*;
 use crate::error::EngineError;
 use crate::store::{Allowance, Store};
-use crate::whims::{Whim, whim};
 use crate::{Engine, Location, Record, RecordKind};
 
-mod room;
+mod headroom;
 #[cfg(test)]
 mod tests;
 
-/// Below so many segments of room, space is made.
-pub const ROOM_LOW_SEGMENTS: u64 = 5;
-/// Below so many, clients may not put anything.
-pub const ROOM_PUT_SEGMENTS: u64 = 4;
-/// Below so many, they may not even delete: the rest is for moving values and for what the node itself
-/// must write.
-pub const ROOM_DELETE_SEGMENTS: u64 = 3;
-/// Below so many, no more values are moved, so that the checkpoint behind them fits: it may need a new
-/// segment in the log and one aside.
-pub const ROOM_MOVE_SEGMENTS: u64 = 2;
-/// The least segments that a log with a limit can work with.
+/// Compaction starts when the headroom falls below this many segments.
+pub const HEADROOM_LOW_SEGMENTS: u64 = 5;
+/// Client puts are refused below this many segments of headroom.
+pub const HEADROOM_PUT_SEGMENTS: u64 = 4;
+/// Client deletes are also refused below this many segments of headroom. The rest is for compaction
+/// and the node's own writes.
+pub const HEADROOM_DELETE_SEGMENTS: u64 = 3;
+/// Compaction stops copying below this many segments of headroom, so that its checkpoint fits. The
+/// checkpoint may need a new segment in each stream.
+pub const HEADROOM_MOVE_SEGMENTS: u64 = 2;
+/// Minimum number of segments in a log with a size limit.
 pub const SEGMENT_COUNT_MIN: u64 = 12;
-/// Replay of more than this, in segments, is worth a checkpoint.
+/// A checkpoint is due when a restart would replay more than this many segments.
 const REPLAY_SEGMENTS_MAX: u64 = 16;
-/// So is more than this of `Engine::replay_weight`, unless the index is large: 80,000 small records.
+/// A checkpoint is also due above this `Engine::replay_weight` (about 80,000 small records), unless
+/// the index is large.
 const REPLAY_WEIGHT_MAX: u64 = 32 * 1024 * 1024;
-/// Changed keys that are kept in memory until the next checkpoint.
+/// Maximum number of changed keys tracked in memory before a checkpoint is due.
 const CHANGED_COUNT_MAX: usize = 100_000;
-/// A log without a limit is left alone until it has so many segments.
+/// A log with enough headroom is not compacted until it has this many segments.
 const SEGMENT_COUNT_IDLE: u64 = 8;
-/// So many cycles that gain nothing are tried where room is not ample and nobody writes: each may be what the next one stands on.
+/// Number of unproductive cycles tried when headroom is limited and there are no writes. Each may
+/// enable the next one to gain space.
 const FUTILE_COUNT_MAX: u32 = 8;
-/// A segment fuller than this is not worth moving, in percent.
+/// Maximum live percentage of a victim segment.
 const VICTIM_LIVE_PERCENT_MAX: u64 = 95;
 
-/// A segment that is no longer written.
+/// A closed segment that could be compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Candidate {
-    /// Its number.
+    /// Segment number.
     segment: u32,
-    /// Bytes.
+    /// Segment size in bytes.
     size: u64,
-    /// Bytes that would have to be moved.
+    /// Live bytes that would have to be copied.
     live: u64,
-    /// Bytes that the next checkpoint would take to say where they went.
+    /// Bytes of index pages that the next checkpoint would need for the new locations.
     index: u64,
-    /// How long ago it was written: segments claimed since.
+    /// Number of segments allocated after this one.
     age: u64,
 }
 
 impl Candidate {
-    /// What emptying it takes of the room, in bytes, at most.
-    fn taken(&self) -> u64 {
+    /// Returns an upper bound on the headroom that compacting this segment consumes, in bytes.
+    fn cost(&self) -> u64 {
         self.live + 2 * self.index
     }
 }
 
-/// The log as a planner sees it, in bytes.
+/// The planner's view of the log. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Situation {
-    /// A new segment.
+struct LogState {
+    /// Size of a new segment.
     segment_size: u64,
-    /// All segments with records.
+    /// Total size of the segments that hold records.
     used: u64,
-    /// What the index refers to.
+    /// Bytes that the index refers to.
     live: u64,
-    /// Of that, pages which are better written anew, as far as there is room for it.
+    /// Live bytes that rewriting stale index pages would free, within the available headroom.
     stale: u64,
-    /// What can still be put; `u64::MAX` if nothing limits it.
-    room: u64,
-    /// What a restart would replay.
+    /// Headroom for puts, or `u64::MAX` if unlimited.
+    headroom: u64,
+    /// Bytes that a restart would replay.
     replay: u64,
-    /// Changes of keys since the last checkpoint, about.
+    /// Approximate number of key changes since the last checkpoint.
     changed: usize,
-    /// What the next one takes to say them.
+    /// Bytes that the next checkpoint needs to record those changes.
     changed_bytes: u64,
 }
 
-/// A cycle: what is emptied before the checkpoint.
+/// The plan for one compaction cycle, which ends with a checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Segments, best first.
+    /// Segments to compact, best first.
     pub victims: Vec<u32>,
-    /// See `Allowance`.
+    /// Headroom is low. See `Allowance::is_short`.
     pub is_short: bool,
-    /// What must be had beyond the log's limit, in bytes: nothing gives room back but pages, and there is
-    /// none to write them anew. It is returned as soon as the old ones are gone.
+    /// Bytes to grant beyond the log's size limit, because no step that reclaims space fits within
+    /// it. The grant ends once the old data is released.
     pub grant: u64,
-    /// What moves and bases leave to clients, in bytes: see `Share`.
+    /// Bytes of headroom that copies and base pages leave to clients. See `WriteReserve`.
     pub share: u64,
 }
 
-impl Situation {
+impl LogState {
     fn segments(&self, count: u64) -> u64 {
         count * self.segment_size
     }
 
     fn is_short(&self) -> bool {
-        self.room < self.segments(ROOM_LOW_SEGMENTS)
+        self.headroom < self.segments(HEADROOM_LOW_SEGMENTS)
     }
 
-    /// What is in segments with records and nobody refers to, in bytes: not all of it is room to be had.
+    /// Returns the unreferenced bytes in used segments. Not all of them can be reclaimed.
     fn garbage(&self) -> u64 {
         self.used.saturating_sub(self.live)
     }
 
-    /// How much room should be gained by emptying segments, in bytes, after so many cycles that were `futile`.
+    /// Returns the number of bytes that compaction should reclaim, after `futile` unproductive
+    /// cycles.
     fn wanted(&self, futile: u32) -> u64 {
         let garbage = self.garbage();
         if self.is_short() && self.segment_size <= garbage {
-            // More at once on larger logs, so that there are fewer checkpoints.
+            // Larger logs reclaim more per cycle, so that there are fewer checkpoints.
             let more = (self.used / self.segment_size / 128).max(1);
-            return self.segments(ROOM_LOW_SEGMENTS + more) - self.room;
+            return self.segments(HEADROOM_LOW_SEGMENTS + more) - self.headroom;
         }
-        let futile_max = match self.used / 4 <= self.room {
+        let futile_max = match self.used / 4 <= self.headroom {
             true => 1,
             false if self.changed == 0 => FUTILE_COUNT_MAX,
-            false => u32::MAX, // It may gain what clients take.
+            // Under writes, a cycle may be reclaiming as much as clients consume.
+            false => u32::MAX,
         };
         let may_gain = futile < futile_max;
         if self.segments(SEGMENT_COUNT_IDLE) <= self.used && self.used / 4 < garbage && may_gain {
-            return (garbage - self.used / 5).min(self.segments(ROOM_LOW_SEGMENTS));
+            return (garbage - self.used / 5).min(self.segments(HEADROOM_LOW_SEGMENTS));
         }
         0
     }
 
-    /// What clients can still put, in bytes, up to a segment; none if nothing limits them.
+    /// Returns the bytes that clients can still put, up to one segment, or 0 if the log is
+    /// unlimited.
     fn share(&self) -> u64 {
-        let spare = self.room.saturating_sub(self.segments(ROOM_PUT_SEGMENTS));
-        if self.room == u64::MAX { 0 } else { spare.min(self.segment_size) }
+        let spare = self.headroom.saturating_sub(self.segments(HEADROOM_PUT_SEGMENTS));
+        if self.headroom == u64::MAX { 0 } else { spare.min(self.segment_size) }
     }
 
-    /// What moves may take and leave clients their share, in bytes: the rest of the segment `aside`, and whole ones of what
-    /// there is `to_move` with.
-    fn moves_beside_clients(&self, to_move: u64, aside: u64) -> Option<u64> {
-        let spare = to_move.saturating_sub(self.segments(ROOM_DELETE_SEGMENTS) + self.share());
+    /// Returns the bytes that copies may use while leaving the write reserve to clients: the rest
+    /// of the cold segment (`cold`) plus whole segments of `to_move`.
+    fn moves_max_for_reserve(&self, to_move: u64, cold: u64) -> Option<u64> {
+        let spare = to_move.saturating_sub(self.segments(HEADROOM_DELETE_SEGMENTS) + self.share());
         let whole = spare - spare % self.segment_size;
-        // Less ends that stay empty, and padding: a byte too many takes another segment.
-        (self.share() != 0).then(|| (aside + whole).saturating_sub(self.segment_size / 4))
+        // Leave a margin for unused segment ends and padding: one byte too many takes another
+        // segment.
+        (self.share() != 0).then(|| (cold + whole).saturating_sub(self.segment_size / 4))
     }
 
-    /// What moves should leave of the room, in bytes, if stale pages are worth writing anew; the largest bucket has
-    /// `bucket_bytes`. Moves that take all of it cycle after cycle leave deltas to fill the log.
+    /// Returns the bytes of headroom that copies should leave for base pages, if stale pages are
+    /// worth rewriting. `bucket_bytes` is the size of the largest bucket. If copies took all
+    /// headroom in every cycle, deltas would fill the log.
     fn kept_for_bases(&self, bucket_bytes: u64) -> Option<u64> {
         let segment = self.segment_size;
         (segment <= 2 * self.stale).then(|| {
-            // Clients go on while values are moved, and bases get only what deletes leave: see `allowance`.
-            let puts = self.room.saturating_sub(self.segments(ROOM_PUT_SEGMENTS));
-            let bases = room::taken_by_pages(bucket_bytes.max(segment / 2), segment);
-            puts + self.segments(ROOM_DELETE_SEGMENTS) + bases
+            // Clients keep writing during the cycle, and base pages get only the headroom above the
+            // delete threshold; see `allowance`.
+            let puts = self.headroom.saturating_sub(self.segments(HEADROOM_PUT_SEGMENTS));
+            let bases = headroom::taken_by_pages(bucket_bytes.max(segment / 2), segment);
+            puts + self.segments(HEADROOM_DELETE_SEGMENTS) + bases
         })
     }
 
-    /// Whether a checkpoint is worth it by itself.
+    /// Returns whether a checkpoint is due even without victims.
     fn wants_checkpoint(&self) -> bool {
-        // Of what is kept for saying what has changed, some is left over once it is said.
+        // A checkpoint frees part of the headroom that is reserved for recording changes.
         let gives_room = self.segment_size <= 2 * self.changed_bytes.max(self.stale);
-        let replay_max = if whim(Whim::ShortReplay) { 1 } else { REPLAY_SEGMENTS_MAX };
+        let replay_max = if buggify(BuggifyPoint::ShortReplay) { 1 } else { REPLAY_SEGMENTS_MAX };
         self.segments(replay_max) < self.replay
             || CHANGED_COUNT_MAX < self.changed
             || self.segment_size < self.changed_bytes
@@ -185,33 +195,35 @@ impl Situation {
     }
 }
 
-/// Picks victims, best first, until `wanted` bytes would be gained: those that give the most space for
-/// the least copying, and of these the oldest, since what is young may yet die by itself (Rosenblum
-/// and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992, §3.5). Of the
-/// age, the root: values that were moved are older than the segment that they are in, and less likely to
-/// die than its age says. (Counted by `economy`: 3.93 times the bytes without the age, 3.22 with the age
-/// itself, 2.99 with its root.) At most `moves_max` bytes are to be taken by copies and what the index says
-/// of them.
+/// Picks victims, best first, until they would reclaim `wanted` bytes. The copies and their index
+/// entries may take at most `moves_max` bytes.
+///
+/// This is the cost-benefit policy of Rosenblum and Ousterhout ("The Design and Implementation of a
+/// Log-Structured File System", 1992, §3.5): prefer segments that free the most space for the least
+/// copying, and older segments, because young data may still be overwritten. It uses the square
+/// root of the age, because copied values are older than their segment and less likely to be
+/// overwritten than its age suggests. In the `write_amplification` tests, write amplification is
+/// 3.93 without the age, 3.22 with the age and 2.99 with its square root.
 fn choose(candidates: &[Candidate], wanted: u64, moves_max: u64) -> Vec<u32> {
     let benefit = |candidate: &Candidate| {
         let Candidate { size, live, index, age, .. } = *candidate;
         let root = (u128::from(age + 1) << 20).isqrt();
         u128::from(size.saturating_sub(live)) * root / u128::from(size + live + index)
     };
-    // Whatever takes as much as it gives would leave less room each time.
+    // Skip segments whose copies would take about as much space as they free.
     let worth = |candidate: &&Candidate| {
         (candidate.live + candidate.index) * 100 <= candidate.size * VICTIM_LIVE_PERCENT_MAX
     };
     let mut sorted: Vec<&Candidate> = candidates.iter().filter(worth).collect();
     sorted.sort_by_key(|candidate| {
-        // What costs nothing comes first.
+        // Segments without live data come first.
         (candidate.live != 0, u128::MAX - benefit(candidate), candidate.segment)
     });
     let (mut gained, mut moved) = (0, 0);
     let mut victims = Vec::new();
     for candidate in sorted {
         let enough = wanted <= gained && candidate.live != 0;
-        let after = moved + candidate.taken();
+        let after = moved + candidate.cost();
         if enough || moves_max < after {
             continue;
         }
@@ -222,107 +234,111 @@ fn choose(candidates: &[Candidate], wanted: u64, moves_max: u64) -> Vec<u32> {
     victims
 }
 
-/// Keeps the first `victims`, as far as they take `moves_max` bytes together; one in any case, so that the cycle gains
-/// something.
+/// Keeps the longest prefix of `victims` that needs at most `moves_max` bytes, but at least one
+/// victim, so that the cycle makes progress.
 fn shorten(victims: &mut Vec<u32>, candidates: &[Candidate], moves_max: u64) {
     let mut moved = 0;
     let fitting = victims.iter().take_while(|victim| {
-        // They are in order of their numbers.
+        // The candidates are sorted by segment number.
         let index = candidates.partition_point(|candidate| candidate.segment < **victim);
-        moved += candidates[index].taken();
+        moved += candidates[index].cost();
         moved <= moves_max
     });
     let count = fitting.count().max(1);
     victims.truncate(count);
 }
 
-/// What the planner has to know, read off an engine and its store. What is `spoiled` gives nothing back;
-/// `owed` as for `Room::of`.
-fn situation(engine: &Engine, store: &Store, spoiled: &BTreeSet<u32>, owed: u64) -> Situation {
-    let lost = spoiled.iter().filter_map(|segment| store.live().get(segment));
-    let situation = Situation {
+/// Builds the planner's view of an engine and its store. Segments in `corrupt` cannot be reclaimed.
+/// See `Headroom::of` for `reserved`.
+fn state(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>, reserved: u64) -> LogState {
+    let lost = corrupt.iter().filter_map(|segment| store.live().get(segment));
+    let state = LogState {
         segment_size: engine.segment_size(),
-        used: engine.bytes_without(spoiled),
+        used: engine.bytes_without(corrupt),
         live: store.live_total().bytes - lost.map(|live| live.bytes).sum::<u64>(),
         stale: 0,
-        room: Room::of(engine, store, owed).to_put,
+        headroom: Headroom::of(engine, store, reserved).to_put,
         replay: engine.replay_bytes(),
         changed: store.change_count(),
         changed_bytes: store.change_bytes(),
     };
-    let renewed = match situation.is_short() {
-        true => allowance(engine, store, owed, &Plan::default()).room,
-        false => return situation, // Nobody has to look through all pages.
+    let rewrite_max = match state.is_short() {
+        true => allowance(engine, store, reserved, &Plan::default()).room,
+        false => return state, // Avoid scanning all buckets while there is enough headroom.
     };
-    // Copies of small values take more than the records that have many of them: that must not hide what is dead elsewhere.
+    // Separate copies of small values take more space than the batch that holds them. That excess
+    // must not hide garbage in other segments.
     let excess = |(segment, size)| {
         store.live().get(&segment).map_or(0, |live| live.bytes.saturating_sub(size))
     };
-    let unspoiled = engine.segments().filter(|(segment, _)| !spoiled.contains(segment));
-    let live = situation.live - unspoiled.map(excess).sum::<u64>();
-    Situation { live, stale: store.stale_pages(renewed).gain, ..situation }
+    let intact = engine.segments().filter(|(segment, _)| !corrupt.contains(segment));
+    let live = state.live - intact.map(excess).sum::<u64>();
+    LogState { live, stale: store.stale_pages(rewrite_max).gain, ..state }
 }
 
-/// Plans one cycle after the other.
+/// Plans successive compaction cycles.
 ///
-/// Large values leave ends of segments empty: three of a megabyte go into four. That looks like garbage, and who
-/// copies them gains nothing. So a cycle that has gained nothing is not repeated before there is more.
+/// Large values leave the ends of segments unused: only three 1 MiB values fit into 4 MiB. That
+/// space looks like garbage, but copying does not reclaim it. An unproductive cycle is therefore
+/// not repeated until there is more garbage.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
-    /// How much garbage there was when it last became less, or much more, in bytes.
+    /// Bytes of garbage when the amount last fell or rose significantly.
     level: u64,
-    /// Cycles without hurry since then.
+    /// Number of non-urgent cycles since then.
     futile: u32,
 }
 
 impl Planner {
-    /// What the next cycle is, if there is reason for one. None of `spoiled` is a victim: they hold what cannot
-    /// be copied. `owed` as for `Room::of`.
+    /// Returns the plan for the next cycle, if one is due. Segments in `corrupt` hold data that
+    /// cannot be copied and are never victims. See `Headroom::of` for `reserved`.
     pub fn plan(
         &mut self,
         engine: &Engine,
         store: &Store,
-        spoiled: &BTreeSet<u32>,
-        owed: u64,
+        corrupt: &BTreeSet<u32>,
+        reserved: u64,
     ) -> Option<Plan> {
-        let situation = situation(engine, store, spoiled, owed);
-        let is_short = situation.is_short();
-        let may_exceed = is_short && engine.may_exceed_limit() && !planted(Bug::RoomNotGranted);
-        if may_exceed && let Some(plan) = renewal(&situation, store, owed) {
+        let state = state(engine, store, corrupt, reserved);
+        let is_short = state.is_short();
+        let may_exceed = is_short && engine.may_exceed_limit() && !planted(Bug::SpaceNotGranted);
+        if may_exceed && let Some(plan) = plan_page_rewrite(&state, store, reserved) {
             return Some(plan);
         }
-        let mut victims = match situation.wanted(self.learn(&situation)) {
+        let mut victims = match state.wanted(self.count_futile(&state)) {
             0 => Vec::new(),
-            // What the checkpoint appends again takes as much as it leaves behind: emptying that alone is in vain.
-            wanted => victims(engine, store, spoiled, owed, wanted + 2 * owed),
+            // The entries that the checkpoint appends again take as much space as they free, so
+            // reclaim more than that.
+            wanted => victims(engine, store, corrupt, reserved, wanted + 2 * reserved),
         };
-        // Short cycles leave many deltas, and to write a large index anew takes room beyond the limit.
+        // Shortened cycles leave many deltas, and rewriting a large index would then need space
+        // beyond the limit.
         let may_shorten = store.live_total().has_small_index();
         if may_shorten && 1 < victims.len() {
-            let to_move = Room::of(engine, store, owed).to_move;
-            let kept = situation.kept_for_bases(store.bucket_bytes_max());
-            let beside_bases = kept.map(|kept| to_move.saturating_sub(kept));
-            let beside_clients = situation.moves_beside_clients(to_move, engine.room_aside());
-            if let Some(moves_max) = beside_bases.into_iter().chain(beside_clients).min() {
-                shorten(&mut victims, &candidates(engine, store, spoiled), moves_max);
+            let to_move = Headroom::of(engine, store, reserved).to_move;
+            let kept = state.kept_for_bases(store.bucket_bytes_max());
+            let max_for_bases = kept.map(|kept| to_move.saturating_sub(kept));
+            let max_for_reserve = state.moves_max_for_reserve(to_move, engine.cold_free_space());
+            if let Some(moves_max) = max_for_bases.into_iter().chain(max_for_reserve).min() {
+                shorten(&mut victims, &candidates(engine, store, corrupt), moves_max);
             }
         }
-        if !victims.is_empty() || situation.wants_checkpoint() {
+        if !victims.is_empty() || state.wants_checkpoint() {
             self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());
-            let share = if may_shorten { situation.share() } else { 0 };
+            let share = if may_shorten { state.share() } else { 0 };
             return Some(Plan { victims, is_short, grant: 0, share });
         }
         if !may_exceed {
             return None;
         }
-        let checkpoint = checkpoint_size(store, owed, engine.segment_size());
-        rescue(&candidates(engine, store, spoiled), checkpoint)
+        let checkpoint = checkpoint_size(store, reserved, engine.segment_size());
+        plan_single_victim(&candidates(engine, store, corrupt), checkpoint)
     }
 
-    /// How many cycles have left the garbage as it is. By themselves they make it go up and down by a segment: one is
-    /// begun, another is full.
-    fn learn(&mut self, situation: &Situation) -> u32 {
-        let (garbage, segment) = (situation.garbage(), situation.segment_size);
+    /// Returns the number of cycles that have not reduced the garbage. Cycles alone make it vary by
+    /// about a segment, as one segment is started and another is filled.
+    fn count_futile(&mut self, state: &LogState) -> u32 {
+        let (garbage, segment) = (state.garbage(), state.segment_size);
         if garbage + segment / 2 <= self.level || self.level + 2 * segment <= garbage {
             (self.level, self.futile) = (garbage, 0);
         }
@@ -330,93 +346,98 @@ impl Planner {
     }
 }
 
-/// There is room to be had by writing pages anew, and most of it cannot be had for want of room.
-fn renewal(situation: &Situation, store: &Store, owed: u64) -> Option<Plan> {
-    let (segment, stale) = (situation.segment_size, store.stale_pages(u64::MAX));
-    let is_due = segment <= stale.gain && 2 * situation.stale < stale.gain;
-    let size = checkpoint_size(store, owed, segment) + room::taken_by_pages(stale.bytes, segment);
+/// Returns a plan with a grant if rewriting index pages would reclaim space but most of them do not
+/// fit into the headroom.
+fn plan_page_rewrite(state: &LogState, store: &Store, reserved: u64) -> Option<Plan> {
+    let (segment, stale) = (state.segment_size, store.stale_pages(u64::MAX));
+    let is_due = segment <= stale.gain && 2 * state.stale < stale.gain;
+    let size =
+        checkpoint_size(store, reserved, segment) + headroom::taken_by_pages(stale.bytes, segment);
     is_due.then_some(Plan { is_short: true, grant: size, ..Plan::default() })
 }
 
-/// Whether a restart would spend so long on what was written since the last checkpoint that another one is worth it,
-/// however few keys that has changed, and also in the middle of a cycle.
+/// Returns whether replay since the last checkpoint would take long enough to justify another
+/// checkpoint, even with few changed keys or in the middle of a cycle.
 ///
-/// Every sixteenth checkpoint may write all of the index anew. So a large index is allowed half its own size: its pages
-/// cost an eighth of the log at most, and a restart takes time by the number of keys, not by that of writes. But
-/// what is replayed waits in memory: no more than half of the budget.
+/// Every sixteenth checkpoint may rewrite the whole index, so with a large index the threshold is
+/// half the index size. Index pages then cost at most an eighth of the bytes written to the log,
+/// and restart time depends on the number of keys rather than of writes. Replayed records are held
+/// in memory, so the threshold is capped at half the memory budget.
 pub fn is_replay_long(engine: &Engine, store: &Store) -> bool {
     let index_bytes = store.live_total().index_bytes.min(store.memory_bytes_max());
     REPLAY_WEIGHT_MAX.max(index_bytes / 2) < engine.replay_weight()
 }
 
-/// The same with what is worth emptying: one segment. `checkpoint` is what the next one takes.
-fn rescue(candidates: &[Candidate], checkpoint: u64) -> Option<Plan> {
+/// Returns a plan that is granted the space to compact the best single segment. `checkpoint` is the
+/// size of the next checkpoint.
+fn plan_single_victim(candidates: &[Candidate], checkpoint: u64) -> Option<Plan> {
     let victims = choose(candidates, 1, u64::MAX);
     let victim = candidates.iter().find(|candidate| victims.contains(&candidate.segment))?;
-    Some(Plan { grant: checkpoint + victim.taken(), victims, is_short: true, share: 0 })
+    Some(Plan { grant: checkpoint + victim.cost(), victims, is_short: true, share: 0 })
 }
 
-/// What a checkpoint takes that writes the pages anew that cannot be read any more, in bytes.
-pub fn repair_size(store: &Store, owed: u64, segment_size: u64) -> u64 {
-    let pages = if store.has_spoiled_pages() { store.bucket_bytes_max() } else { 0 };
-    checkpoint_size(store, owed, segment_size) + room::taken_by_pages(pages, segment_size)
+/// Returns the size in bytes of a checkpoint that also rewrites unreadable index pages.
+pub fn repair_size(store: &Store, reserved: u64, segment_size: u64) -> u64 {
+    let pages = if store.has_corrupt_pages() { store.bucket_bytes_max() } else { 0 };
+    checkpoint_size(store, reserved, segment_size) + headroom::taken_by_pages(pages, segment_size)
 }
 
-/// How much the checkpoint behind a cycle may write anew, with what room there is now. A segment is left to
-/// empty others with: what is written anew gives nothing back before the segments are empty that had it.
-pub fn allowance(engine: &Engine, store: &Store, owed: u64, plan: &Plan) -> Allowance {
+/// Returns how much of the index the cycle's checkpoint may rewrite with the current headroom. One
+/// segment is left for compaction, because rewritten pages free nothing until their old segments
+/// are compacted.
+pub fn allowance(engine: &Engine, store: &Store, reserved: u64, plan: &Plan) -> Allowance {
     let segment = engine.segment_size();
-    let room = Room::of(engine, store, owed).to_move;
-    let room = room.saturating_sub(ROOM_DELETE_SEGMENTS * segment);
-    // As much as deltas take, where there is ample room: else they come faster than bases take their place, and a restart
-    // has to hold ever more of them.
-    let is_ample = store.live_total().index_bytes <= room / 64;
+    let headroom = Headroom::of(engine, store, reserved).to_move;
+    let headroom = headroom.saturating_sub(HEADROOM_DELETE_SEGMENTS * segment);
+    // With ample headroom, allow as many bytes as the deltas take. Otherwise deltas accumulate
+    // faster than bases replace them, and a restart must hold ever more of them.
+    let is_ample = store.live_total().index_bytes <= headroom / 64;
     let usual = (segment / 2).max(if is_ample { store.change_bytes() } else { 0 });
     let usual = match plan.share {
         _ if !plan.is_short => usual,
         0 => u64::MAX,
-        share => usual.max(room.saturating_sub(share) / 2),
+        share => usual.max(headroom.saturating_sub(share) / 2),
     };
-    Allowance { room: room::fitting_pages(room, segment), usual, is_short: plan.is_short }
+    Allowance { room: headroom::fitting_pages(headroom, segment), usual, is_short: plan.is_short }
 }
 
-/// The victims to empty now, so that there are `wanted` bytes of room more; none of `spoiled`. `owed` as for
-/// `Room::of`.
+/// Returns the victims that would reclaim `wanted` bytes, excluding `corrupt` segments. See
+/// `Headroom::of` for `reserved`.
 pub fn victims(
     engine: &Engine,
     store: &Store,
-    spoiled: &BTreeSet<u32>,
-    owed: u64,
+    corrupt: &BTreeSet<u32>,
+    reserved: u64,
     wanted: u64,
 ) -> Vec<u32> {
-    let reserve = ROOM_MOVE_SEGMENTS * engine.segment_size();
-    let room = Room::of(engine, store, owed).to_move;
-    choose(&candidates(engine, store, spoiled), wanted, room.saturating_sub(reserve))
+    let reserve = HEADROOM_MOVE_SEGMENTS * engine.segment_size();
+    let headroom = Headroom::of(engine, store, reserved).to_move;
+    choose(&candidates(engine, store, corrupt), wanted, headroom.saturating_sub(reserve))
 }
 
-fn candidates(engine: &Engine, store: &Store, spoiled: &BTreeSet<u32>) -> Vec<Candidate> {
-    let current = [engine.log_segment(), engine.aside_segment()];
+fn candidates(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>) -> Vec<Candidate> {
+    let current = [engine.log_segment(), engine.cold_segment()];
     let newest = engine.segments().last().map_or(0, |(segment, _)| segment);
     engine
         .segments()
         .filter(|(segment, _)| !current.contains(segment))
-        .filter(|(segment, _)| *segment < engine.log_segment() || engine.is_aside(*segment))
-        .filter(|(segment, _)| !spoiled.contains(segment))
+        .filter(|(segment, _)| *segment < engine.log_segment() || engine.is_cold(*segment))
+        .filter(|(segment, _)| !corrupt.contains(segment))
         .map(|(segment, size)| {
             let live = store.live().get(&segment).copied().unwrap_or_default();
             let age = u64::from(newest - segment);
-            Candidate { segment, size, live: live.bytes, index: room::index_of(live), age }
+            Candidate { segment, size, live: live.bytes, index: headroom::index_of(live), age }
         })
         .collect()
 }
 
-/// Copies aside what the index still refers to of a record that lies at `location`, and lets the index
-/// refer to the copy. Doing it again does nothing. Returns the bytes copied.
+/// Copies the live parts of the record at `location` to the cold stream and points the index to the
+/// copies. Returns the number of bytes copied. The operation is idempotent.
 ///
-/// `slots` are those of the record's stream.
+/// `slots` are the hash slots of the record's stream.
 ///
 /// # Errors
-/// `Busy`, `Full`, `Failed`: what was not copied is where it was.
+/// `Busy`, `Full` or `Failed`. Values that were not copied keep their locations.
 pub fn relocate(
     engine: &mut Engine,
     store: &mut Store,
@@ -426,13 +447,13 @@ pub fn relocate(
     slot_of: fn(&[u8]) -> u16,
 ) -> Result<u64, EngineError> {
     match record.kind {
-        RecordKind::State => return Ok(0), // What it says, a checkpoint says anew.
+        RecordKind::State => return Ok(0), // The checkpoint writes the state again.
         RecordKind::Page => {
             if !store.has_page(slots, location) {
                 return Ok(0);
             }
-            let (_, to) = engine.append_aside(record)?;
-            assert!(store.move_page(slots, location, to), "found just now");
+            let (_, to) = engine.append_cold(record)?;
+            assert!(store.move_page(slots, location, to), "checked above");
             return Ok(u64::from(to.size));
         }
         RecordKind::Entry | RecordKind::Item | RecordKind::Moved => (),
@@ -445,21 +466,21 @@ pub fn relocate(
         if !slots.contains(&slot) || !store.refers_to(slot, key, from) {
             continue;
         }
-        store.unshelve(slot, key, value.len(), record.position, from);
-        bytes += copy_aside(engine, store, record.stream, slot, (key, value), from)?;
+        store.reload(slot, key, value.len(), record.position, from);
+        bytes += copy_to_cold(engine, store, record.stream, slot, (key, value), from)?;
     }
     Ok(bytes)
 }
 
-/// Writes the value of a key aside, and lets the index refer to that place in place of `from`. Returns the
-/// bytes copied.
+/// Writes a key's value to the cold stream and changes its pointer from `from` to the copy. Returns
+/// the number of bytes copied.
 ///
 /// # Errors
-/// `Busy`, `Full`, `Failed`: nothing has changed.
+/// `Busy`, `Full` or `Failed`. Nothing was changed.
 ///
 /// # Panics
-/// The key's place is not `from`, or it is shelved.
-pub fn copy_aside(
+/// If the key's pointer is not `from`, or the key is spilled.
+pub fn copy_to_cold(
     engine: &mut Engine,
     store: &mut Store,
     stream: u32,
@@ -467,7 +488,7 @@ pub fn copy_aside(
     (key, value): (&[u8], &[u8]),
     from: (Location, u32),
 ) -> Result<u64, EngineError> {
-    let found = store.peek(slot, key).expect("it has a home");
+    let found = store.peek(slot, key).expect("the key exists");
     let mut copy = BatchBuilder::new(&[]);
     copy.put(key, value, found.expires_at_ms);
     let payload = copy.finish();
@@ -479,9 +500,13 @@ pub fn copy_aside(
         commit: 0,
         payload: &payload,
     };
-    let (_, to) = engine.append_aside(&moved)?;
-    // With the bug, all values of a record are taken to be where its first one went.
+    let (_, to) = engine.append_cold(&moved)?;
+    // The planted bug keeps the value's old operation index, although the copy has only one
+    // operation.
     let to_index = if planted(Bug::CompactionDropsLive) { from.1 } else { 0 };
-    assert!(store.move_home(slot, key, from, (to, to_index)), "found just now");
+    assert!(
+        store.move_value_pointer(slot, key, from, (to, to_index)),
+        "the key still points to `from`"
+    );
     Ok(u64::from(to.size))
 }

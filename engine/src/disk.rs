@@ -1,16 +1,17 @@
-//! What the engine needs from hardware: numbered areas of bytes, and completions.
+//! The engine's disk interface: asynchronous operations on numbered files, called areas.
 //!
-//! A `Disk` takes operations and reports completions, in any order; between submission and completion
-//! it owns the operation's buffer, so a caller that goes away can never free memory the kernel writes
-//! to. Nothing here blocks, and nothing here is `async`: the driver polls.
+//! A `Disk` accepts operations and reports their completions in any order. It owns an operation's
+//! buffer until completion, so a cancelled caller cannot free memory that the kernel writes to. The
+//! interface neither blocks nor uses `async`; the caller polls.
 //!
-//! A disk gives two promises, and no more: a completed `Flush` makes every `Write` to that area which
-//! *completed before the flush was submitted* survive a power cut, and a completed `Commit` does the same
-//! for itself; a completed `Create`, `Rename` or `Remove` survives one too. Everything else may be lost, torn at 512 bytes, or reordered.
+//! A disk guarantees only the following on power loss. A completed `Flush` makes durable every
+//! `Write` to its area that *completed before the flush was submitted*. A completed `Commit`,
+//! `Create`, `Rename` or `Remove` is itself durable. Everything else may be lost, reordered or torn
+//! at 512-byte boundaries.
 
 use std::io;
 use std::path::Path;
-use std::sync; // For `mailbox`, to which a test gives another one.
+use std::sync; // Imported for `mailbox`, so that a test can substitute loom's types.
 use std::task::{Context, Poll};
 
 pub use self::buffer::Buffer;
@@ -30,152 +31,160 @@ pub mod pool;
 #[cfg(target_os = "linux")]
 pub mod uring;
 
-/// Every offset, size and address of an operation is a multiple of this, in bytes.
+/// Alignment of every offset, size and buffer address, in bytes.
 pub const BLOCK_SIZE: usize = 4096;
 
-/// A part of the data directory; a file in production.
+/// A file in the data directory, or its simulated equivalent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Area {
-    /// The superblock: who this directory belongs to.
+    /// The superblock.
     Super,
     /// One segment of the log.
     Segment(u32),
-    /// Small writes, many of them to one place, that have to outlive their process and not a power cut:
-    /// the system may keep them in memory.
+    /// A tombstone file of the disk tier. It takes small, repeated writes that must survive a
+    /// process crash but not a power loss, so it may use the page cache.
     Notes(u32),
 }
 
-/// Names an operation from `submit` to its completion; the caller chooses it, unique in flight.
+/// Identifies an operation from `submit` to its completion. The caller chooses it; it must be
+/// unique among operations in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// One request to the disk. Sizes come from the buffers.
+/// A request to the disk. The buffer determines the size of a read or write.
 #[derive(Debug)]
 pub enum Operation {
-    /// Makes an area of `size` bytes, all written with zeros, and makes its existence durable.
-    /// An existing area of that name is an error.
+    /// Durably creates an area of `size` bytes, filled with zeros. Fails if the area exists.
     Create {
         /// The new area.
         area: Area,
         /// Its size in bytes, a multiple of `BLOCK_SIZE`.
         size: u64,
     },
-    /// Gives an area another name, which no area has, and makes that durable. Its bytes stay.
+    /// Durably renames an area, keeping its content. The new name must be unused.
     Rename {
-        /// The area.
+        /// The area to rename.
         area: Area,
         /// Its new name.
         to: Area,
     },
-    /// Removes an area for good.
+    /// Durably removes an area.
     Remove {
-        /// The area.
+        /// The area to remove.
         area: Area,
     },
-    /// Fills the whole buffer from `offset`; short reads are the disk's business to finish.
+    /// Fills the whole buffer from `offset`. The disk retries short reads.
     Read {
-        /// Where from.
+        /// The area to read.
         area: Area,
-        /// First byte.
+        /// Offset in the area.
         offset: u64,
-        /// Filled whole.
+        /// The destination.
         buffer: Buffer,
     },
-    /// Writes the whole buffer at `offset`. Not durable before a later `Flush` completes.
+    /// Writes the whole buffer at `offset`. The data is durable only after a later `Flush`
+    /// completes.
     Write {
-        /// Where to.
+        /// The area to write.
         area: Area,
-        /// First byte.
+        /// Offset in the area.
         offset: u64,
-        /// Written whole.
+        /// The data.
         buffer: Buffer,
     },
-    /// A `Write` that is durable when it completes: what a write that waits for nothing but its own flush wants.
-    /// It says nothing of other writes. Fails like a `Write` or a `Flush`.
+    /// A `Write` that is durable on completion, which saves a separate `Flush`. It does not make
+    /// other writes durable. It can fail like a `Write` or a `Flush`.
     Commit {
-        /// Where to.
+        /// The area to write.
         area: Area,
-        /// First byte.
+        /// Offset in the area.
         offset: u64,
-        /// Written whole. The disk may keep it.
+        /// The data. The disk need not return this buffer.
         buffer: Buffer,
     },
-    /// Makes completed writes to the area durable. A failed flush is never retried: the process ends.
+    /// Makes completed writes to the area durable. A failed flush is never retried; the process
+    /// exits.
     Flush {
-        /// What to flush.
+        /// The area to flush.
         area: Area,
     },
 }
 
-/// The end of an operation.
+/// The result of an operation.
 #[derive(Debug)]
 pub struct Completion {
-    /// As given to `submit`.
+    /// The ticket passed to `submit`.
     pub ticket: Ticket,
-    /// What happened. After an error the buffer's content is unspecified.
+    /// The outcome. After an error, the buffer's content is unspecified.
     pub result: io::Result<()>,
-    /// The operation's buffer, given back.
+    /// The operation's buffer, returned to the caller.
     pub buffer: Option<Buffer>,
 }
 
-/// See the module's text.
+/// An asynchronous disk. See the module documentation for its guarantees.
 pub trait Disk {
-    /// What exists, with sizes in bytes, in order. Asked once, when the engine opens.
+    /// Lists the existing areas in order, with their sizes in bytes. Called once, when the engine
+    /// opens.
     ///
     /// # Errors
-    /// The directory cannot be listed; the engine does not open.
+    /// If the directory cannot be listed. The engine then fails to open.
     fn areas(&mut self) -> io::Result<Vec<(Area, u64)>>;
 
-    /// Starts an operation. Failures come as completions.
+    /// Starts an operation. Failures are reported as completions.
     fn submit(&mut self, ticket: Ticket, operation: Operation);
 
-    /// The same for compaction, checkpoints and scrubbing. It holds up nothing else, as far as the disk has a say
-    /// in that. Nor may it starve: clients of a log that is full wait for it.
+    /// Starts a low-priority operation for compaction, checkpoints or scrubbing. Where possible it
+    /// must not delay other operations. It must not starve either, because clients of a full log
+    /// wait for it.
     fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
         self.submit(ticket, operation);
     }
 
-    /// Appends what has completed. `Pending` (with the waker registered) when nothing has.
+    /// Appends finished operations to `completions`. If there are none, registers the waker and
+    /// returns `Pending`.
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()>;
 
-    /// Which backend this is, for people: "io_uring", "thread pool", "simulated".
+    /// Returns the backend's display name, such as "io_uring", "thread pool" or "simulated".
     fn name(&self) -> &'static str;
 }
 
-/// Which production backend to use.
+/// The choice of production disk backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Backend {
-    /// io_uring if the system allows it, else the thread pool, with one line in the log.
+    /// io_uring if available; otherwise the thread pool, with a log message.
     #[default]
     Auto,
-    /// io_uring or nothing.
+    /// io_uring; opening fails if it is unavailable.
     IoUring,
     /// Threads that block in `pread`, `pwrite` and `fdatasync`.
     ThreadPool,
 }
 
-/// Takes a data directory for this process (making it if it is not there) and picks a backend.
+/// Locks a data directory, creating it if necessary, and starts the best available backend.
 ///
 /// # Errors
-/// `Locked` if another process has it, `Folder` if it cannot be made, read or locked.
+/// `Locked` if another process holds the lock, `Folder` if the directory cannot be created, read or
+/// locked.
 pub fn open_disk(path: &Path) -> Result<Box<dyn Disk>, EngineError> {
     open_disk_with(path, Backend::Auto)
 }
 
-/// As `open_disk`, with a backend of one's own choice.
+/// Like `open_disk`, with an explicit backend.
 ///
 /// # Errors
-/// As `open_disk`; `Folder` too if the system has no such backend.
+/// The same as `open_disk`, and `Folder` if the backend is unavailable.
 pub fn open_disk_with(path: &Path, backend: Backend) -> Result<Box<dyn Disk>, EngineError> {
     let directory = Directory::open(path)?;
-    let refused = |source| EngineError::Folder { path: path.to_owned(), source };
+    let directory_error = |source| EngineError::Folder { path: path.to_owned(), source };
     #[cfg(target_os = "linux")]
     if backend != Backend::ThreadPool {
         match uring::probe() {
-            Ok(ring) => return Ok(Box::new(UringDisk::start(directory, ring).map_err(refused)?)),
+            Ok(ring) => {
+                return Ok(Box::new(UringDisk::start(directory, ring).map_err(directory_error)?));
+            }
             Err(error) if backend == Backend::IoUring => {
                 let reason = format!("io_uring cannot be used here: {error}");
-                return Err(refused(io::Error::new(error.kind(), reason)));
+                return Err(directory_error(io::Error::new(error.kind(), reason)));
             }
             Err(error) => {
                 tracing::warn!(%error, "io_uring cannot be used here: the thread pool serves the disk");
@@ -184,7 +193,7 @@ pub fn open_disk_with(path: &Path, backend: Backend) -> Result<Box<dyn Disk>, En
     }
     #[cfg(not(target_os = "linux"))]
     if backend == Backend::IoUring {
-        return Err(refused(io::ErrorKind::Unsupported.into()));
+        return Err(directory_error(io::ErrorKind::Unsupported.into()));
     }
-    Ok(Box::new(PoolDisk::start(directory).map_err(refused)?))
+    Ok(Box::new(PoolDisk::start(directory).map_err(directory_error)?))
 }

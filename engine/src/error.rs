@@ -1,4 +1,4 @@
-//! What can go wrong when keeping bytes, seen by a caller who has to decide what to do next.
+//! The errors of the engine.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,40 +8,42 @@ use crate::disk::Area;
 use crate::keys::KeyId;
 use crate::log::DamagedRange;
 
-/// An engine operation failed. One variant per decision the caller can make.
+/// An engine operation failed. There is one variant per decision that the caller can make.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EngineError {
-    /// There is no superblock: nothing was ever kept here. `Engine::create` makes one.
+    /// The data directory has no superblock. Use `Engine::create` to initialize it.
     #[error("there is no superblock: the data folder is new")]
     Empty,
 
-    /// `create` found something. Nothing was changed; `open` it, or choose another folder.
+    /// `Engine::create` found existing data and changed nothing. Use `Engine::open` or another
+    /// directory.
     #[error("the data folder already holds a log")]
     NotEmpty,
 
-    /// Another process has the folder. Nothing was changed.
+    /// Another process holds the lock on the data directory. Nothing was changed.
     #[error("the data folder {} is in use by another process: stop it, or choose another folder", path.display())]
     Locked {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
     },
 
-    /// The folder cannot be used at all. Nothing was changed; the cause says why.
+    /// The data directory cannot be created, read or locked. Nothing was changed.
     #[error("the data folder {} cannot be used", path.display())]
     Folder {
-        /// The folder.
+        /// The data directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 
-    /// Written by a release that this one does not know. Nothing was changed: use that release.
+    /// The data was written in a format that this release cannot read. Nothing was changed; use the
+    /// release that wrote it.
     #[error(
         "{area} has format {found}, this release reads format {supported}: use the newer release"
     )]
     Format {
-        /// Where.
+        /// The file with the unknown format.
         area: AreaName,
         /// The format found.
         found: u16,
@@ -49,138 +51,142 @@ pub enum EngineError {
         supported: u16,
     },
 
-    /// Acknowledged data is damaged, and `Options::serve_with_holes` is off. Nothing was changed.
+    /// Acknowledged data is corrupt and `Options::serve_with_holes` is off. Nothing was changed.
     #[error(
         "acknowledged data is damaged in {count} place(s); the first: {first}. \
          Restore the folder from a copy, replace the node, or, if there is no other copy, allow \
          `serve_with_holes` to start with what is left"
     )]
     Damaged {
-        /// The first place.
+        /// The first corrupt range.
         first: DamagedRange,
-        /// How many places.
+        /// Number of corrupt ranges.
         count: usize,
     },
 
-    /// No superblock can be read, though there was one. Nothing was changed.
+    /// The directory was initialized, but neither copy of the superblock is readable. Nothing was
+    /// changed.
     #[error(
         "{area} is damaged: neither of its two copies can be read. Restore the folder from a copy, \
          or replace the node with an empty folder"
     )]
     Superblock {
-        /// Where.
+        /// The superblock file.
         area: AreaName,
     },
 
-    /// The folder is another node's than `Options::owner`. Nothing was changed: give each node its own.
+    /// The data directory belongs to a different node than `Options::owner`. Nothing was changed;
+    /// each node needs its own directory.
     #[error("the data folder belongs to node `{}` of cluster {}", found.name, found.cluster)]
     Strange {
-        /// Whose it is.
+        /// The identity stored in the directory.
         found: Identity,
     },
 
-    /// The directory is encrypted, and no key was given. Nothing was changed: give the key that it wants.
+    /// The directory is encrypted and no root key was given. Nothing was changed.
     #[error(
         "the data folder is encrypted: it opens with the root key {wanted}, and none was given"
     )]
     KeyMissing {
-        /// The root key that opens it.
+        /// ID of the root key that the directory requires.
         wanted: KeyId,
     },
 
-    /// Another root key was given than the one that opens the directory. Nothing was changed.
+    /// The given root key does not decrypt the directory key. Nothing was changed.
     #[error(
         "the data folder is encrypted: it opens with the root key {wanted}, the one given is {given}\
          {}",
         tampered_text(wanted, given)
     )]
     KeyWrong {
-        /// The root key that opens it.
+        /// ID of the root key that the directory requires.
         wanted: KeyId,
-        /// The one that was given. If it is the same, what SUPER holds is not what it was made.
+        /// ID of the given root key. If it equals `wanted`, the superblock was tampered with.
         given: KeyId,
     },
 
-    /// A root key was given, and the directory holds data that is not encrypted. Nothing was changed:
-    /// leave the key out, or begin with an empty directory.
+    /// A root key was given, but the directory is not encrypted. Nothing was changed; omit the key
+    /// or start with an empty directory.
     #[error("the data folder is not encrypted, and a root key was given")]
     KeyUnexpected,
 
-    /// An option is out of its range. Nothing was done.
+    /// An option is out of range. Nothing was changed.
     #[error("{what} is {value}, must be {rule}")]
     Option {
-        /// Which.
+        /// Name of the option.
         what: &'static str,
-        /// As given.
+        /// The rejected value.
         value: u64,
-        /// What would be right.
+        /// Description of the valid values.
         rule: &'static str,
     },
 
-    /// The record can never be appended as it is. Tell the client; nothing was written.
+    /// The record or node name is too large, so a retry cannot succeed. Nothing was written.
     #[error("{what} is {size} bytes, the limit is {size_max}")]
     Size {
-        /// What is too large.
+        /// Description of the oversized item.
         what: &'static str,
         /// Its size in bytes.
         size: usize,
-        /// The largest that fits.
+        /// The size limit in bytes.
         size_max: usize,
     },
 
-    /// No room for another segment. Reads go on; the append was not made and may succeed later.
+    /// There is no space for another segment. The record was not appended; a later retry may
+    /// succeed. Reads still work.
     #[error("the log is full: {used} bytes used{}", limit_text(*.max))]
     Full {
-        /// Bytes in segments.
+        /// Total size of all segments in bytes.
         used: u64,
-        /// The limit from the options; 0 if it is the device that is full.
+        /// The configured limit in bytes, or 0 if the device itself is full.
         max: u64,
     },
 
-    /// Too much waits for the disk. The append was not made: try again after an `Event::Durable`.
+    /// Too much data is waiting for the disk. The record was not appended; retry after an
+    /// `Event::Durable`.
     #[error("{pending} bytes wait for the disk, the limit is {max}")]
     Busy {
-        /// Bytes appended and not durable.
+        /// Bytes appended but not yet durable.
         pending: usize,
-        /// The limit.
+        /// The limit in bytes.
         max: usize,
     },
 
-    /// The disk refused a write or a flush. What was not yet reported durable may or may not be there,
-    /// and asking again may report success for data that was dropped (Rebello et al., "Can
-    /// Applications Recover from fsync Failures?", USENIX ATC 2020): end the process and recover.
+    /// A write or flush failed. Data not yet reported durable may or may not be on disk, and a
+    /// retry may report success for data that was dropped (Rebello et al., "Can Applications
+    /// Recover from fsync Failures?", USENIX ATC 2020). The process must exit and recover.
     #[error("could not {action} {area}")]
     Disk {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// Where.
+        /// The affected file.
         area: AreaName,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 
-    /// The disk failed earlier and this engine does nothing more: end the process.
+    /// The engine stopped after an earlier disk error. The process must exit.
     #[error("the disk failed earlier; this process must end and recover")]
     Failed,
 }
 
-/// Why a record cannot be read back.
+/// A record could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// Its bytes are wrong or unreadable, twice. Fetch the value from a peer.
+    /// The record was corrupt or unreadable in two attempts. Fetch the value from another replica.
     #[error("the record at byte {offset} of segment {segment} is damaged ({cause})")]
     Damaged {
-        /// The segment.
+        /// Segment number.
         segment: u32,
-        /// The record's first byte.
+        /// Offset of the record in the segment.
         offset: u32,
-        /// What was wrong with it.
+        /// Description of the failure.
         cause: String,
     },
 }
 
-/// An area as people know it: the name of its file.
+/// Displays an `Area` as its file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AreaName(pub Area);
 

@@ -1,19 +1,21 @@
-//! Values that had to leave memory, on SSD: a ring of segments, and one word of memory a key.
+//! The disk tier of the cache: keeps evicted values in FIFO-ordered segments on SSD, with one index
+//! word in memory per key.
 //!
 //! ```text
-//! admit ──► filling ─► write ─► segment … segment   the oldest goes as a whole, but for what was read
-//! read ◄─── from memory until here │ then from the device: one read a hit
-//! forget ─► notes ───► write ─► Event::Noted        from here on no restart shows it
+//! admit ──────► write buffer ─► segment … segment    the oldest is evicted; read items may stay
+//! read ◄─────── from memory until written, then one device read per hit
+//! invalidate ─► tombstones ─► write ─► Event::Noted  no restart returns the value after this
 //! ```
 //!
-//! Whoever holds the newer value (a cache's memory) asks this room first: a key that is here must be
-//! forgotten *before* anybody can see another value of it. It holds copies that nobody would miss, so
-//! trouble with the disk is never an error: it turns itself off, and says so once.
+//! The memory tier must invalidate a key here *before* any client can see a newer value. The tier
+//! holds only expendable copies, so a disk failure is never an error: the tier disables itself and
+//! logs one message.
 //!
-//! **Invariant: what was forgotten never comes back.** A key leaves the index only when a note of it is
-//! written, and a write that has completed outlives its process (not the kernel: nothing is flushed). So
-//! the next process may take the ring if the machine's boot is the same, or if the last stop was clean;
-//! one process only, as whoever takes it makes it void first (`claim`). See docs/decisions/0020.
+//! **Invariant: an invalidated value never reappears.** A key leaves the index only once its
+//! tombstone is written. Tombstones are not flushed, because that would make each cache deletion
+//! wait for the device, so they survive a process crash but not a reboot. The next process may
+//! therefore reuse the tier only in the same boot or after a clean stop. Each process first marks
+//! the tier invalid (see `superblock`), so a tier that missed changes is never reused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -21,33 +23,34 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use self::claim::Claim;
 use self::evict::Eviction;
-pub use self::known::Crowd;
-use self::known::{Known, Mark, PAGE_COUNT_MAX, RUN_COUNT, SEGMENT_COUNT_MAX, Spot};
-use self::notes::{Note, Notes};
+pub use self::key_index::KeyFilter;
+use self::key_index::{
+    Fingerprint, ItemLocation, KeyIndex, PAGE_COUNT_MAX, RUN_COUNT, SEGMENT_COUNT_MAX,
+};
 pub use self::open::{Taken, discard};
 pub use self::position::Position;
 use self::rate::Rate;
 use self::reads::Reads;
-use self::segment::{Author, Filling};
+use self::segment::{Filling, WriterInfo};
 use self::stream::{ITEM_OVERHEAD_MAX, Item};
+use self::superblock::Superblock;
+use self::tombstones::{Tombstone, TombstoneWriter};
 use self::work::{Busy, Purpose};
 use crate::bugs::{Bug, planted};
+pub use crate::compat::flash::*;
 use crate::disk::{BLOCK_SIZE, Disk, Ticket};
 use crate::error::EngineError;
 use crate::index;
 use crate::keys::{DataKey, Encryption};
 use crate::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
-use crate::log::conversation::Conversation;
+use crate::log::disk_io::DiskIo;
 use crate::store::policy::ghost::Ghost;
 
-mod claim;
 mod evict;
 mod footers;
-mod known;
+mod key_index;
 mod load;
-mod notes;
 mod open;
 mod page;
 mod position;
@@ -55,165 +58,172 @@ mod rate;
 mod reads;
 mod segment;
 mod stream;
+mod superblock;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod work;
 
-/// Of each segment, one part in so many lies beside it, for notes.
-const NOTES_PART: u64 = 16;
-/// With fewer segments there would be none to fill while the oldest is emptied.
+/// A segment's tombstone file is one part in this many of the segment size.
+const TOMBSTONE_PARTS: u64 = 16;
+/// With fewer segments, none could be filled while the oldest is evicted.
 const SEGMENT_COUNT_MIN: u64 = 3;
-/// An item takes at most one part in so many of a segment.
+/// An item takes at most one part in this many of a segment.
 const ITEM_PARTS_MIN: u64 = 4;
-/// What may wait to be written, in pages; then newcomers are refused.
+/// Maximum number of unwritten pages. Beyond that, new values are refused.
 const WAITING_PAGES_MAX: usize = 1024;
 
-/// So many keys that were refused are remembered at least.
+/// Minimum number of refused keys to remember.
 const REFUSED_COUNT_MIN: usize = 32_768;
 
-/// See `Flash::forget_crowd`.
+/// Number of index parts; see `Flash::invalidate_matching`.
 pub const PART_COUNT: u16 = RUN_COUNT as u16;
 
-/// How a ring is kept.
+/// Configuration of the disk tier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// The most that it takes of the disk, in bytes; room for at least three segments.
+    /// Maximum disk usage in bytes. It must allow at least three segments.
     pub size_max: u64,
-    /// One segment in bytes, a multiple of 4096, 16 KiB to 64 MiB.
+    /// Segment size in bytes: a multiple of 4096 from 16 KiB to 64 MiB.
     pub segment_size: u64,
-    /// The most that is written in a second, in bytes; 0 for no limit.
+    /// Maximum write rate in bytes per second, or 0 for no limit.
     pub write_rate_max: u64,
-    /// Names a ring that is begun: another number each time.
+    /// The ID to use if a new tier is created. It must differ each time.
     pub ring: u64,
-    /// Names the time since the machine was started.
+    /// The ID of the machine's current boot.
     pub boot: [u8; 16],
-    /// Nothing readable lies on the disk. The seed must not be another directory's.
+    /// Encrypts the stored data. The seed must not be used for another directory.
     pub encryption: Option<Encryption>,
-    /// Which bits of a key's hash count: all of them, but in tests that want keys with one mark.
+    /// Mask applied to key hashes. All ones, except in tests that force fingerprint collisions.
     pub hash_mask: u64,
 }
 
 impl Options {
-    /// What lies beside a segment for notes, in bytes.
-    fn notes_size(&self) -> u64 {
-        (self.segment_size / NOTES_PART).next_multiple_of(BLOCK_SIZE as u64)
+    /// Returns the size of a segment's tombstone file, in bytes.
+    fn tombstone_file_size(&self) -> u64 {
+        (self.segment_size / TOMBSTONE_PARTS).next_multiple_of(BLOCK_SIZE as u64)
     }
 
     fn segment_count_max(&self) -> u64 {
-        (self.size_max / (self.segment_size + self.notes_size())).min(SEGMENT_COUNT_MAX)
+        (self.size_max / (self.segment_size + self.tombstone_file_size())).min(SEGMENT_COUNT_MAX)
     }
 
     fn check(&self) -> Result<(), EngineError> {
-        let wrong = |what, value, rule| Err(EngineError::Option { what, value, rule });
+        let invalid = |what, value, rule| Err(EngineError::Option { what, value, rule });
         let pages = self.segment_size / BLOCK_SIZE as u64;
         if !self.segment_size.is_multiple_of(BLOCK_SIZE as u64)
             || !(4..=PAGE_COUNT_MAX).contains(&pages)
         {
-            return wrong("segment_size", self.segment_size, "16 KiB to 64 MiB in blocks of 4096");
+            return invalid(
+                "segment_size",
+                self.segment_size,
+                "16 KiB to 64 MiB in blocks of 4096",
+            );
         }
         if self.segment_count_max() < SEGMENT_COUNT_MIN {
-            return wrong("size_max", self.size_max, "enough for three segments and their notes");
+            return invalid("size_max", self.size_max, "enough for three segments and their notes");
         }
         Ok(())
     }
 }
 
-/// Stands for a key where its bytes would take too much. (Two keys in 2^64 have the same one.)
+/// A 64-bit hash that stands in for a key where the key itself would take too much memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyHash(u64);
 
 impl KeyHash {
-    /// The same in every run.
+    /// Hashes a key. The result is the same in every process.
     pub fn of(key: &[u8]) -> KeyHash {
         KeyHash(index::hash(key))
     }
 }
 
-/// A value that leaves memory.
+/// A value that is being evicted from memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate<'a> {
-    /// Its key.
+    /// The key.
     pub key: &'a [u8],
-    /// Its bytes.
+    /// The value.
     pub value: &'a [u8],
-    /// Unix milliseconds, 0 for never.
+    /// Expiry time in Unix milliseconds, or 0 for none.
     pub expires_at_ms: u64,
-    /// Somebody has asked for it since it came into memory.
+    /// The key was read while it was in memory.
     pub was_read: bool,
 }
 
-/// A value that was read back.
+/// A value read from the disk tier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Its bytes.
+    /// The value.
     pub value: Bytes,
-    /// Unix milliseconds, 0 for never: the caller compares it with the time.
+    /// Expiry time in Unix milliseconds, or 0 for none. The caller checks whether it has passed.
     pub expires_at_ms: u64,
 }
 
-/// Names a read until its event.
+/// Identifies a read until its event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadTicket(u64);
 
-/// What has happened.
+/// An event reported by `Flash::poll`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The answer to `read`.
+    /// A read has completed.
     Read {
-        /// As `read` gave it.
+        /// The ticket returned by `read`.
         ticket: ReadTicket,
-        /// `None`: it is not there after all.
+        /// The value, or `None` for a miss.
         found: Option<Found>,
     },
-    /// Whatever `forget` and `clear` have numbered up to here will not come back.
+    /// All tombstones up to this number, as returned by `invalidate` and `clear`, are written.
     Noted(u64),
 }
 
-/// Counted since the start, but for what there is now. Sizes are bytes.
+/// Metrics of the disk tier. Counters start at zero in each process, and sizes are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Status {
-    /// It takes and gives values; if not, the disk has refused something.
+    /// The tier is enabled. It is disabled after a disk error.
     pub is_on: bool,
-    /// Keys, now.
+    /// Current number of keys.
     pub keys: u64,
-    /// Keys that an earlier process had left.
+    /// Number of keys recovered from the previous process.
     pub keys_at_start: u64,
-    /// What files take of the disk, now.
+    /// Current disk usage.
     pub disk_bytes: u64,
-    /// What they may.
+    /// Maximum disk usage.
     pub disk_bytes_max: u64,
-    /// What memory holds for it, now: the index, who was refused, and what waits to be written.
+    /// Current memory usage: the index, the refused keys and the write buffer.
     pub memory_bytes: u64,
-    /// Reads that found their value.
+    /// Number of reads that found their value.
     pub hits: u64,
-    /// Reads that found another key's value, or one that had just gone.
+    /// Number of false positives: reads that found another key's value, or one that had just been
+    /// removed.
     pub strangers: u64,
-    /// Reads that found damage: a miss like any other.
+    /// Number of reads that found corruption and were treated as misses.
     pub damaged: u64,
-    /// Reads from the device.
+    /// Number of device reads.
     pub device_reads: u64,
-    /// Values that were taken, and their keys and bytes.
+    /// Number of admitted values.
     pub admitted: u64,
-    /// See `admitted`.
+    /// Total size of the admitted keys and values.
     pub admitted_bytes: u64,
-    /// Values that were not, since nobody had asked for them, and they were new here.
+    /// Number of values refused because they were never read and not refused recently.
     pub refused_unread: u64,
-    /// Since too much was written lately.
+    /// Number of values refused by the write rate limit.
     pub refused_rate: u64,
-    /// Since the disk was behind, or they are too large.
+    /// Number of values refused because the disk was behind or they were too large.
     pub refused_busy: u64,
-    /// Written to segments.
+    /// Bytes written to segments.
     pub written_bytes: u64,
-    /// Blocks of notes that were written, mostly again and again the same one.
+    /// Number of tombstone block writes. Most rewrite the same block.
     pub note_writes: u64,
-    /// Segments that went.
+    /// Number of evicted segments.
     pub evicted_segments: u64,
-    /// Values that stayed when theirs did.
+    /// Number of values rewritten when their segment was evicted.
     pub reinserted: u64,
 }
 
 impl Status {
-    /// Everything by its name.
+    /// Returns all metrics with their names.
     pub fn fields(&self) -> [(&'static str, u64); 19] {
         [
             ("on", u64::from(self.is_on)),
@@ -239,62 +249,63 @@ impl Status {
     }
 }
 
-/// For whom the ring is valid, as far as this process knows.
+/// The validity of the tier on disk, as far as this process knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Nobody could take it: nothing has to be noted before it is forgotten.
-    Unclaimed,
-    /// The next process may take it, or is about to be allowed to.
-    Claimed,
-    /// The disk has refused a write: until the ring is void, whatever is forgotten waits.
+    /// The superblock says invalid, so invalidations need not wait for tombstones.
+    NotYetValid,
+    /// The superblock allows the next process to reuse the tier, or is about to.
+    Valid,
+    /// A write failed. Invalidations wait until the superblock says invalid.
     Failing,
-    /// Nothing is here, and nothing comes.
+    /// The tier is empty and disabled.
     Off,
 }
 
-/// A segment's files.
+/// The state of one segment file and its tombstone file.
 #[derive(Clone, Default)]
-struct Slot {
-    /// Of what is in it; 0: nothing.
+struct SegmentState {
+    /// The generation of the segment's content, or 0 if it is empty.
     generation: u32,
-    /// Behind the last page with items, once it is full.
+    /// The page after the last item, once the segment is full.
     end: u32,
-    /// Keys whose values lie there.
+    /// Number of indexed keys in the segment.
     keys: u32,
-    /// Encrypted: opens its pages.
+    /// The data key of its pages, if the tier is encrypted.
     key: Option<Rc<DataKey>>,
 }
 
-/// See the module's text. Single-threaded: whoever asks and whoever polls take turns.
+/// The disk tier. It is single-threaded: the same thread makes requests and calls `poll`.
 pub struct Flash {
-    conversation: Conversation,
+    disk_io: DiskIo,
     options: Options,
-    claim: Claim,
-    author: Author,
-    notes_key: Option<DataKey>,
+    superblock: Superblock,
+    writer: WriterInfo,
+    tombstone_key: Option<DataKey>,
     state: State,
-    known: Known,
-    slots: BTreeMap<u16, Slot>,
-    /// Slots whose content nobody needs.
+    key_index: KeyIndex,
+    segment_states: BTreeMap<u16, SegmentState>,
+    /// Segments that can be reused.
     free: VecDeque<u16>,
-    /// The last generation that was begun.
+    /// The most recently started generation.
     newest: u32,
-    /// Segments that are not on the disk as a whole; the last one takes newcomers.
+    /// Segments that are not completely written. The last one accepts new items.
     filling: VecDeque<Filling>,
-    notes: Notes,
+    tombstones: TombstoneWriter,
     reads: Reads,
     eviction: Option<Eviction>,
     rate: Rate,
-    /// Who was refused since nobody had asked for it, and may come again.
+    /// Keys recently refused as unread, which are admitted if they are offered again.
     refused: Ghost,
-    /// Somebody empties it: nothing is taken meanwhile.
+    /// Nesting depth of `pause`. Nothing is admitted while it is non-zero.
     pauses: u32,
     is_closing: bool,
-    /// Something has ended that somebody else may wait for.
-    moves: bool,
+    /// A step has made progress that may unblock another.
+    made_progress: bool,
     purposes: BTreeMap<Ticket, Purpose>,
     busy: Busy,
-    /// There is no room for another segment: asked again at this time, in microseconds.
+    /// The time in microseconds before which a failed segment creation or superblock invalidation
+    /// is not retried.
     full_until_us: Option<u64>,
     now_us: u64,
     events: Vec<Event>,
@@ -303,33 +314,36 @@ pub struct Flash {
 }
 
 impl Flash {
-    /// Takes what an earlier process has left, if it is valid, and makes it void for any other. Until
-    /// this has ended, nobody may change a value that could be there. `Taken::load` does the rest.
+    /// Acquires the tier left by the previous process, if it is valid, and marks it invalid for any
+    /// later process. No cached value may change until this returns. `Taken::load` completes the
+    /// startup.
     ///
     /// # Errors
-    /// `Option`; `Disk` if the ring can neither be made void nor removed: remove its folder.
+    /// `Option`, or `Disk` if the superblock can be neither invalidated nor removed. In that case,
+    /// remove the directory.
     pub async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken, EngineError> {
         open::take(disk, options).await
     }
 
-    /// Where the key's value is, if it may be here; another place means that it may be another value.
+    /// Returns the position of the key's value, if the tier may hold it. A changed position may
+    /// mean a different value.
     pub fn position(&self, key: &[u8]) -> Option<Position> {
-        if self.known.len() == 0 {
+        if self.key_index.len() == 0 {
             return None;
         }
-        self.known.get(self.mark(key)).map(|spot| self.position_of(spot))
+        self.key_index.get(self.fingerprint(key)).map(|location| self.position_of(location))
     }
 
-    /// Takes a value that leaves memory, if it is worth it and there is room. It is worth it if somebody has
-    /// asked for it, or if its key had to go before, not long ago.
+    /// Offers a value that is evicted from memory. It is admitted if there is capacity and it was
+    /// read or was recently offered before.
     pub fn admit(&mut self, candidate: &Candidate<'_>) {
         let Candidate { key, value, expires_at_ms, was_read } = *candidate;
-        if !self.takes() {
+        if !self.admits() {
             return;
         }
-        let mark = self.mark(key);
-        if self.known.get(mark).is_some() {
-            return; // Its value was never another one since: whoever changes it has it forgotten.
+        let fingerprint = self.fingerprint(key);
+        if self.key_index.get(fingerprint).is_some() {
+            return; // The stored copy is current, because every change invalidates it.
         }
         let size = key.len() + value.len();
         let size_max = (self.options.segment_size / ITEM_PARTS_MIN) as usize;
@@ -337,13 +351,13 @@ impl Flash {
         let hash = index::hash(key);
         if !was_read && !self.refused.remembers(hash) {
             self.status.refused_unread += 1;
-            let count = (self.known.len() / 2).max(REFUSED_COUNT_MIN);
+            let count = (self.key_index.len() / 2).max(REFUSED_COUNT_MIN);
             self.refused.remember(hash, count);
         } else if !fits {
             self.status.refused_busy += 1;
         } else if !self.rate.take(size) {
             self.status.refused_rate += 1;
-        } else if self.append(mark, &Item { key, value, expires_at_ms }) {
+        } else if self.append(fingerprint, &Item { key, value, expires_at_ms }) {
             self.status.admitted += 1;
             self.status.admitted_bytes += size as u64;
         } else {
@@ -351,90 +365,97 @@ impl Flash {
         }
     }
 
-    /// Asks for a value; `Event::Read` answers. `None`: it is not here.
+    /// Starts a read, which completes with `Event::Read`. Returns `None` if the key is not indexed.
     ///
-    /// Cost: one device read, or none if it is not written yet.
+    /// Costs one device read, or none if the value is still buffered.
     pub fn read(&mut self, key: &[u8]) -> Option<ReadTicket> {
-        let mark = self.mark(key);
-        let spot = self.known.get(mark)?;
-        let ticket = self.begin_read(mark, spot, key);
+        let fingerprint = self.fingerprint(key);
+        let location = self.key_index.get(fingerprint)?;
+        let ticket = self.begin_read(fingerprint, location, key);
         self.wake();
         Some(ticket)
     }
 
-    /// These keys are about to have other values, or none. Wait for `Event::Noted` with this number, or
-    /// a higher one, and then look again whether they are here. `None`: none of them is.
-    pub fn forget<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) -> Option<u64> {
-        self.forget_hashed(keys.map(KeyHash::of))
+    /// Invalidates keys that are about to be changed or deleted. Wait for `Event::Noted` with at
+    /// least the returned number, then check again whether they are present. Returns `None` if
+    /// there is nothing to wait for.
+    pub fn invalidate<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) -> Option<u64> {
+        self.invalidate_hashed(keys.map(KeyHash::of))
     }
 
-    /// `forget`, for keys with these hashes.
-    pub fn forget_hashed(&mut self, keys: impl Iterator<Item = KeyHash>) -> Option<u64> {
+    /// Like `invalidate`, for key hashes.
+    pub fn invalidate_hashed(&mut self, keys: impl Iterator<Item = KeyHash>) -> Option<u64> {
         let upto = self.head();
         let mut last = None;
         for KeyHash(hash) in keys {
-            let mark = Mark::of_hash(hash, self.options.hash_mask);
-            if self.known.get(mark).is_none() {
+            let fingerprint = Fingerprint::of_hash(hash, self.options.hash_mask);
+            if self.key_index.get(fingerprint).is_none() {
                 continue;
             }
-            if self.state == State::Unclaimed || planted(Bug::DeathNotNoted) {
-                self.unlink(mark);
+            if self.state == State::NotYetValid || planted(Bug::TombstoneNotWritten) {
+                self.unlink(fingerprint);
             }
-            if !planted(Bug::DeathNotNoted) {
-                last = Some(self.notes.add(Note::Death(mark, upto)));
+            if !planted(Bug::TombstoneNotWritten) {
+                last = Some(self.tombstones.add(Tombstone::Key(fingerprint, upto)));
             }
         }
         self.wake();
-        last.filter(|_| self.state != State::Unclaimed)
+        last.filter(|_| self.state != State::NotYetValid)
     }
 
-    /// Forgets a crowd, in `PART_COUNT` parts so that others have their turn; before the ring is anybody's, so that
-    /// nobody has to wait for the notes.
-    pub fn forget_crowd(&mut self, part: u16, crowd: &Crowd) {
+    /// Invalidates the keys that match `filter` in one of the `PART_COUNT` parts of the index, so
+    /// that the caller can yield between parts. Call it before the tier is marked valid, so that
+    /// nothing has to wait for the tombstones.
+    pub fn invalidate_matching(&mut self, part: u16, filter: &KeyFilter) {
         if self.state == State::Off {
             return;
         }
-        assert!(self.state == State::Unclaimed, "somebody would have to wait");
+        assert!(self.state == State::NotYetValid, "the tier is not yet marked valid");
         let upto = self.head();
-        let gone: Vec<Mark> = self.known.marks(part).filter(|mark| crowd.may_have(*mark)).collect();
-        for mark in gone {
-            self.unlink(mark);
-            self.notes.add(Note::Death(mark, upto));
+        let matching: Vec<Fingerprint> = self
+            .key_index
+            .fingerprints(part)
+            .filter(|fingerprint| filter.may_contain(*fingerprint))
+            .collect();
+        for fingerprint in matching {
+            self.unlink(fingerprint);
+            self.tombstones.add(Tombstone::Key(fingerprint, upto));
         }
     }
 
-    /// All keys are to be forgotten: as `forget`. Between `pause` and `resume` only.
+    /// Invalidates all keys, like `invalidate`. Call it only between `pause` and `resume`.
     pub fn clear(&mut self) -> Option<u64> {
-        assert!(0 < self.pauses, "what comes meanwhile would stay");
+        assert!(0 < self.pauses, "admission is paused during a clear");
         let upto = self.head();
-        if self.known.len() == 0 {
+        if self.key_index.len() == 0 {
             return None;
         }
-        let number = self.notes.add(Note::All(upto));
-        if self.state == State::Unclaimed {
+        let number = self.tombstones.add(Tombstone::All(upto));
+        if self.state == State::NotYetValid {
             self.drop_all();
         }
         self.wake();
-        Some(number).filter(|_| self.state != State::Unclaimed)
+        Some(number).filter(|_| self.state != State::NotYetValid)
     }
 
-    /// Nothing is taken until `resume`. Calls may be nested.
+    /// Stops admission until `resume`. Calls may be nested.
     pub fn pause(&mut self) {
         self.pauses += 1;
     }
 
-    /// See `pause`.
+    /// Undoes one `pause`.
     pub fn resume(&mut self) {
-        assert!(0 < self.pauses, "every pause ends once");
+        assert!(0 < self.pauses, "each resume matches a pause");
         self.pauses -= 1;
     }
 
-    /// Whether this number was noted: see `forget`.
-    pub fn is_noted(&self, number: u64) -> bool {
-        number <= self.notes.written() || self.state == State::Off
+    /// Returns whether the invalidation with this number has completed; see `invalidate`.
+    pub fn is_invalidated(&self, number: u64) -> bool {
+        number <= self.tombstones.written() || self.state == State::Off
     }
 
-    /// What time it is, in microseconds of a clock that never goes back. For rates, and for trying again.
+    /// Sets the current time in microseconds of a monotonic clock, for the rate limit and for
+    /// retries.
     pub fn tick(&mut self, now_us: u64) {
         self.now_us = now_us;
         self.rate.tick(now_us);
@@ -443,15 +464,15 @@ impl Flash {
         }
     }
 
-    /// See `Status`.
+    /// Returns the current metrics.
     pub fn status(&self) -> Status {
         Status {
-            is_on: matches!(self.state, State::Unclaimed | State::Claimed),
-            keys: self.known.len() as u64,
-            disk_bytes: self.slots.len() as u64
-                * (self.options.segment_size + self.options.notes_size()),
+            is_on: matches!(self.state, State::NotYetValid | State::Valid),
+            keys: self.key_index.len() as u64,
+            disk_bytes: self.segment_states.len() as u64
+                * (self.options.segment_size + self.options.tombstone_file_size()),
             disk_bytes_max: self.options.size_max,
-            memory_bytes: self.known.bytes()
+            memory_bytes: self.key_index.bytes()
                 + self.refused.bytes()
                 + (self.waiting_pages() * BLOCK_SIZE) as u64,
             ..self.status
@@ -462,50 +483,50 @@ impl Flash {
         self.filling.iter().map(Filling::waiting).sum()
     }
 
-    fn takes(&self) -> bool {
-        matches!(self.state, State::Unclaimed | State::Claimed)
+    fn admits(&self) -> bool {
+        matches!(self.state, State::NotYetValid | State::Valid)
             && self.pauses == 0
             && !self.is_closing
     }
 
-    fn mark(&self, key: &[u8]) -> Mark {
-        Mark::of(key, self.options.hash_mask)
+    fn fingerprint(&self, key: &[u8]) -> Fingerprint {
+        Fingerprint::of(key, self.options.hash_mask)
     }
 
-    fn position_of(&self, spot: Spot) -> Position {
-        Position::new(self.slots[&spot.segment].generation, spot.page.into())
+    fn position_of(&self, location: ItemLocation) -> Position {
+        Position::new(self.segment_states[&location.segment].generation, location.page.into())
     }
 
-    /// Where the next item would be: whatever is here was written before, or in the same page.
+    /// Returns the position of the next item. Every stored item is at or before it.
     fn head(&self) -> Position {
         self.filling.back().map_or(Position::end_of(self.newest), Filling::position)
     }
 
-    /// Writes an item behind all others. False: there is no room now.
-    fn append(&mut self, mark: Mark, item: &Item<'_>) -> bool {
+    /// Appends an item. Returns `false` if there is currently no space.
+    fn append(&mut self, fingerprint: Fingerprint, item: &Item<'_>) -> bool {
         let size = item.key.len() + item.value.len() + ITEM_OVERHEAD_MAX;
-        let page_count = self.author.page_count;
-        let fits = |filling: &Filling| filling.has_room(size, page_count);
+        let page_count = self.writer.page_count;
+        let fits = |filling: &Filling| filling.has_space(size, page_count);
         if WAITING_PAGES_MAX < self.waiting_pages() {
             return false;
         }
         if !self.filling.back().is_some_and(fits) && !self.begin_segment() {
             return false;
         }
-        let filling = self.filling.back_mut().expect("one was just begun, or has room");
-        let spot = filling.push(mark, item);
-        let is_due = filling.is_due() && !self.busy.fills;
-        self.link(mark, spot);
+        let filling = self.filling.back_mut().expect("an open segment has space");
+        let location = filling.push(fingerprint, item);
+        let is_due = filling.is_due() && !self.busy.is_filling;
+        self.link(fingerprint, location);
         if is_due {
             self.wake();
         }
         true
     }
 
-    /// Ends the segment that is being filled, and begins the next. False: none is free, or the last one was begun
-    /// just now.
+    /// Closes the open segment and starts the next. Returns `false` if no segment is free or the
+    /// previous one has only just been started.
     fn begin_segment(&mut self) -> bool {
-        if self.notes.is_owed() {
+        if self.tombstones.needs_first_block() {
             return false;
         }
         let Some(segment) = self.free.pop_front() else { return false };
@@ -513,56 +534,61 @@ impl Flash {
             filling.finish();
         }
         self.newest += 1;
-        let slot =
-            Slot { generation: self.newest, key: self.author.key.clone(), ..Slot::default() };
-        self.slots.insert(segment, slot);
-        self.filling.push_back(Filling::new(segment, self.newest, self.author.page_count));
-        let blocks = self.options.notes_size() / BLOCK_SIZE as u64;
-        self.notes.move_to(segment, self.newest, blocks as u32);
+        let state = SegmentState {
+            generation: self.newest,
+            key: self.writer.key.clone(),
+            ..SegmentState::default()
+        };
+        self.segment_states.insert(segment, state);
+        self.filling.push_back(Filling::new(segment, self.newest, self.writer.page_count));
+        let blocks = self.options.tombstone_file_size() / BLOCK_SIZE as u64;
+        self.tombstones.move_to(segment, self.newest, blocks as u32);
         if self.is_closing {
             self.filling.iter_mut().for_each(Filling::finish);
         }
-        self.moves = true;
+        self.made_progress = true;
         self.wake();
         true
     }
 
-    fn link(&mut self, mark: Mark, spot: Spot) {
-        if let Some(old) = self.known.put(mark, spot) {
+    fn link(&mut self, fingerprint: Fingerprint, location: ItemLocation) {
+        if let Some(old) = self.key_index.put(fingerprint, location) {
             self.count(old.segment, false);
         }
-        self.count(spot.segment, true);
+        self.count(location.segment, true);
     }
 
-    fn unlink(&mut self, mark: Mark) {
-        if let Some(old) = self.known.remove(mark) {
+    fn unlink(&mut self, fingerprint: Fingerprint) {
+        if let Some(old) = self.key_index.remove(fingerprint) {
             self.count(old.segment, false);
         }
     }
 
-    /// One key more lies in a segment, or one less.
+    /// Increments or decrements a segment's key count.
     fn count(&mut self, segment: u16, is_more: bool) {
-        let slot = self.slots.get_mut(&segment).expect("a segment with keys has its files");
-        slot.keys = if is_more { slot.keys + 1 } else { slot.keys - 1 };
+        let state = self.segment_states.get_mut(&segment).expect("a segment with keys exists");
+        state.keys = if is_more { state.keys + 1 } else { state.keys - 1 };
     }
 
-    /// What came since is alive, on the disk too: it stays known, so that its death will be noted.
+    /// Removes all keys written up to `upto`. Later keys are still valid on disk, so they stay
+    /// indexed and get their own tombstones.
     fn drop_upto(&mut self, upto: Position) {
         if self.head() <= upto {
             return self.drop_all();
         }
-        let slots = &mut self.slots;
-        self.known.sweep(|spot| {
-            let slot = slots.get_mut(&spot.segment).expect("a segment with keys has its files");
-            let is_dead = Position::new(slot.generation, spot.page.into()) <= upto;
-            slot.keys -= u32::from(is_dead);
+        let segment_states = &mut self.segment_states;
+        self.key_index.sweep(|location| {
+            let state =
+                segment_states.get_mut(&location.segment).expect("a segment with keys exists");
+            let is_dead = Position::new(state.generation, location.page.into()) <= upto;
+            state.keys -= u32::from(is_dead);
             is_dead
         });
     }
 
     fn drop_all(&mut self) {
-        self.known = Known::new();
-        self.slots.values_mut().for_each(|slot| slot.keys = 0);
+        self.key_index = KeyIndex::new();
+        self.segment_states.values_mut().for_each(|state| state.keys = 0);
     }
 
     fn wake(&mut self) {

@@ -1,5 +1,5 @@
-//! The bytes on disk. `superblock`, `chunk` and `record` have a byte table each; all integers are
-//! little-endian, all checksums CRC-32 (IEEE 802.3, as in zlib).
+//! The on-disk format of the log. `superblock`, `chunk` and `record` each have a byte table. All
+//! integers are little-endian and all checksums are CRC-32 (IEEE 802.3, as in zlib).
 //!
 //! ```text
 //! SUPER                  two copies of the superblock, 4096 bytes each
@@ -7,11 +7,11 @@
 //!                        chunk = header (128 bytes) │ records │ zeros up to a multiple of 4096
 //! ```
 //!
-//! A segment is zeros when it is made, and no offset of it is written twice. Hence what a power cut can
-//! leave behind is known: each sector of 512 bytes is either as it was written or zeros. Bytes that
-//! are neither were damaged later, wherever they are. Of a *recycled* segment (a file that got another
-//! number when nobody needed its records any more) less is known: what was not written may be anything
-//! that the file held before, and only what is proved durable can be called damaged.
+//! A new segment is zero-filled, and no offset in it is written twice. After a power loss, each
+//! 512-byte sector therefore holds either the written data or zeros, and any other content is
+//! corruption. A *recycled* segment (a released file reused under a new number) gives a weaker
+//! guarantee: unwritten sectors may hold old data, so corruption can be detected only in records
+//! that are proved durable.
 
 use crate::bugs::{Bug, planted};
 
@@ -21,28 +21,28 @@ pub(crate) mod record;
 pub(crate) mod superblock;
 pub(crate) mod varint;
 
-/// The format that this release writes.
+/// The format version that this release writes.
 pub(crate) const FORMAT: u16 = 3;
-/// The oldest one that it reads.
+/// The oldest format version that this release reads.
 pub(crate) const FORMAT_MIN: u16 = 1;
-/// What a power cut keeps or loses as a whole, in bytes.
+/// The unit of atomic writes on power loss, in bytes.
 pub(crate) const SECTOR_SIZE: usize = 512;
 
-/// Whether there are zeros only. Recovery and compaction ask it of most blocks that they see, so it is
-/// left to `memcmp`.
+/// Returns whether `bytes` is all zeros. Recovery and compaction call this for most blocks, so it
+/// is written to compile to `memcmp`.
 pub(crate) fn is_blank(bytes: &[u8]) -> bool {
     const ZEROS: [u8; SECTOR_SIZE] = [0; SECTOR_SIZE];
     bytes.chunks(SECTOR_SIZE).all(|sector| *sector == ZEROS[..sector.len()])
 }
 
-/// Where a chunk or record must lie, and who must have written it. Part of what checksums cover.
+/// The address of a chunk or record, with the incarnation that wrote it. Checksums cover it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct DiskAddress {
     /// The writer's incarnation.
     pub(crate) incarnation: u64,
-    /// The segment.
+    /// Segment number.
     pub(crate) segment: u32,
-    /// First byte in the segment.
+    /// Offset in the segment.
     pub(crate) offset: u32,
 }
 

@@ -1,48 +1,49 @@
-//! How long something takes, often: counts, in steps of at most a quarter. The unit is whatever is recorded.
+//! A histogram with logarithmic buckets, for latencies in any unit.
 //!
-//! Invariant: a quantile is never below the true one, and above it by a quarter at most.
+//! Invariant: a reported quantile is at least the true value and at most 25% above it.
 
-/// Up to here every value has its own count.
+/// Each value below this has its own bucket.
 const EXACT: u64 = 8;
-/// Four counts for each doubling from there to 2^31: 25 days, if those are milliseconds.
-const COUNTS: usize = EXACT as usize + 28 * 4;
+/// Number of buckets: four per power of two up to 2^31, which is 25 days in milliseconds.
+const BUCKET_COUNT: usize = EXACT as usize + 28 * 4;
 
-/// See the module's text.
+/// A fixed-size histogram of `u64` values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram {
-    counts: [u64; COUNTS],
+    counts: [u64; BUCKET_COUNT],
     total: u64,
     max: u64,
 }
 
 impl Default for Histogram {
     fn default() -> Histogram {
-        Histogram { counts: [0; COUNTS], total: 0, max: 0 }
+        Histogram { counts: [0; BUCKET_COUNT], total: 0, max: 0 }
     }
 }
 
 impl Histogram {
-    /// Counts one.
+    /// Records one value.
     pub fn record(&mut self, value: u64) {
-        self.counts[bucket(value).min(COUNTS - 1)] += 1;
+        self.counts[bucket(value).min(BUCKET_COUNT - 1)] += 1;
         self.total += 1;
         self.max = self.max.max(value);
     }
 
-    /// So many in a thousand were no higher than this; 0 if there was none.
+    /// Returns an upper bound on the given quantile, in thousandths, or 0 if the histogram is
+    /// empty.
     pub fn quantile(&self, per_mille: u64) -> u64 {
         let wanted = (self.total * per_mille).div_ceil(1000);
         let mut seen = 0;
         for (index, count) in self.counts.iter().enumerate() {
             seen += count;
             if 0 < seen && wanted <= seen {
-                return last_of(index).min(self.max);
+                return bucket_max(index).min(self.max);
             }
         }
         self.max
     }
 
-    /// The highest.
+    /// Returns the largest recorded value.
     pub fn max(&self) -> u64 {
         self.max
     }
@@ -57,8 +58,8 @@ fn bucket(value: u64) -> usize {
     (EXACT + u64::from(bits - EXACT.ilog2()) * 4 + quarter) as usize
 }
 
-/// The highest value that is counted there.
-fn last_of(index: usize) -> u64 {
+/// Returns the largest value in bucket `index`.
+fn bucket_max(index: usize) -> u64 {
     let index = index as u64;
     if index < EXACT {
         return index;

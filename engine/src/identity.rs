@@ -1,16 +1,17 @@
-//! Who a data directory belongs to.
+//! The identity of the node that owns a data directory.
 
 use crate::error::EngineError;
 use crate::limits::NAME_SIZE_MAX;
 
-/// Written into the superblock at creation and never changed: a wiped directory is a new node.
+/// The owner of a data directory. It is written to the superblock at creation and never changes, so
+/// a wiped directory is a new node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster's number.
+    /// Cluster ID.
     pub cluster: u64,
-    /// The node's number within the cluster.
+    /// Node ID within the cluster.
     pub node: u64,
-    /// The node's name, for people; at most `NAME_SIZE_MAX` bytes.
+    /// Human-readable node name of at most `NAME_SIZE_MAX` bytes.
     pub name: String,
 }
 

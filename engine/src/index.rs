@@ -1,33 +1,35 @@
-//! Key → place, at 8 bytes a key and a little: one sorted run of words per hash slot.
+//! A hash index from keys to item addresses at just over 8 bytes per key, with one sorted run of
+//! 64-bit words per hash slot.
 //!
 //! ```text
-//! word   63 … 40  tag     24 bits of the key's hash
-//!        39 …  0  place   where the item lies
+//! word   63 … 40  tag      24 bits of the key's hash
+//!        39 …  0  address  the item's address
 //!
-//! runs[slot] ─► [word, word, word, …]            up to RUN_LEN_MAX words, in order of their tags
-//!            or  starts[…], runs[…]              of a slot with more: runs that share the tags out
+//! runs[slot] ─► [word, word, word, …]        up to RUN_LEN_MAX words, sorted by tag
+//!            or  starts[…], runs[…]          for larger slots: runs that partition the tag range
 //! ```
 //!
-//! Tags are evenly spread, so a tag says about where its word is, and how many words each eighth of the tags
-//! has says it within a few: a lookup looks at one or two cache lines. A run grows by a sixteenth, and is cut
-//! in two when it is full: no insertion ever moves more than `RUN_LEN_MAX` words twice, however large the
-//! index is. The tag decides nothing but where to look: whoever asks compares keys.
+//! Tags are uniformly distributed, so interpolation, refined by a word count per eighth of the tag
+//! range, finds a word within one or two cache lines. A run grows by a sixteenth and is split when
+//! full, so an insertion moves at most `RUN_LEN_MAX` words twice, whatever the size of the index. A
+//! tag only selects candidates; the caller must compare keys.
 //!
-//! Invariant: the words of a slot are in order of their tags, each place once.
+//! Invariant: the words of a slot are sorted by tag, and each address occurs once.
 
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
 
 use foldhash::quality::FixedState;
 
-/// Any number does, as long as it is the same in every run.
+/// The value is arbitrary but must be the same in every process.
 const HASH_SEED: u64 = 0x6576_656e_6b65_656c;
 
-/// Where an item lies; at most 40 bits.
+/// The address of an item, in at most 40 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place(pub(crate) u64);
+pub(crate) struct ItemAddress(pub(crate) u64);
 
-/// A key's hash. It must never change, with another version of the library either: cursors of scans are made of it.
+/// Hashes a key. The function must never change, even with a new version of the library, because
+/// scan cursors are derived from it.
 pub(crate) fn hash(key: &[u8]) -> u64 {
     const STATE: FixedState = FixedState::with_seed(HASH_SEED);
     let mut hasher = STATE.build_hasher();
@@ -35,48 +37,49 @@ pub(crate) fn hash(key: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The part of a key's hash that the index keeps.
+/// The part of a key's hash that the index stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tag(u32);
 
 pub(crate) const TAG_BITS: u32 = 24;
-const PLACE_BITS: u32 = 40;
-const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
-/// Of hashes with these bits only there are two tags.
+const ADDRESS_BITS: u32 = 40;
+const ADDRESS_MASK: u64 = (1 << ADDRESS_BITS) - 1;
+/// A hash mask that leaves only two distinct tags.
 pub(crate) const TWO_TAGS_MASK: u64 = 1 << (u64::BITS - 1) | u64::MAX >> TAG_BITS;
-/// A run with more words than this is cut in two: 4 KiB.
+/// A run with more words than this (4 KiB) is split.
 const RUN_LEN_MAX: usize = 512;
-/// A run knows how many words it has in each of so many equal parts of its tags.
+/// A run counts its words in this many equal parts of its tag range.
 const PART_COUNT: usize = 8;
-/// Words that are looked at together, around where a tag's should be: they lie in two cache lines at most.
+/// Number of words compared first, around the estimated position. They span at most two cache
+/// lines.
 const WINDOW_LEN: usize = 8;
-/// What an allocator adds to a run: its header.
+/// Allocator overhead per run, in bytes.
 const ALLOCATION_BYTES: u64 = 8;
-/// What a slot's second and every further run takes beside its words.
+/// Overhead of each run after a slot's first, in bytes.
 const RUN_BYTES: u64 = (size_of::<Run>() + size_of::<u32>()) as u64;
 
-const _: () = assert!(TAG_BITS + PLACE_BITS == u64::BITS);
+const _: () = assert!(TAG_BITS + ADDRESS_BITS == u64::BITS);
 
 impl Tag {
-    /// The highest bits of a hash.
+    /// Returns the tag of a hash: its highest bits.
     pub(crate) fn of(hash: u64) -> Tag {
         Tag((hash >> (u64::BITS - TAG_BITS)) as u32)
     }
 
-    /// As a number below 2^24.
+    /// Returns the tag as a number below 2^24.
     pub(crate) fn number(self) -> u32 {
         self.0
     }
 
-    /// From such a number.
+    /// The inverse of `number`.
     pub(crate) fn from_number(number: u32) -> Tag {
         Tag(number)
     }
 }
 
-/// See the module's text.
+/// The hash index of all slots.
 pub(crate) struct Index {
-    /// None until the first word comes: many a keyspace stays empty.
+    /// Allocated on the first insertion, because many keyspaces stay empty.
     slots: Vec<Words>,
     slot_count: usize,
     len: usize,
@@ -89,27 +92,27 @@ enum Words {
     Many(Box<Runs>),
 }
 
-/// Words in order of their tags.
+/// Words sorted by tag.
 #[derive(Default)]
 struct Run {
     words: Vec<u64>,
-    /// How many there are in each part of its tags. Only hints hang on it: of more words in one part than a
-    /// `u8` counts, it says nonsense.
+    /// Number of words in each part of the tag range. The counts are only search hints, so overflow
+    /// is harmless.
     parts: [u8; PART_COUNT],
 }
 
-/// Where a tag lies among those that its run may have: of 2^32 equal steps, this one.
+/// The relative position of a tag in its run's tag range, in units of 2^-32.
 #[derive(Clone, Copy)]
-struct Share(u32);
+struct Fraction(u32);
 
-/// More words than one run may have.
+/// The runs of a slot that has outgrown a single run.
 struct Runs {
-    /// The lowest tag that each run may have; the first is 0.
+    /// The lowest tag of each run's range. The first is 0.
     starts: Vec<u32>,
     runs: Vec<Run>,
 }
 
-/// What an empty index of so many slots takes, in bytes.
+/// Returns the fixed size of an index with this many slots, in bytes.
 pub(crate) const fn base_bytes(slot_count: usize) -> usize {
     slot_count * size_of::<Words>()
 }
@@ -122,111 +125,121 @@ impl Index {
     fn slot(&self, slot: u16) -> &Words {
         static NONE: Words = Words::One(Run { words: Vec::new(), parts: [0; PART_COUNT] });
         self.slots.get(usize::from(slot)).unwrap_or_else(|| {
-            assert!(usize::from(slot) < self.slot_count, "there is such a slot");
+            assert!(usize::from(slot) < self.slot_count, "the slot is in range");
             &NONE
         })
     }
 
-    /// How many words there are.
+    /// Returns the number of words.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// What the words take, room for more included, in bytes; `base_bytes` comes on top.
+    /// Returns the memory used by the words, including spare capacity and excluding `base_bytes`.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The places that keys with this tag may have.
-    pub(crate) fn candidates(&self, slot: u16, tag: Tag) -> impl Iterator<Item = Place> {
-        let (run, share) = self.run(slot, tag);
-        let words = run.words[run.lower_bound(tag, share)..].iter();
-        words.take_while(move |word| tag_of(**word) == tag).map(|word| place(*word))
+    /// Returns the addresses of all items with this tag.
+    pub(crate) fn candidates(&self, slot: u16, tag: Tag) -> impl Iterator<Item = ItemAddress> {
+        let (run, fraction) = self.run(slot, tag);
+        let words = run.words[run.lower_bound(tag, fraction)..].iter();
+        words.take_while(move |word| tag_of(**word) == tag).map(|word| address_of(*word))
     }
 
-    /// Something of the memory that `window` will look at.
-    pub(crate) fn approach(&self, slot: u16) -> u64 {
+    /// Reads the slot's header, to bring it into the CPU cache for `window`.
+    pub(crate) fn touch_slot(&self, slot: u16) -> u64 {
         match self.slot(slot) {
             Words::One(run) => run.words.len() as u64,
             Words::Many(many) => many.runs.len() as u64,
         }
     }
 
-    /// The words that `candidates` will look at first.
+    /// Returns the words that `candidates` examines first.
     pub(crate) fn window(&self, slot: u16, tag: Tag) -> &[u64] {
-        let (run, share) = self.run(slot, tag);
-        &run.words[run.window(share)]
+        let (run, fraction) = self.run(slot, tag);
+        &run.words[run.window(fraction)]
     }
 
-    /// Adds a word. Returns how many words had to move for it.
-    pub(crate) fn insert(&mut self, slot: u16, tag: Tag, place: Place) -> usize {
-        assert!(place.0 <= PLACE_MASK, "a place has 40 bits");
+    /// Adds a word. Returns the number of words moved.
+    pub(crate) fn insert(&mut self, slot: u16, tag: Tag, address: ItemAddress) -> usize {
+        assert!(address.0 <= ADDRESS_MASK, "an address has 40 bits");
         if self.slots.is_empty() {
             self.slots.resize_with(self.slot_count, || Words::One(Run::default()));
         }
         let words = &mut self.slots[usize::from(slot)];
-        let (run, share) = words.run_mut(tag);
+        let (run, fraction) = words.run_mut(tag);
         let before = run.bytes();
-        let at = run.lower_bound(tag, share);
+        let at = run.lower_bound(tag, fraction);
         let mut moved = run.grow() + run.words.len() - at;
-        run.words.insert(at, u64::from(tag.0) << PLACE_BITS | place.0);
-        let part = run.part_mut(share);
+        run.words.insert(at, u64::from(tag.0) << ADDRESS_BITS | address.0);
+        let part = run.part_mut(fraction);
         *part = part.wrapping_add(1);
         self.len += 1;
         self.bytes = self.bytes + run.bytes() - before;
         if RUN_LEN_MAX < run.words.len() {
-            moved += words.cut(tag, &mut self.bytes);
+            moved += words.split(tag, &mut self.bytes);
         }
         moved
     }
 
-    /// Takes a word out. False if it is not there.
-    pub(crate) fn remove(&mut self, slot: u16, tag: Tag, place: Place) -> bool {
-        let Some(at) = self.position(slot, tag, place) else { return false };
+    /// Removes a word. Returns `false` if it does not exist.
+    pub(crate) fn remove(&mut self, slot: u16, tag: Tag, address: ItemAddress) -> bool {
+        let Some(at) = self.position(slot, tag, address) else { return false };
         let words = &mut self.slots[usize::from(slot)];
-        let (run, share) = words.run_mut(tag);
+        let (run, fraction) = words.run_mut(tag);
         let before = run.bytes();
         run.words.remove(at);
-        let part = run.part_mut(share);
+        let part = run.part_mut(fraction);
         *part = part.wrapping_sub(1);
         run.shrink();
         self.len -= 1;
         self.bytes = self.bytes + run.bytes() - before;
-        words.join(tag, &mut self.bytes);
+        words.remove_if_empty(tag, &mut self.bytes);
         true
     }
 
-    /// Points a word at another place. False if it is not there.
-    pub(crate) fn replace(&mut self, slot: u16, tag: Tag, old: Place, new: Place) -> bool {
-        assert!(new.0 <= PLACE_MASK, "a place has 40 bits");
+    /// Changes the address of a word. Returns `false` if it does not exist.
+    pub(crate) fn replace(
+        &mut self,
+        slot: u16,
+        tag: Tag,
+        old: ItemAddress,
+        new: ItemAddress,
+    ) -> bool {
+        assert!(new.0 <= ADDRESS_MASK, "an address has 40 bits");
         let Some(at) = self.position(slot, tag, old) else { return false };
         let (run, _) = self.slots[usize::from(slot)].run_mut(tag);
-        run.words[at] = u64::from(tag.0) << PLACE_BITS | new.0;
+        run.words[at] = u64::from(tag.0) << ADDRESS_BITS | new.0;
         true
     }
 
-    /// All places of a slot, in order of their tags.
-    pub(crate) fn places(&self, slot: u16) -> impl Iterator<Item = Place> {
-        self.words(slot).map(|(_, place)| place)
+    /// Returns all addresses in a slot, in tag order.
+    pub(crate) fn addresses(&self, slot: u16) -> impl Iterator<Item = ItemAddress> {
+        self.words(slot).map(|(_, address)| address)
     }
 
-    /// The same, each with its tag.
-    pub(crate) fn words(&self, slot: u16) -> impl Iterator<Item = (Tag, Place)> {
+    /// Returns all tags and addresses in a slot, in tag order.
+    pub(crate) fn words(&self, slot: u16) -> impl Iterator<Item = (Tag, ItemAddress)> {
         self.words_from(slot, Tag(0))
     }
 
-    /// The same, from a tag on.
-    pub(crate) fn words_from(&self, slot: u16, first: Tag) -> impl Iterator<Item = (Tag, Place)> {
+    /// Like `words`, starting at tag `first`.
+    pub(crate) fn words_from(
+        &self,
+        slot: u16,
+        first: Tag,
+    ) -> impl Iterator<Item = (Tag, ItemAddress)> {
         let runs = match self.slot(slot) {
             Words::One(run) => std::slice::from_ref(run),
             Words::Many(many) => &many.runs[many.of(first)..],
         };
         let words = runs.iter().flat_map(|run| &run.words);
-        let words = words.map(|word| (tag_of(*word), place(*word)));
+        let words = words.map(|word| (tag_of(*word), address_of(*word)));
         words.skip_while(move |(tag, _)| *tag < first)
     }
 
-    /// How many words a slot has.
+    /// Returns the number of words in a slot.
     pub(crate) fn len_in(&self, slot: u16) -> usize {
         match self.slot(slot) {
             Words::One(run) => run.words.len(),
@@ -234,30 +247,30 @@ impl Index {
         }
     }
 
-    /// The run that a tag belongs to, and where in it.
-    fn run(&self, slot: u16, tag: Tag) -> (&Run, Share) {
+    /// Returns the run that covers a tag, and the tag's relative position in it.
+    fn run(&self, slot: u16, tag: Tag) -> (&Run, Fraction) {
         match self.slot(slot) {
-            Words::One(run) => (run, Share::of_all(tag)),
+            Words::One(run) => (run, Fraction::of_all(tag)),
             Words::Many(many) => {
                 let index = many.of(tag);
-                (&many.runs[index], many.share(index, tag))
+                (&many.runs[index], many.fraction(index, tag))
             }
         }
     }
 
-    fn position(&self, slot: u16, tag: Tag, place: Place) -> Option<usize> {
-        let (run, share) = self.run(slot, tag);
-        let first = run.lower_bound(tag, share);
-        let wanted = u64::from(tag.0) << PLACE_BITS | place.0;
+    fn position(&self, slot: u16, tag: Tag, address: ItemAddress) -> Option<usize> {
+        let (run, fraction) = self.run(slot, tag);
+        let first = run.lower_bound(tag, fraction);
+        let wanted = u64::from(tag.0) << ADDRESS_BITS | address.0;
         let same = run.words[first..].iter().take_while(|word| tag_of(**word) == tag);
         same.enumerate().find(|(_, word)| **word == wanted).map(|(index, _)| first + index)
     }
 }
 
-impl Share {
-    /// In a run that may have any tag.
-    fn of_all(tag: Tag) -> Share {
-        Share(tag.0 << (u32::BITS - TAG_BITS))
+impl Fraction {
+    /// Returns the position in a run that covers all tags.
+    fn of_all(tag: Tag) -> Fraction {
+        Fraction(tag.0 << (u32::BITS - TAG_BITS))
     }
 
     fn part(self) -> usize {
@@ -277,22 +290,22 @@ impl Words {
         }
     }
 
-    fn run_mut(&mut self, tag: Tag) -> (&mut Run, Share) {
+    fn run_mut(&mut self, tag: Tag) -> (&mut Run, Fraction) {
         match self {
-            Words::One(run) => (run, Share::of_all(tag)),
+            Words::One(run) => (run, Fraction::of_all(tag)),
             Words::Many(many) => {
                 let index = many.of(tag);
-                let share = many.share(index, tag);
-                (&mut many.runs[index], share)
+                let fraction = many.fraction(index, tag);
+                (&mut many.runs[index], fraction)
             }
         }
     }
 
-    /// Cuts the run that a tag belongs to in two, if it is too long. Returns how many words that moved.
-    fn cut(&mut self, tag: Tag, bytes: &mut u64) -> usize {
+    /// Splits the run that covers `tag` if it is too long. Returns the number of words moved.
+    fn split(&mut self, tag: Tag, bytes: &mut u64) -> usize {
         let (lower, _) = self.run_mut(tag);
         let before = lower.bytes();
-        let Some((start, upper)) = lower.cut() else { return 0 };
+        let Some((start, upper)) = lower.split() else { return 0 };
         let moved = upper.words.len() + lower.words.len();
         *bytes = *bytes + upper.bytes() + lower.bytes() + RUN_BYTES - before;
         match self {
@@ -314,8 +327,8 @@ impl Words {
         moved
     }
 
-    /// Gives up the run that a tag belongs to, if it is empty.
-    fn join(&mut self, tag: Tag, bytes: &mut u64) {
+    /// Removes the run that covers `tag` if it is empty.
+    fn remove_if_empty(&mut self, tag: Tag, bytes: &mut u64) {
         let Words::Many(many) = self else { return };
         let index = many.of(tag);
         if many.runs[index].words.is_empty() {
@@ -323,10 +336,10 @@ impl Words {
             many.starts.remove(index);
             *bytes -= RUN_BYTES;
             many.starts[0] = 0;
-            // Its tags are its neighbour's now.
+            // The neighbouring run now covers its tag range.
             many.count_parts(index.saturating_sub(1));
             if many.runs.len() == 1 {
-                let run = many.runs.pop().expect("there is one");
+                let run = many.runs.pop().expect("one run is left");
                 *self = Words::One(run);
             }
         }
@@ -334,23 +347,23 @@ impl Words {
 }
 
 impl Runs {
-    /// The run that a tag belongs to.
+    /// Returns the index of the run that covers a tag.
     fn of(&self, tag: Tag) -> usize {
         self.starts.partition_point(|start| *start <= tag.0) - 1
     }
 
-    /// Where a tag lies in the run that it belongs to.
-    fn share(&self, index: usize, tag: Tag) -> Share {
+    /// Returns the relative position of a tag in run `index`.
+    fn fraction(&self, index: usize, tag: Tag) -> Fraction {
         let start = self.starts[index];
         let end = self.starts.get(index + 1).copied().unwrap_or(1 << TAG_BITS);
-        Share(((u64::from(tag.0 - start) << u32::BITS) / u64::from(end - start)) as u32)
+        Fraction(((u64::from(tag.0 - start) << u32::BITS) / u64::from(end - start)) as u32)
     }
 
-    /// Counts anew, after a run has got other tags.
+    /// Recomputes a run's `parts` after its tag range has changed.
     fn count_parts(&mut self, index: usize) {
         let mut parts = [0_u8; PART_COUNT];
         for word in &self.runs[index].words {
-            let part = &mut parts[self.share(index, tag_of(*word)).part()];
+            let part = &mut parts[self.fraction(index, tag_of(*word)).part()];
             *part = part.wrapping_add(1);
         }
         self.runs[index].parts = parts;
@@ -365,18 +378,18 @@ impl Run {
         }
     }
 
-    fn part_mut(&mut self, share: Share) -> &mut u8 {
-        &mut self.parts[share.part()]
+    fn part_mut(&mut self, fraction: Fraction) -> &mut u8 {
+        &mut self.parts[fraction.part()]
     }
 
-    /// Around the place where words with a tag should be.
-    fn window(&self, share: Share) -> Range<usize> {
-        let part = share.part();
-        // Added up without a branch, which nobody could foretell.
+    /// Returns the word range around the estimated position of a tag.
+    fn window(&self, fraction: Fraction) -> Range<usize> {
+        let part = fraction.part();
+        // Sum without a branch, because the branch would be unpredictable.
         let counts = (0..).zip(self.parts);
         let before = counts.map(|(index, count)| if index < part { u16::from(count) } else { 0 });
         let before = usize::from(before.sum::<u16>());
-        let within = share.0.wrapping_mul(PART_COUNT as u32);
+        let within = fraction.0.wrapping_mul(PART_COUNT as u32);
         let within = (u64::from(within) * u64::from(self.parts[part])) >> u32::BITS;
         let len = self.words.len();
         let start = (before + within as usize).saturating_sub(WINDOW_LEN / 2);
@@ -384,28 +397,29 @@ impl Run {
         start..len.min(start + WINDOW_LEN)
     }
 
-    /// The first word with this tag or a higher one.
-    fn lower_bound(&self, tag: Tag, share: Share) -> usize {
-        let wanted = u64::from(tag.0) << PLACE_BITS;
-        let Range { start, end } = self.window(share);
+    /// Returns the index of the first word with this tag or a higher one.
+    fn lower_bound(&self, tag: Tag, fraction: Fraction) -> usize {
+        let wanted = u64::from(tag.0) << ADDRESS_BITS;
+        let Range { start, end } = self.window(fraction);
         let lower = self.words[start..end].iter().map(|word| usize::from(*word < wanted));
         let found = start + lower.sum::<usize>();
-        let is_there = (start == 0 || start < found) && (found < end || end == self.words.len());
-        if is_there { found } else { lower_bound(&self.words, wanted, found) }
+        let is_in_window =
+            (start == 0 || start < found) && (found < end || end == self.words.len());
+        if is_in_window { found } else { lower_bound(&self.words, wanted, found) }
     }
 
-    /// Makes room for one word more. Returns how many words that moved.
+    /// Ensures capacity for one more word. Returns the number of words moved.
     fn grow(&mut self) -> usize {
         let len = self.words.len();
         if len < self.words.capacity() {
             return 0;
         }
-        // An odd number of words, and the allocator's own, fill whole units of 16 bytes.
+        // An odd number of words plus the allocator's header fills whole 16-byte units.
         self.words.reserve_exact(((len + 1 + len / 16) | 1) - len);
         len
     }
 
-    /// Gives room back that is not needed any more.
+    /// Releases excess capacity.
     fn shrink(&mut self) {
         let len = self.words.len();
         if len == 0 {
@@ -415,9 +429,9 @@ impl Run {
         }
     }
 
-    /// The upper half, and the lowest tag of it, if there are too many words. Words with the same tag
-    /// stay together.
-    fn cut(&mut self) -> Option<(u32, Run)> {
+    /// Splits off the upper half of an overlong run and returns it with its lowest tag. Words with
+    /// the same tag stay together.
+    fn split(&mut self) -> Option<(u32, Run)> {
         let words = &self.words;
         if words.len() <= RUN_LEN_MAX {
             return None;
@@ -435,7 +449,7 @@ impl Run {
     }
 }
 
-/// The first word that is not lower than this one, looked for ever farther from where it should be.
+/// Returns the index of the first word not below `wanted`, by exponential search from `guess`.
 fn lower_bound(words: &[u64], wanted: u64, guess: usize) -> usize {
     let mut step = 4;
     let (mut low, mut high) = (guess, guess);
@@ -451,11 +465,11 @@ fn lower_bound(words: &[u64], wanted: u64, guess: usize) -> usize {
 }
 
 fn tag_of(word: u64) -> Tag {
-    Tag((word >> PLACE_BITS) as u32)
+    Tag((word >> ADDRESS_BITS) as u32)
 }
 
-fn place(word: u64) -> Place {
-    Place(word & PLACE_MASK)
+fn address_of(word: u64) -> ItemAddress {
+    ItemAddress(word & ADDRESS_MASK)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! A data directory for human eyes: reads everything, changes nothing, decides nothing.
+//! Read-only inspection of a data directory, for operators.
 //!
-//! It takes no lock, so it may look at a directory in use; what is being written meanwhile may then
-//! look torn. Whether a torn or damaged place matters is recovery's question (`log::recovery`), which
-//! knows what was acknowledged. It has no key, and needs none: checksums are over what is stored.
+//! Inspection takes no lock, so it works on a directory in use, although concurrent writes may then
+//! appear torn. It reports torn and corrupt ranges without judging them; only recovery
+//! (`log::recovery`) knows what was acknowledged. It needs no key, because checksums cover the
+//! stored bytes.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,51 +15,52 @@ use crate::disk::{Area, BLOCK_SIZE, areas_in};
 use crate::error::EngineError;
 use crate::format::chunk::{self, Extent, Header};
 use crate::format::superblock::{SUPER_SIZE, Superblock, SuperblockError};
-use crate::format::{Place, record};
+use crate::format::{DiskAddress, record};
 use crate::keys::KeyId;
 use crate::limits::{CHUNK_HEADER_SIZE, WINDOW_SIZE};
 use crate::{Identity, RecordKind};
 
-/// What lies somewhere, in the order in which it lies there.
+/// An item found in a data directory. Findings are reported in on-disk order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {
     /// One of the two copies in `SUPER`.
     Superblock {
-        /// 0 or 1.
+        /// Index of the copy, 0 or 1.
         copy: usize,
-        /// What it says, or why it cannot be read.
+        /// The decoded copy, or the reason why it is unreadable.
         content: Result<SuperblockSummary, String>,
     },
-    /// A segment's file begins here.
+    /// The start of a segment file.
     Segment {
-        /// Its number.
+        /// Segment number.
         segment: u32,
-        /// Its size in bytes.
+        /// File size in bytes.
         size: u64,
     },
-    /// A chunk; its records follow.
+    /// A chunk. Its records are reported next.
     Chunk(ChunkSummary),
-    /// A record of the chunk before.
+    /// A record of the preceding chunk.
     Record(RecordSummary),
-    /// Bytes that are not what was once written there.
+    /// A corrupt range.
     Damage {
-        /// The segment.
+        /// Segment number.
         segment: u32,
-        /// First byte.
+        /// Offset of the range in the segment.
         offset: u64,
-        /// How many bytes.
+        /// Size of the range in bytes.
         size: u64,
-        /// A power cut may have done it, so it may be the remains of a write that nobody was promised.
+        /// A power loss could explain the range, so it may be the remains of an unacknowledged
+        /// write.
         torn: bool,
     },
-    /// Nothing up to the end of the segment: zeros, or what the file held in an earlier life.
+    /// The unused end of a segment: zeros, or old content of a recycled file.
     Unused {
-        /// The segment.
+        /// Segment number.
         segment: u32,
-        /// First byte.
+        /// Offset of the range in the segment.
         offset: u64,
-        /// How many bytes.
+        /// Size of the range in bytes.
         size: u64,
     },
 }
@@ -66,9 +68,9 @@ pub enum Finding {
 /// One copy of the superblock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SuperblockSummary {
-    /// The higher one counts.
+    /// The copy with the higher generation is current.
     pub generation: u64,
-    /// Whose directory it is.
+    /// The owner of the directory.
     pub identity: Identity,
     /// The last incarnation that may have written.
     pub incarnation: u64,
@@ -76,44 +78,44 @@ pub struct SuperblockSummary {
     pub durable_upto: u64,
     /// The last process stopped cleanly.
     pub clean: bool,
-    /// The root key that opens the directory, if it is encrypted.
+    /// ID of the root key, if the directory is encrypted.
     pub key: Option<KeyId>,
 }
 
-/// One chunk.
+/// The header of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkSummary {
-    /// Where it lies.
+    /// Segment number.
     pub segment: u32,
-    /// First byte.
+    /// Offset of the chunk in the segment.
     pub offset: u64,
-    /// Bytes, header and padding included.
+    /// Size in bytes, including header and padding.
     pub size: u64,
     /// The chunk's number in the log.
     pub number: u64,
-    /// Who wrote it.
+    /// The incarnation that wrote the chunk.
     pub incarnation: u64,
     /// Sequence of its first record.
     pub first_sequence: u64,
     /// Sequence of its last record.
     pub last_sequence: u64,
-    /// Every record up to this sequence was durable when it was written.
+    /// Every record up to this sequence was durable when the chunk was written.
     pub durable_upto: u64,
-    /// Written by compaction or a checkpoint, outside the log's order: it has no number, and neither
-    /// have its records.
+    /// The chunk belongs to the cold stream, written by compaction and checkpoints. It has no
+    /// number and its records have no sequences.
     pub aside: bool,
-    /// The payload's checksum holds. If not, `Damage` follows.
+    /// The payload checksum matches. If not, a `Finding::Damage` follows.
     pub whole: bool,
 }
 
-/// One record whose checksum holds.
+/// The header of a record with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordSummary {
-    /// Its place in the log's order.
+    /// The record's sequence number.
     pub sequence: u64,
-    /// First byte in the segment.
+    /// Offset of the record in the segment.
     pub offset: u64,
-    /// Bytes, header included.
+    /// Size in bytes, including the header.
     pub size: u64,
     /// See `Record`.
     pub kind: RecordKind,
@@ -125,21 +127,21 @@ pub struct RecordSummary {
     pub stamp: [u64; 2],
     /// See `Record`.
     pub commit: u64,
-    /// Bytes of payload, as stored.
+    /// Stored payload size in bytes.
     pub payload_size: u64,
-    /// Bytes of payload before it was compressed, if it was.
+    /// Uncompressed payload size in bytes, if the payload is compressed.
     pub plain_size: Option<u64>,
-    /// The payload can be read with a key only.
+    /// The payload is encrypted.
     pub encrypted: bool,
 }
 
-/// What both copies in `SUPER` say, or why they cannot be read.
+/// Returns both copies in `SUPER`, each decoded or with the reason why it is unreadable.
 ///
 /// # Errors
-/// As `inspect`.
+/// The same as `inspect`.
 pub fn superblocks(path: &Path) -> Result<Vec<Result<SuperblockSummary, String>>, EngineError> {
-    let refused = |source| EngineError::Folder { path: path.to_owned(), source };
-    let mut areas = areas_in(path).map_err(refused)?;
+    let directory_error = |source| EngineError::Folder { path: path.to_owned(), source };
+    let mut areas = areas_in(path).map_err(directory_error)?;
     areas.retain(|area, _| *area == Area::Super);
     if areas.is_empty() {
         return Err(EngineError::Empty);
@@ -150,22 +152,22 @@ pub fn superblocks(path: &Path) -> Result<Vec<Result<SuperblockSummary, String>>
             copies.push(content);
         }
     };
-    inspect_areas(areas, &mut take).map_err(refused)?;
+    inspect_areas(areas, &mut take).map_err(directory_error)?;
     Ok(copies)
 }
 
-/// Goes through a data directory; `each` is told what is there. Holds one piece of a segment at a time
-/// in memory.
+/// Scans a data directory and calls `each` for every finding. Holds only part of one segment in
+/// memory at a time.
 ///
 /// # Errors
-/// `Folder` if the directory or a file in it cannot be read, `Empty` if there is no data in it.
+/// `Folder` if the directory or a file in it cannot be read, `Empty` if it holds no data.
 pub fn inspect(path: &Path, each: &mut dyn FnMut(Finding)) -> Result<(), EngineError> {
-    let refused = |source| EngineError::Folder { path: path.to_owned(), source };
-    let areas = areas_in(path).map_err(refused)?;
+    let directory_error = |source| EngineError::Folder { path: path.to_owned(), source };
+    let areas = areas_in(path).map_err(directory_error)?;
     if areas.is_empty() {
         return Err(EngineError::Empty);
     }
-    inspect_areas(areas, each).map_err(refused)
+    inspect_areas(areas, each).map_err(directory_error)
 }
 
 fn inspect_areas(
@@ -174,7 +176,7 @@ fn inspect_areas(
 ) -> io::Result<()> {
     for (area, (path, size)) in areas {
         let file = match File::open(path) {
-            // A node that runs there has given it back since.
+            // A running node removed the file after it was listed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file?,
         };
@@ -182,9 +184,9 @@ fn inspect_areas(
             Area::Super => inspect_super(&file, each)?,
             Area::Segment(segment) => {
                 each(Finding::Segment { segment, size });
-                Inspection { file, segment, size, quiet: None, recycled: false }.run(each)?;
+                Inspection { file, segment, size, gap: None, recycled: false }.run(each)?;
             }
-            Area::Notes(_) => (), // The log has none.
+            Area::Notes(_) => (), // Only the disk tier has tombstone files.
         }
     }
     Ok(())
@@ -192,7 +194,7 @@ fn inspect_areas(
 
 fn inspect_super(file: &File, each: &mut dyn FnMut(Finding)) -> io::Result<()> {
     let mut copies = vec![0; SUPER_SIZE];
-    read_most(file, &mut copies, 0)?;
+    read_zero_padded(file, &mut copies, 0)?;
     for (copy, bytes) in copies.chunks(BLOCK_SIZE).enumerate() {
         let content = Superblock::decode(bytes);
         let content = content.map_err(|error| match error {
@@ -217,10 +219,10 @@ struct Inspection {
     file: File,
     segment: u32,
     size: u64,
-    /// Blocks without a chunk, so far: where they start, and whether there is anything in them, and
-    /// whether a power cut may have put it there.
-    quiet: Option<(u64, bool, bool)>,
-    /// The file had another life: what is no chunk is what it held before.
+    /// The current run of blocks without a chunk: its offset, whether it holds any data, and
+    /// whether a power loss could explain that data.
+    gap: Option<(u64, bool, bool)>,
+    /// The file was recycled, so blocks outside of chunks are old content.
     recycled: bool,
 }
 
@@ -234,43 +236,45 @@ impl Inspection {
             if end < offset + rest {
                 let length = (self.size - offset).min(window.len() as u64);
                 (start, end) = (offset, offset + length);
-                read_most(&self.file, &mut window[..length as usize], offset)?;
+                read_zero_padded(&self.file, &mut window[..length as usize], offset)?;
             }
             let bytes = &window[(offset - start) as usize..(end - start) as usize];
             match chunk::examine(bytes, self.segment, offset as u32) {
                 Extent::Blank => offset = self.skip(offset, false, true),
                 Extent::BadBlock { torn } => offset = self.skip(offset, true, torn),
                 Extent::Stale => {
-                    // A file that waits for its next life has lost its first block, and nothing else.
-                    if offset == 0 || matches!(self.quiet, Some((0, _, true))) {
-                        (self.recycled, self.quiet) = (true, Some((0, false, true)));
+                    // A recycled file that is not yet reused has a zeroed first block, followed by
+                    // its old content.
+                    if offset == 0 || matches!(self.gap, Some((0, _, true))) {
+                        (self.recycled, self.gap) = (true, Some((0, false, true)));
                     }
                     offset = self.skip(offset, true, false);
                 }
                 Extent::OtherFormat(_) | Extent::More(_) => offset = self.skip(offset, true, false),
                 Extent::Chunk { header, .. } => {
-                    self.end_quiet(offset, each);
+                    self.end_gap(offset, each);
                     offset = self.on_chunk(bytes, offset, &header, None, each);
                 }
                 Extent::BadPayload { header, torn, .. } => {
-                    self.end_quiet(offset, each);
+                    self.end_gap(offset, each);
                     offset = self.on_chunk(bytes, offset, &header, Some(torn), each);
                 }
             }
         }
-        self.end_quiet(self.size, each);
+        self.end_gap(self.size, each);
         Ok(())
     }
 
     fn skip(&mut self, offset: u64, written: bool, torn: bool) -> u64 {
-        // Only the first block is known to be where a chunk should start.
-        let quiet = self.quiet.get_or_insert((offset, false, torn));
-        quiet.1 |= written && !self.recycled;
+        // Only the first block of a gap is known to be a chunk boundary, so only its `torn` flag is
+        // kept.
+        let gap = self.gap.get_or_insert((offset, false, torn));
+        gap.1 |= written && !self.recycled;
         offset + BLOCK_SIZE as u64
     }
 
-    fn end_quiet(&mut self, end: u64, each: &mut dyn FnMut(Finding)) {
-        let Some((offset, written, torn)) = self.quiet.take() else { return };
+    fn end_gap(&mut self, end: u64, each: &mut dyn FnMut(Finding)) {
+        let Some((offset, written, torn)) = self.gap.take() else { return };
         let (segment, size) = (self.segment, end - offset);
         if written || end != self.size {
             each(Finding::Damage { segment, offset, size, torn });
@@ -294,23 +298,23 @@ impl Inspection {
             offset,
             size,
             number: header.number,
-            incarnation: header.place.incarnation,
+            incarnation: header.address.incarnation,
             first_sequence: header.first_sequence,
             last_sequence: header.last_sequence,
             durable_upto: header.durable_upto,
-            aside: header.aside,
+            aside: header.cold,
             whole: damage.is_none(),
         }));
         let payload = &bytes[CHUNK_HEADER_SIZE..CHUNK_HEADER_SIZE + header.payload_size as usize];
         let mut start = 0;
         while start < payload.len() {
-            let place = Place {
-                offset: header.place.offset + (CHUNK_HEADER_SIZE + start) as u32,
-                ..header.place
+            let address = DiskAddress {
+                offset: header.address.offset + (CHUNK_HEADER_SIZE + start) as u32,
+                ..header.address
             };
-            match record::decode(&payload[start..], place) {
+            match record::decode(&payload[start..], address) {
                 Ok(frame) => {
-                    each(Finding::Record(summary(&frame, header, place)));
+                    each(Finding::Record(summary(&frame, header, address)));
                     start += frame.size;
                 }
                 Err(record::RecordError::Checksum { size }) => start += size,
@@ -324,11 +328,11 @@ impl Inspection {
     }
 }
 
-fn summary(frame: &record::Frame<'_>, header: &Header, place: Place) -> RecordSummary {
+fn summary(frame: &record::Frame<'_>, header: &Header, address: DiskAddress) -> RecordSummary {
     let record = frame.stored();
     RecordSummary {
         sequence: header.first_sequence + u64::from(frame.sequence_delta),
-        offset: u64::from(place.offset),
+        offset: u64::from(address.offset),
         size: frame.size as u64,
         kind: record.kind,
         stream: record.stream,
@@ -341,8 +345,8 @@ fn summary(frame: &record::Frame<'_>, header: &Header, place: Place) -> RecordSu
     }
 }
 
-/// What lies behind the end of the file reads as zeros.
-fn read_most(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+/// Fills `buffer` from `offset`, with zeros for bytes past the end of the file.
+fn read_zero_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     let mut done = 0;
     while done < buffer.len() {
         match file.read_at(&mut buffer[done..], offset + done as u64) {

@@ -1,37 +1,38 @@
-//! Encryption at rest: three kinds of keys, and why no nonce is ever used twice.
+//! Encryption at rest: the key hierarchy, and the argument that no nonce is reused.
 //!
 //! ```text
-//! root key        the operator's, 32 bytes in a file; it never encrypts data
-//!   └─ wraps ──► directory key    random, one for each data directory; lies wrapped in SUPER
-//!                  └─ HKDF ──► data key    one for each life of a process, from the life's salt
-//!                                └─ AES-256-GCM, nonce = place ──► the payload of one record
+//! root key        supplied by the operator, 32 bytes in a file; never encrypts data
+//!   └─ wraps ──► directory key    random, one per data directory; stored wrapped in SUPER
+//!                  └─ HKDF ──► data key    one per process run, derived from the run's salt
+//!                                └─ AES-256-GCM, nonce = address ──► the payload of one record
 //! ```
 //!
-//! Another root key means another wrap and nothing else: no data is written again.
+//! Rotating the root key only rewraps the directory key; no data is rewritten.
 //!
-//! **Invariant: under one data key, a nonce is used once.** The nonce is the record's place: segment and
-//! offset. A process that opens a directory draws a salt of 128 random bits, writes it into the header
-//! of every chunk that it writes, and encrypts with the key that follows from it; so a data key belongs to
-//! one life of one process, and what must be shown is that one life never encrypts twice for one place:
+//! **Invariant: each nonce is used at most once per data key.** The nonce is the record's segment
+//! and offset. A process that opens a directory draws a random 128-bit salt, stores it in the
+//! header of every chunk that it writes, and derives its data key from it. A data key thus belongs
+//! to one process run, and it suffices that one run never encrypts twice for the same address:
 //!
-//! - A record is encrypted once, when it is appended. What is written, and written again by a disk that
-//!   retries or splits a write, is the same bytes; the engine itself never writes a chunk twice, since a
-//!   write that failed ends it.
-//! - Within a chunk records lie one behind the other, and a chunk is opened behind the one before or at
-//!   the beginning of a segment that was claimed for it (`log::gather`).
-//! - A segment's number is claimed once (`log::segments`), by one of the two lanes: what is written
-//!   aside never shares a segment with the log, and a recycled file has another number.
-//! - A power cut, a kill, a clean stop: each ends the life, and with it the use of its key. A life with
-//!   a key never goes on in a segment of the one before, not even after a clean stop.
+//! - A record is encrypted once, when it is appended. A disk that retries or splits a write repeats
+//!   the same bytes. The engine never writes a chunk twice, because a failed write stops it.
+//! - Records within a chunk do not overlap, and a chunk starts after the previous one or at the
+//!   start of a newly allocated segment (`log::write_buffer`).
+//! - A segment number is allocated once (`log::segments`), to one of the two write streams. The
+//!   streams never share a segment, and a recycled file gets a new number.
+//! - A power loss, a kill or a clean stop ends the run and the use of its key. With encryption, a
+//!   run never continues a segment of the previous run, even after a clean stop.
 //!
-//! The last point needs nothing that a disk could forget or a person could copy: a directory that was
-//! restored from a backup, or a disk that lost what it had flushed, repeats an incarnation's number, but
-//! not its salt. (A counter in SUPER instead of the salt would; see docs/decisions/0013.)
+//! The last point does not depend on persistent state. A directory restored from a backup, or a
+//! disk that lost flushed data, can repeat an incarnation number or any other counter in SUPER, but
+//! not a salt.
 //!
-//! What is authenticated beside the payload: the record's place and incarnation, and all its fields. What
-//! is *not* encrypted: those fields (kind, shard, log position, ballot, sizes), chunk headers, and SUPER.
+//! The record's address, incarnation and header fields are authenticated along with the payload.
+//! The header fields (kind, shard, log position, ballot, sizes), chunk headers and SUPER are *not*
+//! encrypted.
 //!
-//! The engine has no randomness and reads no key files: both are handed in (`Encryption`).
+//! The engine generates no randomness and reads no key files; the caller passes both in
+//! `Encryption`.
 
 use std::fmt;
 
@@ -42,74 +43,76 @@ use zeroize::Zeroizing;
 
 use crate::Identity;
 use crate::bugs::{Bug, planted};
-use crate::format::Place;
+#[cfg(feature = "planted-bugs")]
+pub use crate::compat::keys::*;
+use crate::format::DiskAddress;
 use crate::limits::SEAL_TAG_SIZE;
 
 #[cfg(test)]
 mod tests;
 
-/// A key of any kind, in bytes.
+/// Size of every key, in bytes.
 pub const KEY_SIZE: usize = 32;
-/// Tells the lives of processes apart, in bytes.
+/// Size of a `Salt`, in bytes.
 pub(crate) const SALT_SIZE: usize = 16;
-/// A record's place and incarnation, in bytes.
-const PLACE_SIZE: usize = 16;
-/// The fields of a record that are not its payload, at most, in bytes.
+/// Encoded size of a record's address and incarnation, in bytes.
+const ADDRESS_SIZE: usize = 16;
+/// Maximum size of a record's header fields, in bytes.
 const FIELDS_SIZE_MAX: usize = 80;
 
-/// Drawn anew by every process that writes; in the header of each of its chunks.
+/// A random value drawn by each process run and stored in the header of each chunk that it writes.
 pub(crate) type Salt = [u8; SALT_SIZE];
 
-/// The operator's key. Never printed; its memory is cleared when it is dropped.
+/// The operator's key. It is never printed and is zeroed on drop.
 #[derive(Clone)]
 pub struct RootKey(Zeroizing<[u8; KEY_SIZE]>);
 
-/// What tells a root key from others without telling the key.
+/// An identifier of a root key that does not reveal the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(pub [u8; 8]);
 
-/// What the engine is given so that it encrypts.
+/// The inputs that the engine needs for encryption.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Encryption {
-    /// Opens the directory, or, when it is made, will open it.
+    /// The key that wraps the directory key, for a new or an existing directory.
     pub root: RootKey,
-    /// Unpredictable bytes, drawn for this process alone. All that has to be random is derived from
-    /// them: with the same ones again, all that was unpredictable is not.
+    /// Unpredictable bytes drawn for this process only. All random values are derived from them, so
+    /// a seed must never be reused.
     pub seed: Seed,
 }
 
-/// See `Encryption::seed`. Never printed; its memory is cleared when it is dropped.
+/// See `Encryption::seed`. It is never printed and is zeroed on drop.
 #[derive(Clone)]
 pub struct Seed(Zeroizing<[u8; KEY_SIZE]>);
 
-/// The directory key as it lies in SUPER.
+/// The wrapped directory key, as stored in SUPER.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wrap {
-    /// The root key that opens it.
+    /// ID of the root key that unwraps it.
     pub(crate) root: KeyId,
     pub(crate) nonce: [u8; NONCE_LEN],
     pub(crate) sealed: [u8; KEY_SIZE],
     pub(crate) tag: [u8; SEAL_TAG_SIZE],
 }
 
-/// What all data keys of a directory follow from.
+/// The key from which all data keys of a directory are derived.
 pub(crate) struct DirectoryKey(Zeroizing<[u8; KEY_SIZE]>);
 
-/// Encrypts what one life of a process writes.
+/// The key that encrypts the records of one process run.
 pub(crate) struct DataKey(LessSafeKey);
 
 impl RootKey {
-    /// A key of these bytes, which should be random.
+    /// Creates a key from bytes, which should be random.
     pub fn new(bytes: [u8; KEY_SIZE]) -> RootKey {
         RootKey(Zeroizing::new(bytes))
     }
 
-    /// Safe to print.
+    /// Returns the key's ID, which is safe to print.
     pub fn id(&self) -> KeyId {
         KeyId(derive(&*self.0, &[], &[b"evenkeel key id 1"]))
     }
 
-    /// Locks a directory key. `seed` must not have been used for another wrap.
+    /// Wraps a directory key. `seed` must not have been used for another wrap.
     pub(crate) fn wrap(&self, key: &DirectoryKey, identity: &Identity, seed: &Seed) -> Wrap {
         let nonce: [u8; NONCE_LEN] = seed.draw("wrap", 0, 0);
         let root = self.id();
@@ -121,12 +124,13 @@ impl RootKey {
                 Aad::from(wrap_context(identity, root)),
                 &mut sealed,
             )
-            .expect("a key is shorter than what GCM can take");
-        let tag = *tag.as_ref().first_chunk().expect("the tag of GCM has sixteen bytes");
+            .expect("a key is within the GCM length limit");
+        let tag = *tag.as_ref().first_chunk().expect("a GCM tag has 16 bytes");
         Wrap { root, nonce, sealed, tag }
     }
 
-    /// `None`: it is another key, or the wrap is not as it was made.
+    /// Unwraps a directory key. Returns `None` if this is the wrong root key or the wrap was
+    /// modified.
     pub(crate) fn unwrap(&self, wrap: &Wrap, identity: &Identity) -> Option<DirectoryKey> {
         let mut key = DirectoryKey(Zeroizing::new([0; KEY_SIZE]));
         let opened = self.wrapping_key().open_separate_gather(
@@ -145,20 +149,22 @@ impl RootKey {
 }
 
 impl Encryption {
-    /// The same for another directory of the same process: nothing is drawn twice.
-    pub fn apart(&self, purpose: &str) -> Encryption {
+    /// Returns the same root key with an independent seed, for another directory of the same
+    /// process.
+    pub fn for_purpose(&self, purpose: &str) -> Encryption {
         let seed = derive(&*self.seed.0, &[], &[b"evenkeel seed apart 1 ", purpose.as_bytes()]);
         Encryption { root: self.root.clone(), seed: Seed::new(seed) }
     }
 }
 
 impl Seed {
-    /// These bytes, which must be unpredictable and must not be used twice.
+    /// Creates a seed from bytes, which must be unpredictable and never reused.
     pub fn new(bytes: [u8; KEY_SIZE]) -> Seed {
         Seed(Zeroizing::new(bytes))
     }
 
-    /// Bytes for one purpose. The numbers make a difference where a seed was used again nevertheless.
+    /// Derives bytes for one purpose. `generation` and `incarnation` add protection in case a seed
+    /// is reused by mistake.
     pub(crate) fn draw<const SIZE: usize>(
         &self,
         purpose: &str,
@@ -175,7 +181,7 @@ impl DirectoryKey {
         DirectoryKey(Zeroizing::new(seed.draw("directory key", 0, 0)))
     }
 
-    /// The key of the life that has this incarnation and drew this salt.
+    /// Derives the data key of the process run with this incarnation and salt.
     pub(crate) fn data_key(&self, incarnation: u64, salt: &Salt) -> DataKey {
         let incarnation = incarnation.to_le_bytes();
         let salt: &[u8] = if planted(Bug::DataKeyOutlivesProcess) { &[] } else { salt };
@@ -183,67 +189,82 @@ impl DirectoryKey {
     }
 }
 
-/// Hears of every encryption by a number that key and nonce decide, and nothing else.
+/// Test hook, called for every encryption with a value that depends only on the key and the nonce.
 #[cfg(feature = "planted-bugs")]
-pub static WITNESS: std::sync::OnceLock<fn(u128)> = std::sync::OnceLock::new();
+pub static NONCE_OBSERVER: std::sync::OnceLock<fn(u128)> = std::sync::OnceLock::new();
 
 impl DataKey {
-    /// Encrypts `body` where it is; `fields` are the record's other bytes.
-    pub(crate) fn seal(&self, place: Place, fields: &[u8], body: &mut [u8]) -> [u8; SEAL_TAG_SIZE] {
+    /// Encrypts `body` in place and returns the tag. `fields` is the record's header, which is
+    /// authenticated.
+    pub(crate) fn seal(
+        &self,
+        address: DiskAddress,
+        fields: &[u8],
+        body: &mut [u8],
+    ) -> [u8; SEAL_TAG_SIZE] {
         #[cfg(feature = "planted-bugs")]
-        if let Some(witness) = WITNESS.get() {
-            // The tag of no bytes is the nonce, encrypted (NIST SP 800-38D, 7.1).
-            witness(u128::from_le_bytes(self.encrypt(place, &[], &mut [])));
+        if let Some(observer) = NONCE_OBSERVER.get() {
+            // The tag of an empty message is the encrypted nonce (NIST SP 800-38D, 7.1).
+            observer(u128::from_le_bytes(self.encrypt(address, &[], &mut [])));
         }
-        let (context, size) = record_context(place, fields);
-        self.encrypt(place, &context[..size], body)
+        let (context, size) = record_context(address, fields);
+        self.encrypt(address, &context[..size], body)
     }
 
-    fn encrypt(&self, place: Place, context: &[u8], body: &mut [u8]) -> [u8; SEAL_TAG_SIZE] {
-        let sealed = self.0.seal_in_place_separate_tag(nonce(place), Aad::from(context), body);
-        let tag = sealed.expect("a record is shorter than what GCM can take");
-        *tag.as_ref().first_chunk().expect("the tag of GCM has sixteen bytes")
+    fn encrypt(
+        &self,
+        address: DiskAddress,
+        context: &[u8],
+        body: &mut [u8],
+    ) -> [u8; SEAL_TAG_SIZE] {
+        let sealed = self.0.seal_in_place_separate_tag(nonce(address), Aad::from(context), body);
+        let tag = sealed.expect("a record is within the GCM length limit");
+        *tag.as_ref().first_chunk().expect("a GCM tag has 16 bytes")
     }
 
-    /// `None`: these are not the bytes that were encrypted with this key for this place.
+    /// Decrypts `body`. Returns `None` if it was not encrypted with this key for this address.
     pub(crate) fn open(
         &self,
-        place: Place,
+        address: DiskAddress,
         fields: &[u8],
         body: &[u8],
         tag: &[u8],
     ) -> Option<Vec<u8>> {
-        let (context, size) = record_context(place, fields);
+        let (context, size) = record_context(address, fields);
         let mut plain = vec![0; body.len()];
         let context = Aad::from(&context[..size]);
-        let opened = self.0.open_separate_gather(nonce(place), context, body, tag, &mut plain);
+        let opened = self.0.open_separate_gather(nonce(address), context, body, tag, &mut plain);
         opened.is_ok().then_some(plain)
     }
 }
 
-/// See the module's text: under one data key, each place is written once.
-fn nonce(place: Place) -> Nonce {
+/// Returns the nonce for an address. The module documentation explains why it is unique per data
+/// key.
+fn nonce(address: DiskAddress) -> Nonce {
     let block = |offset: u32| offset / 4096 * 4096;
-    let offset = if planted(Bug::ReusedNonce) { block(place.offset) } else { place.offset };
+    let offset = if planted(Bug::ReusedNonce) { block(address.offset) } else { address.offset };
     let mut nonce = [0; NONCE_LEN];
     if !planted(Bug::WrongPlaceDecrypted) {
-        nonce[..4].copy_from_slice(&place.segment.to_le_bytes());
+        nonce[..4].copy_from_slice(&address.segment.to_le_bytes());
         nonce[4..8].copy_from_slice(&offset.to_le_bytes());
     }
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// What is authenticated beside the payload, and how many bytes it has.
-fn record_context(place: Place, fields: &[u8]) -> ([u8; PLACE_SIZE + FIELDS_SIZE_MAX], usize) {
-    let mut context = [0; PLACE_SIZE + FIELDS_SIZE_MAX];
+/// Returns the associated data of a record and its length.
+fn record_context(
+    address: DiskAddress,
+    fields: &[u8],
+) -> ([u8; ADDRESS_SIZE + FIELDS_SIZE_MAX], usize) {
+    let mut context = [0; ADDRESS_SIZE + FIELDS_SIZE_MAX];
     if !planted(Bug::WrongPlaceDecrypted) {
-        context[..8].copy_from_slice(&place.incarnation.to_le_bytes());
-        context[8..12].copy_from_slice(&place.segment.to_le_bytes());
-        context[12..16].copy_from_slice(&place.offset.to_le_bytes());
+        context[..8].copy_from_slice(&address.incarnation.to_le_bytes());
+        context[8..12].copy_from_slice(&address.segment.to_le_bytes());
+        context[12..16].copy_from_slice(&address.offset.to_le_bytes());
     }
-    let size = PLACE_SIZE + fields.len();
+    let size = ADDRESS_SIZE + fields.len();
     if !planted(Bug::FieldsNotAuthenticated) {
-        context[PLACE_SIZE..size].copy_from_slice(fields);
+        context[ADDRESS_SIZE..size].copy_from_slice(fields);
     }
     (context, size)
 }
@@ -265,9 +286,10 @@ fn aes(key: &[u8; KEY_SIZE]) -> LessSafeKey {
 /// HKDF-SHA256 (RFC 5869).
 fn derive<const SIZE: usize>(secret: &[u8], salt: &[u8], purpose: &[&[u8]]) -> [u8; SIZE] {
     let key: Prk = HkdfSalt::new(HKDF_SHA256, salt).extract(secret);
-    let expanded = key.expand(purpose, Size(SIZE)).expect("less than 255 times a hash's size");
+    let expanded =
+        key.expand(purpose, Size(SIZE)).expect("the output is within the HKDF length limit");
     let mut bytes = [0; SIZE];
-    expanded.fill(&mut bytes).expect("it was expanded to this size");
+    expanded.fill(&mut bytes).expect("the buffer has the requested length");
     bytes
 }
 

@@ -1,11 +1,14 @@
-//! Keeps bytes on one machine, in memory and on SSD, and says so when it cannot.
+//! The storage engine of one node: a durable log, an in-memory key index and a cache tier on SSD.
 //!
-//! Read `log` for how bytes become durable, `store` for how keys are found, `disk` for what both
-//! stand on. The engine knows no peer, no protocol and no clock.
+//! `log` makes records durable, `store` indexes keys, and `disk` is the asynchronous I/O interface
+//! below the log and the cache tier. The engine has no network code, no client protocol and no
+//! clock.
 
 pub mod batch;
+pub mod buggify;
 pub mod bugs;
 pub mod compaction;
+mod compat;
 pub mod disk;
 mod error;
 pub mod flash;
@@ -21,13 +24,13 @@ mod log;
 mod record;
 pub mod scrub;
 pub mod store;
-pub mod whims;
 
+pub use self::compat::root::*;
 pub use self::error::{AreaName, EngineError, ReadError};
-pub use self::format::record::Folded;
+pub use self::format::record::StoredPayload;
 pub use self::histogram::Histogram;
 pub use self::identity::Identity;
-pub use self::location::{Location, Vicinity};
+pub use self::location::{ApproximateLocation, Location};
 pub use self::log::{
     Checkpoint, DamagedRange, Engine, EngineStatus, Event, Located, Mark, Opened, Options, Piece,
     Pin, ReadTicket, ScanTicket,

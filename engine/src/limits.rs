@@ -1,53 +1,57 @@
-//! Every bound of the engine, with its unit. Relations between them are checked by the compiler.
+//! The engine's size and count limits. Relations between them are checked at compile time.
 
 use crate::batch;
+pub use crate::compat::limits::*;
 use crate::disk::BLOCK_SIZE;
 
-/// Longest key that other rooms should let in, in bytes.
+/// Maximum key size that callers should accept, in bytes.
 pub const KEY_SIZE_MAX: usize = 4 * 1024;
-/// Largest value that other rooms should let in, in bytes.
+/// Maximum value size that callers should accept, in bytes.
 pub const VALUE_SIZE_MAX: usize = 1024 * 1024;
-/// Largest payload of one record, in bytes: a value, its key, and what a batch adds to them.
+/// Maximum payload size of a record, in bytes: a value, its key and the batch encoding.
 pub const RECORD_PAYLOAD_SIZE_MAX: usize = VALUE_SIZE_MAX + 64 * 1024;
-/// What a record adds to its payload at most, in bytes.
+/// Maximum size of a record header, in bytes.
 pub const RECORD_OVERHEAD_MAX: usize = 64;
-/// What encryption adds to a record, in bytes.
+/// Size of the authentication tag of an encrypted record, in bytes.
 pub const SEAL_TAG_SIZE: usize = 16;
-/// A shorter payload is never compressed, in bytes.
+/// Minimum payload size for compression, in bytes.
 pub const COMPRESSED_SIZE_MIN: usize = 256;
-/// To replay a record takes about as long as to read so many bytes more.
+/// Fixed cost of replaying one record, as the number of bytes that take about as long to read.
 pub(crate) const RECORD_WEIGHT: usize = 256;
-/// Largest chunk (what one write carries), in bytes, header and padding included.
+/// Maximum size of a chunk (the unit of one write), in bytes, including header and padding.
 pub const CHUNK_SIZE_MAX: usize = 2 * 1024 * 1024;
-/// The chunk header, in bytes.
+/// Size of a chunk header, in bytes.
 pub const CHUNK_HEADER_SIZE: usize = 128;
-/// Chunks written together before one flush, in bytes, unless a single one is larger.
+/// Maximum size of the chunks that share one flush, in bytes. A single chunk may exceed it.
 pub const GROUP_SIZE_MAX: usize = 8 * 1024 * 1024;
-/// The same for what is written aside: small, so that a commit does not wait for it for long.
-pub const ASIDE_GROUP_SIZE_MAX: usize = 1024 * 1024;
-/// Appended aside and not yet durable, in bytes: more is refused with `EngineError::Busy`.
-pub const ASIDE_PENDING_SIZE_MAX: usize = 4 * 1024 * 1024;
-/// What one `Engine::scan` reads, in bytes, unless a single chunk is larger.
+/// `GROUP_SIZE_MAX` for the cold stream. It is small so that cold writes do not delay commits for
+/// long.
+pub const COLD_GROUP_SIZE_MAX: usize = 1024 * 1024;
+/// Maximum number of non-durable bytes in the cold stream. Appends beyond it fail with
+/// `EngineError::Busy`.
+pub const COLD_PENDING_SIZE_MAX: usize = 4 * 1024 * 1024;
+/// Bytes read by one `Engine::scan`, unless a single chunk is larger.
 pub const SCAN_SIZE: usize = 256 * 1024;
-/// Buffers of chunks that have been written, kept for the next ones.
+/// Maximum number of chunk buffers kept for reuse.
 pub(crate) const SPARE_COUNT_MAX: usize = 4;
-/// A new buffer for a chunk has at least so much room, in bytes, so that most chunks fit into any.
+/// Minimum capacity of a new chunk buffer, in bytes, so that most chunks fit into any reused one.
 pub(crate) const SPARE_SIZE_MIN: usize = 64 * 1024;
-/// A larger one is given back, in bytes.
+/// Maximum capacity of a buffer kept for reuse, in bytes.
 pub(crate) const SPARE_SIZE_MAX: usize = 512 * 1024;
-/// Appended and not yet durable, in bytes: more is refused with `EngineError::Busy`.
+/// Maximum number of non-durable bytes in the main stream. Appends beyond it fail with
+/// `EngineError::Busy`.
 pub const PENDING_SIZE_MAX: usize = 256 * 1024 * 1024;
-/// Device reads in flight; more wait in the engine.
+/// Maximum number of device reads in flight. Further reads are queued in the engine.
 pub const READ_COUNT_MAX: usize = 64;
-/// A segment, in bytes, unless the options say otherwise.
+/// Default segment size, in bytes.
 pub const SEGMENT_SIZE_DEFAULT: u64 = 64 * 1024 * 1024;
-/// Smallest segment, in bytes; useful in tests only.
+/// Minimum segment size, in bytes. Only tests use segments this small.
 pub const SEGMENT_SIZE_MIN: u64 = 2 * BLOCK_SIZE as u64;
-/// Largest segment, in bytes.
+/// Maximum segment size, in bytes.
 pub const SEGMENT_SIZE_MAX: u64 = 1024 * 1024 * 1024;
-/// A node's name, in bytes.
+/// Maximum length of a node name, in bytes.
 pub const NAME_SIZE_MAX: usize = 64;
-/// What recovery reads of the log at a time, in bytes: no chunk is larger.
+/// Size of one recovery read, in bytes. Any chunk fits into it.
 pub(crate) const WINDOW_SIZE: usize = CHUNK_SIZE_MAX;
 
 const _: () = {
@@ -61,7 +65,7 @@ const _: () = {
     assert!(GROUP_SIZE_MAX <= PENDING_SIZE_MAX);
     assert!(SPARE_SIZE_MIN <= SPARE_SIZE_MAX);
     assert!(SPARE_SIZE_MIN.is_multiple_of(BLOCK_SIZE));
-    // The header is in the first sector: a torn write has all of it or nothing.
+    // The header fits into the first sector, so a torn write keeps all of it or none.
     assert!(CHUNK_HEADER_SIZE <= 512);
     // A chunk fits into any window that starts at its first byte.
     assert!(CHUNK_SIZE_MAX <= WINDOW_SIZE);

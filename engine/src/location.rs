@@ -1,29 +1,30 @@
-//! Where a record lies in the log.
+//! Locations of records in the log.
 
-/// A `Vicinity` says where a record begins within so many bytes. No record with a value is shorter.
+/// Precision of an `ApproximateLocation`, in bytes. Every record that holds a value is at least
+/// this large.
 pub(crate) const GRANULE_SIZE: u32 = 16;
 
-/// A record's place: enough to read it back with one device read.
+/// The exact location of a record, sufficient to fetch it with one device read.
 ///
-/// Stays true for as long as the segment is neither recycled nor compacted; the log says when that
+/// A location stays valid until its segment is compacted or recycled; the log reports when that
 /// happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Location {
-    /// The log's segment.
+    /// Segment number.
     pub segment: u32,
-    /// First byte of the record in the segment.
+    /// Offset of the record in the segment.
     pub offset: u32,
-    /// The record's size in bytes, header included.
+    /// Size of the record in bytes, including its header.
     pub size: u32,
 }
 
-/// A record's place in fewer bits: enough to find it with one device read.
+/// A record's location in fewer bits, still sufficient to find the record with one device read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Vicinity {
-    /// The log's segment.
+pub struct ApproximateLocation {
+    /// Segment number.
     pub segment: u32,
-    /// A multiple of 16: the record begins here, or up to 15 bytes behind.
+    /// A multiple of 16. The record starts at this offset or up to 15 bytes after it.
     pub offset: u32,
-    /// It is no larger than this, in bytes.
+    /// Upper bound on the size of the record, in bytes.
     pub size_max: u32,
 }

@@ -1,61 +1,62 @@
-//! The log: how bytes become durable.
+//! The on-disk log: appends records and makes them durable with group commit.
 //!
 //! ```text
-//! append ───────► filling chunks ─► group: write, write, … ─► flush ─► Event::Durable
-//!                      read ◄────────────┴─ from memory until here, from the device after
-//! append_aside ─► the same, in segments of its own, in small groups ─► Event::Housekeeping
+//! append ──────► open chunks ─► group: write, write, … ─► flush ─► Event::Durable
+//!                     read ◄─────────┴─ from memory until durable, then from the device
+//! append_cold ─► the same, in separate segments and small groups ─► Event::Housekeeping
 //! ```
 //!
-//! Records gather in chunks while one group of chunks is written and flushed; then all that has
-//! gathered is the next group. So one flush is in flight at a time, and it serves everyone who waited
-//! for the one before. Reads are never behind a flush. What compaction and checkpoints write goes
-//! *aside*: cold beside hot data would have to be moved again and again. It is no part of the log's
-//! order, and nobody waits for it.
+//! While one group of chunks is written and flushed, new records accumulate in the next group. Each
+//! write stream thus has one flush in flight, shared by all records that arrived during the
+//! previous one. Reads never wait for a flush.
 //!
-//! A group of one chunk, as most are, is one operation of the disk (`Commit`): nobody has to be woken
-//! between the write and the flush.
+//! The log has two write streams. The *main* stream holds the records that recovery replays in
+//! order. The *cold* stream holds the output of compaction and checkpoints, because cold data mixed
+//! with hot data would be copied repeatedly. It is not replayed and clients do not wait for it.
 //!
-//! Invariant: `durable` grows only when a flush has completed that was submitted after every write of
-//! its group had completed, or its `Commit` has, and all earlier groups were durable.
+//! Most groups have one chunk and are written with a single `Commit` operation, which avoids a
+//! wake-up between the write and the flush.
+//!
+//! Invariant: `durable` advances past a group only when all earlier groups are durable, and either
+//! its `Commit` has completed or a flush has completed that was submitted after all its writes
+//! completed.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem;
 use std::task::{Context, Poll, Waker};
 
-use self::conversation::Conversation;
-pub use self::errand::Checkpoint;
-use self::errand::Errand;
-use self::gather::Gather;
+use self::disk_io::DiskIo;
 use self::keyring::Keyring;
-use self::reads::{Reads, Sought};
+use self::reads::{ReadTarget, Reads};
 pub use self::report::{
     DamagedRange, EngineStatus, Event, Located, Opened, Options, ReadTicket, ScanTicket,
 };
 pub use self::scan::Piece;
 use self::scan::Scans;
 use self::segments::Segments;
-use self::space::Leaving;
+use self::space::Retired;
 pub use self::space::{Mark, Pin};
+pub use self::superblock_update::Checkpoint;
+use self::superblock_update::SuperblockUpdate;
+use self::write_buffer::WriteBuffer;
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, Buffer, Completion, Disk, Operation, Ticket};
 use crate::error::{EngineError, ReadError};
-use crate::format::superblock::{Reach, Superblock};
+use crate::format::superblock::{HighWaterMark, Superblock};
 use crate::limits::{
-    ASIDE_PENDING_SIZE_MAX, CHUNK_HEADER_SIZE, PENDING_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX,
+    CHUNK_HEADER_SIZE, COLD_PENDING_SIZE_MAX, PENDING_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX,
     RECORD_WEIGHT,
 };
 use crate::record::{Record, RecordKind, Replay, Sequence};
-use crate::{Identity, Location, Vicinity};
+use crate::{ApproximateLocation, Identity, Location};
 
 mod commit;
-pub(crate) mod conversation;
-mod errand;
+pub(crate) mod disk_io;
 mod fetch;
-mod gather;
+mod high_water;
 mod keyring;
 mod open;
-mod reach;
 mod reads;
 mod records;
 mod recovery;
@@ -64,97 +65,99 @@ mod report;
 mod scan;
 mod segments;
 mod space;
+mod superblock_update;
 mod window;
+mod write_buffer;
 
-/// After so many completions others have their turn.
+/// Number of completions after which `poll` yields to other tasks.
 const COMPLETION_COUNT_MAX: usize = 128;
 
-/// Records on their way to the disk, in one order.
+/// An ordered stream of appended records and its durability state.
 #[derive(Debug)]
-struct Lane {
-    gather: Gather,
+struct WriteStream {
+    write_buffer: WriteBuffer,
     group: Option<Group>,
     durable: u64,
 }
 
-/// The group that is on its way to the disk.
+/// A group of chunks that is being written and flushed.
 #[derive(Debug)]
 struct Group {
-    /// Tells its writes from those of other groups.
+    /// Distinguishes the group's write completions from those of other groups.
     number: u64,
     writes_left: usize,
     flushing: bool,
 }
 
-/// Which lane a group belongs to.
+/// Selects one of the two write streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Side {
-    Log,
-    Aside,
+enum StreamKind {
+    Main,
+    Cold,
 }
 
-/// What a completion that is not a read's is about.
+/// The purpose of a disk operation other than a read.
 #[derive(Debug, Clone, Copy)]
 enum Purpose {
     Write {
-        side: Side,
+        kind: StreamKind,
         group: u64,
         segment: u32,
     },
-    /// The only write of its group, and its flush.
+    /// The combined write and flush of a single-chunk group.
     Commit {
-        side: Side,
+        kind: StreamKind,
         segment: u32,
     },
     Flush {
-        side: Side,
+        kind: StreamKind,
         segment: u32,
     },
-    Arrange {
+    SegmentFile {
         segment: u32,
     },
     SuperWrite,
     SuperFlush,
 }
 
-/// See the module's text. Single-threaded: whoever appends and whoever polls take turns.
+/// A node's on-disk log. It is single-threaded: the same thread appends, reads and calls `poll`.
 #[derive(Debug)]
 pub struct Engine {
-    conversation: Conversation,
+    disk_io: DiskIo,
     superblock: Superblock,
-    /// As its older copy on the disk has it, and its newer one.
-    reaches: [Reach; 2],
+    /// The high-water marks in the older and the newer on-disk copy of the superblock.
+    high_water_marks: [HighWaterMark; 2],
     segments: Segments,
     keyring: Keyring,
-    log: Lane,
-    aside: Lane,
+    log: WriteStream,
+    cold: WriteStream,
     groups: u64,
     reads: Reads,
     scans: Scans,
-    /// What is being written to the superblock, and how many copies are left to write.
-    errand: Option<(Errand, u8)>,
-    /// The memory of the last copy that was written.
+    /// The superblock update in progress, and the number of copies left to write.
+    superblock_update: Option<(SuperblockUpdate, u8)>,
+    /// Buffer of the last superblock write, kept for reuse.
     super_buffer: Option<Buffer>,
-    /// Both copies of the superblock are to be written anew.
-    renews_super: bool,
-    /// Takes effect when all that it refers to is durable.
+    /// Both copies of the superblock are due to be rewritten.
+    rewrite_superblock: bool,
+    /// A checkpoint that takes effect once everything it refers to is durable.
     checkpoint: Option<Checkpoint>,
     /// See `Engine::replay_weight`.
     replay_weight: u64,
-    /// Replay should begin behind this segment.
-    passed_by: u32,
-    leaving: Vec<Leaving>,
+    /// The next checkpoint should start replay after this segment.
+    skip_segment: u32,
+    retired: Vec<Retired>,
     pins: BTreeMap<Pin, ()>,
     next_pin: u64,
-    /// Of the few operations that are under way and are no reads.
+    /// The operations in flight, other than reads and scans.
     purposes: Vec<(Ticket, Purpose)>,
     read_ticket: u64,
-    /// Not yet handed out.
+    /// Events not yet returned by `poll`.
     events: Vec<Event>,
-    /// Empty between two polls; their memory is used again.
+    /// `completions` and `writes` are empty between polls and kept only to reuse their memory.
     completions: Vec<Completion>,
     writes: Vec<Operation>,
-    /// Of whoever polls, and whether he waits.
+    /// The waker of the polling task; `is_awaited` is set while that task waits.
     waker: Waker,
     is_awaited: bool,
     closing: bool,
@@ -163,10 +166,10 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Makes a new log on a disk that has none.
+    /// Creates a log on an empty disk.
     ///
     /// # Errors
-    /// `NotEmpty`, `Option`, `Size` (of the name), `Full`, `Disk`.
+    /// `NotEmpty`, `Option`, `Size` (of the node name), `Full`, `Disk`.
     pub async fn create(
         disk: Box<dyn Disk>,
         options: Options,
@@ -175,12 +178,12 @@ impl Engine {
         open::create(disk, options, identity).await
     }
 
-    /// Recovers what is there and hands it to `replay`, in order. Until it is certain that the log can
-    /// be used, nothing is written.
+    /// Recovers an existing log and passes its records to `replay` in order. Writes nothing until
+    /// the log is known to be usable.
     ///
     /// # Errors
-    /// `Empty`, `Format`, `Damaged`, `Superblock`, `Strange`, `KeyMissing`, `KeyWrong`, `KeyUnexpected`,
-    /// `Option`, `Disk`.
+    /// `Empty`, `Format`, `Damaged`, `Superblock`, `Strange`, `KeyMissing`, `KeyWrong`,
+    /// `KeyUnexpected`, `Option`, `Disk`.
     pub async fn open(
         disk: Box<dyn Disk>,
         options: Options,
@@ -190,33 +193,33 @@ impl Engine {
     }
 
     fn new(
-        conversation: Conversation,
+        disk_io: DiskIo,
         superblock: Superblock,
         segments: Segments,
         keyring: Keyring,
-        gather: Gather,
-        aside: Gather,
+        write_buffer: WriteBuffer,
+        cold: WriteBuffer,
     ) -> Engine {
-        let durable = gather.cursor().sequence;
-        let status = EngineStatus { disk: conversation.disk.name(), ..EngineStatus::default() };
+        let durable = write_buffer.cursor().sequence;
+        let status = EngineStatus { disk: disk_io.disk.name(), ..EngineStatus::default() };
         Engine {
-            conversation,
-            reaches: [superblock.reach.unwrap_or_default(); 2],
+            disk_io,
+            high_water_marks: [superblock.high_water.unwrap_or_default(); 2],
             superblock,
             segments,
             keyring,
-            log: Lane { gather, group: None, durable },
-            aside: Lane { gather: aside, group: None, durable: 0 },
+            log: WriteStream { write_buffer, group: None, durable },
+            cold: WriteStream { write_buffer: cold, group: None, durable: 0 },
             groups: 0,
             reads: Reads::default(),
             scans: Scans::default(),
-            errand: None,
+            superblock_update: None,
             super_buffer: None,
-            renews_super: false,
+            rewrite_superblock: false,
             checkpoint: None,
             replay_weight: 0,
-            passed_by: 0,
-            leaving: Vec::new(),
+            skip_segment: 0,
+            retired: Vec::new(),
             pins: BTreeMap::new(),
             next_pin: 0,
             purposes: Vec::new(),
@@ -232,121 +235,128 @@ impl Engine {
         }
     }
 
-    /// Adds a record to the open chunk. It can be read at once, and is durable after an
+    /// Appends a record to the main stream. The record is readable at once, and durable after an
     /// `Event::Durable` with its sequence or a higher one.
     ///
-    /// Cost: one copy and one checksum of the payload; no I/O in here.
+    /// Costs one copy and one checksum of the payload, and does no I/O.
     ///
     /// # Errors
-    /// `Size`, `Full`, `Busy`, `Failed`; the record was not appended.
+    /// `Size`, `Full`, `Busy` or `Failed`. The record was not appended.
     pub fn append(&mut self, record: &Record<'_>) -> Result<(Sequence, Location), EngineError> {
-        let (sequence, location) = self.append_to(Side::Log, record)?;
+        let (sequence, location) = self.append_to(StreamKind::Main, record)?;
         self.replay_weight += (record.payload.len() + RECORD_WEIGHT) as u64;
         Ok((Sequence(sequence), location))
     }
 
-    /// As `append`, aside: replay will not see the record, it is found by its place only. Durable once
-    /// `aside_durable` is not below the number that this returns.
+    /// Appends a record to the cold stream. Recovery does not replay it, so it can be found only by
+    /// its location. It is durable once `cold_durable` reaches the returned number.
     ///
     /// # Errors
-    /// As `append`.
-    pub fn append_aside(&mut self, record: &Record<'_>) -> Result<(u64, Location), EngineError> {
-        self.append_to(Side::Aside, record)
+    /// The same as `append`.
+    pub fn append_cold(&mut self, record: &Record<'_>) -> Result<(u64, Location), EngineError> {
+        self.append_to(StreamKind::Cold, record)
     }
 
     fn append_to(
         &mut self,
-        side: Side,
+        kind: StreamKind,
         record: &Record<'_>,
     ) -> Result<(u64, Location), EngineError> {
         if self.failed || self.closing {
             return Err(EngineError::Failed);
         }
         self.check_size(record.payload.len())?;
-        let (lane, max) = match side {
-            Side::Log => (&mut self.log, PENDING_SIZE_MAX),
-            Side::Aside => (&mut self.aside, ASIDE_PENDING_SIZE_MAX),
+        let (stream, max) = match kind {
+            StreamKind::Main => (&mut self.log, PENDING_SIZE_MAX),
+            StreamKind::Cold => (&mut self.cold, COLD_PENDING_SIZE_MAX),
         };
-        let pending = lane.gather.pending();
-        // A bucket's pages are written in one go, however many keys one hash tag has.
+        let pending = stream.write_buffer.pending();
+        // Pages are exempt from the limit: all pages of a bucket are written at once, however many
+        // keys share a hash tag.
         let is_bounded = record.kind != RecordKind::Page;
         if is_bounded && max < pending + record.payload.len() {
             return Err(EngineError::Busy { pending, max });
         }
-        let size = lane.gather.size_max(record.payload.len());
-        let current = lane.gather.cursor().segment;
+        let size = stream.write_buffer.size_max(record.payload.len());
+        let current = stream.write_buffer.cursor().segment;
         let segment_size = self.segments.size(current);
-        if !lane.gather.fits(size, segment_size) {
-            let own = self.segments.incarnation(current) == Some(lane.gather.author().incarnation);
-            let segment = match lane.gather.has_room(size, segment_size) && own {
+        if !stream.write_buffer.fits(size, segment_size) {
+            let is_own_segment = self.segments.incarnation(current)
+                == Some(stream.write_buffer.writer().incarnation);
+            let segment = match stream.write_buffer.has_space(size, segment_size) && is_own_segment
+            {
                 true => current,
-                false => self.claim(side)?,
+                false => self.allocate(kind)?,
             };
-            self.lane(side).gather.open_chunk(segment);
+            self.stream(kind).write_buffer.open_chunk(segment);
         }
-        let lane = self.lane(side);
-        let location = lane.gather.push(record);
-        let sequence = lane.gather.cursor().sequence;
+        let stream = self.stream(kind);
+        let location = stream.write_buffer.push(record);
+        let sequence = stream.write_buffer.cursor().sequence;
         self.wake();
         Ok((sequence, location))
     }
 
     fn check_size(&self, size: usize) -> Result<(), EngineError> {
-        // Small segments, in tests, hold less than a record may have.
-        let room =
-            self.segments.size_min() as usize - CHUNK_HEADER_SIZE - self.log.gather.size_max(0);
-        let size_max = RECORD_PAYLOAD_SIZE_MAX.min(room);
+        // The small segments used in tests cannot hold a record of the maximum size.
+        let free_space = self.segments.size_min() as usize
+            - CHUNK_HEADER_SIZE
+            - self.log.write_buffer.size_max(0);
+        let size_max = RECORD_PAYLOAD_SIZE_MAX.min(free_space);
         if size_max < size {
             return Err(EngineError::Size { what: "the record's payload", size, size_max });
         }
         Ok(())
     }
 
-    /// Everything up to here would survive a power cut.
+    /// Returns the sequence up to which the main stream is durable.
     pub fn durable(&self) -> Sequence {
         Sequence(self.log.durable)
     }
 
-    /// So many of the records appended aside, since the engine was opened, would survive a power cut.
-    pub fn aside_durable(&self) -> u64 {
-        self.aside.durable
+    /// Returns the number of durable records appended to the cold stream since the engine was
+    /// opened.
+    pub fn cold_durable(&self) -> u64 {
+        self.cold.durable
     }
 
-    /// How many records were appended aside since the engine was opened.
-    pub fn aside_appended(&self) -> u64 {
-        self.aside.gather.cursor().sequence
+    /// Returns the number of records appended to the cold stream since the engine was opened.
+    pub fn cold_appended(&self) -> u64 {
+        self.cold.write_buffer.cursor().sequence
     }
 
-    /// Asks for a record's payload; `Event::Read` answers. From memory if the record is not durable
-    /// yet, else with one device read; verified either way.
+    /// Starts a read of a record's payload, which completes with `Event::Read`. A record that is
+    /// not yet durable is read from memory; any other takes one device read. The checksum is
+    /// verified in both cases.
     pub fn read(&mut self, location: Location) -> ReadTicket {
-        self.seek(Sought::At(location))
+        self.start_read(ReadTarget::At(location))
     }
 
-    /// As `read`, of a record with a value whose place is not known to the byte; `Event::Located` answers.
-    pub fn locate(&mut self, vicinity: Vicinity) -> ReadTicket {
-        self.seek(Sought::Near(vicinity))
+    /// Like `read`, for a record that holds a value and whose location is approximate. Completes
+    /// with `Event::Located`.
+    pub fn locate(&mut self, location: ApproximateLocation) -> ReadTicket {
+        self.start_read(ReadTarget::Near(location))
     }
 
-    fn seek(&mut self, sought: Sought) -> ReadTicket {
+    fn start_read(&mut self, target: ReadTarget) -> ReadTicket {
         self.read_ticket += 1;
         let ticket = ReadTicket(self.read_ticket);
-        let in_memory = self.log.gather.read(sought);
-        if let Some(located) = in_memory.or_else(|| self.aside.gather.read(sought)) {
+        let in_memory = self.log.write_buffer.read(target);
+        if let Some(located) = in_memory.or_else(|| self.cold.write_buffer.read(target)) {
             self.status.memory_reads += 1;
-            self.events.push(sought.event(ticket, Ok(located)));
+            self.events.push(target.event(ticket, Ok(located)));
         } else {
-            let segment = sought.start().0;
-            let span = sought.span(self.segments.size(segment));
+            let segment = target.start().0;
+            let span = target.span(self.segments.size(segment));
             let span = span.filter(|_| self.segments.exists(segment));
             match span.zip(self.segments.incarnation(segment)) {
                 Some((span, incarnation)) => {
                     let key = self.keyring.key(segment, Some(incarnation)).cloned();
-                    self.reads.add(ticket, (sought, span), incarnation, key);
+                    self.reads.add(ticket, (target, span), incarnation, key);
                 }
                 None => {
-                    let error = sought.damaged("there is no such place in the log".to_owned());
-                    self.end_read(ticket, sought, Err(error));
+                    let error = target.damaged("there is no such place in the log".to_owned());
+                    self.end_read(ticket, target, Err(error));
                 }
             }
         }
@@ -354,10 +364,11 @@ impl Engine {
         ticket
     }
 
-    /// Drives everything, and appends what has happened to `events`. `Pending` when nothing has.
+    /// Drives all I/O and appends the resulting events to `events`. Returns `Pending` if there are
+    /// none.
     ///
     /// # Errors
-    /// `Disk`, once, and `Failed` ever after: end the process.
+    /// `Disk` once and `Failed` after that. The process must exit.
     pub fn poll(
         &mut self,
         context: &mut Context<'_>,
@@ -369,7 +380,7 @@ impl Engine {
         let (mut completions, mut count) = (mem::take(&mut self.completions), 0);
         loop {
             self.start_work();
-            if self.conversation.disk.poll(context, &mut completions).is_pending() {
+            if self.disk_io.disk.poll(context, &mut completions).is_pending() {
                 break;
             }
             count += completions.len();
@@ -380,7 +391,8 @@ impl Engine {
                 }
             }
             if COMPLETION_COUNT_MAX <= count {
-                context.waker().wake_by_ref(); // A disk that keeps up with this must not keep others waiting.
+                // Yield, so that a fast disk cannot starve other tasks.
+                context.waker().wake_by_ref();
                 break;
             }
         }
@@ -394,14 +406,15 @@ impl Engine {
         Poll::Ready(Ok(()))
     }
 
-    /// Asks for a clean stop: what was appended becomes durable, nothing more may be appended, and
-    /// when `Event::Closed` comes it is noted that the log ends here. Reads go on until then.
+    /// Starts a clean stop. Further appends fail and pending records become durable.
+    /// `Event::Closed` follows once the superblock records the end of the log; reads work until
+    /// then.
     pub fn begin_close(&mut self) {
         self.closing = true;
         self.wake();
     }
 
-    /// `begin_close`, and waits for it. Reads that have not ended are given up.
+    /// Calls `begin_close` and waits for the stop. Unfinished reads are dropped.
     ///
     /// # Errors
     /// `Disk`, `Failed`.
@@ -432,48 +445,48 @@ impl Engine {
 
     fn submit(&mut self, operation: Operation, purpose: Purpose) {
         let ticket = match purpose {
-            Purpose::Write { side: Side::Aside, .. }
-            | Purpose::Commit { side: Side::Aside, .. }
-            | Purpose::Flush { side: Side::Aside, .. } => {
-                self.conversation.submit_background(operation)
+            Purpose::Write { kind: StreamKind::Cold, .. }
+            | Purpose::Commit { kind: StreamKind::Cold, .. }
+            | Purpose::Flush { kind: StreamKind::Cold, .. } => {
+                self.disk_io.submit_background(operation)
             }
-            _ => self.conversation.submit(operation),
+            _ => self.disk_io.submit(operation),
         };
         self.purposes.push((ticket, purpose));
     }
 
-    /// Foreground reads first, then commits, then what nobody waits for.
+    /// Submits I/O in priority order: foreground reads, commits, background work.
     fn start_work(&mut self) {
         while let Some((read, operation)) = self.reads.next() {
             let size = read.span.size as usize;
-            let ticket = self.conversation.submit(operation);
+            let ticket = self.disk_io.submit(operation);
             self.reads.submitted(ticket, read);
-            self.scans.give_way(size);
+            self.scans.count_overtaking_read(size);
             self.status.device_reads += 1;
         }
-        for side in [Side::Log, Side::Aside] {
-            if let Some(segment) = self.lane(side).gather.ready() {
-                self.start_group(side, segment);
+        for kind in [StreamKind::Main, StreamKind::Cold] {
+            if let Some(segment) = self.stream(kind).write_buffer.ready() {
+                self.start_group(kind, segment);
             }
         }
         if let Some((scan, operation)) = self.scans.next(self.reads.is_quiet()) {
-            let ticket = self.conversation.submit_background(operation);
+            let ticket = self.disk_io.submit_background(operation);
             self.scans.submitted(ticket, scan);
         }
-        self.release_leaving();
-        let cursor = self.log.gather.cursor();
+        self.release_retired();
+        let cursor = self.log.write_buffer.cursor();
         while let Some((segment, operation)) = self.segments.work(cursor.segment, cursor.offset) {
             self.status.segments_recycled +=
                 u64::from(matches!(operation, Operation::Rename { .. }));
-            self.submit(operation, Purpose::Arrange { segment });
+            self.submit(operation, Purpose::SegmentFile { segment });
         }
-        self.start_errand();
+        self.start_superblock_update();
     }
 
-    fn lane(&mut self, side: Side) -> &mut Lane {
-        match side {
-            Side::Log => &mut self.log,
-            Side::Aside => &mut self.aside,
+    fn stream(&mut self, kind: StreamKind) -> &mut WriteStream {
+        match kind {
+            StreamKind::Main => &mut self.log,
+            StreamKind::Cold => &mut self.cold,
         }
     }
 
@@ -484,34 +497,34 @@ impl Engine {
                 self.status.scan_bytes += piece.size() as u64;
                 self.events.push(Event::Scanned { ticket, piece });
             } else if let Some((read, result)) = self.reads.complete(completion) {
-                self.end_read(read.ticket, read.sought, result);
+                self.end_read(read.ticket, read.target, result);
             }
             return Ok(());
         };
         let (_, purpose) = self.purposes.swap_remove(at);
         let failed = |action, area| move |source| EngineError::disk(action, area, source);
         match purpose {
-            Purpose::Write { side, group, segment } => {
+            Purpose::Write { kind, group, segment } => {
                 completion.result.map_err(failed("write", Area::Segment(segment)))?;
                 if let Some(buffer) = completion.buffer {
-                    self.lane(side).gather.reuse(buffer);
+                    self.stream(kind).write_buffer.reuse(buffer);
                 }
-                self.on_written(side, group, segment);
+                self.on_written(kind, group, segment);
             }
-            Purpose::Commit { side, segment } => {
+            Purpose::Commit { kind, segment } => {
                 completion.result.map_err(failed("write and flush", Area::Segment(segment)))?;
                 if let Some(buffer) = completion.buffer {
-                    self.lane(side).gather.reuse(buffer);
+                    self.stream(kind).write_buffer.reuse(buffer);
                 }
-                self.on_flushed(side);
+                self.on_flushed(kind);
             }
-            Purpose::Flush { side, segment } => {
+            Purpose::Flush { kind, segment } => {
                 if !planted(Bug::FlushErrorIgnored) {
                     completion.result.map_err(failed("flush", Area::Segment(segment)))?;
                 }
-                self.on_flushed(side);
+                self.on_flushed(kind);
             }
-            Purpose::Arrange { segment } => {
+            Purpose::SegmentFile { segment } => {
                 let was_full = self.segments.is_full();
                 let done = self.segments.done(segment, completion.result);
                 done.map_err(failed("make", Area::Segment(segment)))?;
@@ -526,14 +539,19 @@ impl Engine {
             }
             Purpose::SuperFlush => {
                 completion.result.map_err(failed("flush", Area::Super))?;
-                self.continue_errand();
+                self.continue_superblock_update();
             }
         }
         Ok(())
     }
 
-    fn end_read(&mut self, ticket: ReadTicket, sought: Sought, result: Result<Located, ReadError>) {
+    fn end_read(
+        &mut self,
+        ticket: ReadTicket,
+        target: ReadTarget,
+        result: Result<Located, ReadError>,
+    ) {
         self.status.read_errors += u64::from(result.is_err());
-        self.events.push(sought.event(ticket, result));
+        self.events.push(target.event(ticket, result));
     }
 }

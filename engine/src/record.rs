@@ -1,74 +1,88 @@
-//! What the log keeps: records, in one order.
+//! Log records, and the interface through which recovery replays them.
 
-use crate::{Folded, Location};
+use crate::{Location, StoredPayload};
 
-/// A record's place in the log's one order; 1 is the first, 0 means "before the first".
+/// A record's sequence number in the log's main stream. The first record is 1; 0 means "before the
+/// first".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(pub u64);
 
-/// What a record is to its stream.
+/// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum RecordKind {
-    /// An entry of a consensus log: `position` is its slot, `stamp` its ballot.
+    /// A replication log entry: `position` is its log index, `stamp` its ballot.
     Entry = 1,
-    /// What a stream must not forget beside its entries; the last one counts.
+    /// A stream's persistent state other than its entries. The latest record wins.
     State = 2,
-    /// A piece of a snapshot: `stamp[0]` names the snapshot.
+    /// A part of a snapshot: `stamp[0]` is the snapshot ID.
     Item = 3,
-    /// A value that compaction moved: `position` is its version. Aside; replay does not see it.
+    /// A value copied by compaction: `position` is its version. Written to the cold stream and not
+    /// replayed.
     Moved = 4,
-    /// A piece of the index as of a checkpoint. Aside; replay fetches it by its place.
+    /// An index page of a checkpoint. Written to the cold stream; recovery fetches it by location.
     Page = 5,
 }
 
-/// One record. The engine keeps these fields and hands them back; what they mean is the caller's.
+/// A log record. The engine stores and returns these fields; the caller defines their meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// See `RecordKind`.
+    /// The type of the record.
     pub kind: RecordKind,
-    /// Whose it is: a shard.
+    /// The shard that the record belongs to.
     pub stream: u32,
-    /// Where in the stream.
+    /// Position within `stream`.
     pub position: u64,
-    /// A ballot (round, replica), or a snapshot's id.
+    /// A ballot (round, replica) or a snapshot ID.
     pub stamp: [u64; 2],
-    /// The highest position the writer knew chosen; a hint.
+    /// The highest position that the writer knew to be committed. Only a hint.
     pub commit: u64,
     /// At most `RECORD_PAYLOAD_SIZE_MAX` bytes.
     pub payload: &'a [u8],
 }
 
-/// Takes what recovery finds, in the order in which it was appended.
+/// Receives the records found by recovery, in append order.
 pub trait Replay {
-    /// What comes now does not begin with the log's first record: it begins with the records of a
-    /// checkpoint, which take the place of all that was before. Called first, if at all.
+    /// Signals that replay starts at a checkpoint, whose records supersede everything before them.
+    /// If called at all, it is called first.
     fn checkpoint(&mut self) {}
 
-    /// One record, and where it can be read again. If `Engine::open` fails later, forget it.
+    /// Receives a record and its location. Discard the record if `Engine::open` later fails.
     fn record(&mut self, record: &Record<'_>, location: Location);
 
-    /// Records that may have been acknowledged are missing before the next one, if there is a next one.
+    /// Signals a corrupt range: records that may have been acknowledged are missing at this point,
+    /// which may be the end of the log.
     fn hole(&mut self) {}
 
-    /// Asked at the end, if anything is damaged: whether it can be had from elsewhere. Then the log opens, and has a hole
-    /// at its end, too, until a checkpoint is behind that: what reads well tomorrow must not pass for all there was.
+    /// Returns whether lost data can be restored from other replicas. Called at the end of recovery
+    /// if there is corruption.
+    ///
+    /// If true, the log opens and also reports a gap at its end until a checkpoint passes that gap.
+    /// Otherwise a later recovery that can read the range again would treat the log as complete.
     fn has_copies(&self) -> bool {
         false
     }
 
-    /// Records from anywhere that are to be fetched now, before the next one; asked after each, and once more behind the
-    /// `last` one. Many at a time cost hardly more than a few: each time the disk is waited for.
+    /// Returns the locations of records to fetch before replay continues. Called after each record,
+    /// and once more with `last` set at the end. Each fetch waits for the disk, so large batches
+    /// cost little more than small ones.
     fn wanted(&mut self, _last: bool) -> Vec<Location> {
         Vec::new()
     }
 
-    /// One of those that were wanted, in the order in which they were. One that is damaged is left
-    /// out, and reported. It is the receiver's to keep: there may be many.
-    fn fetched(&mut self, _kind: RecordKind, _stream: u32, _payload: Folded, _location: Location) {}
+    /// Receives a record requested by `wanted`, in request order. Corrupt records are skipped and
+    /// reported. The payload is owned, so the receiver can keep many without copying.
+    fn fetched(
+        &mut self,
+        _kind: RecordKind,
+        _stream: u32,
+        _payload: StoredPayload,
+        _location: Location,
+    ) {
+    }
 
-    /// Asked at the end, of one that was wanted and is damaged: whether anything still hangs on it. What came later
-    /// may have taken its place.
+    /// Returns whether a corrupt record requested by `wanted` is still needed; later records may
+    /// have superseded it. Called at the end of recovery.
     fn needs(&self, _wanted: Location) -> bool {
         true
     }

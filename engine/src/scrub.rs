@@ -1,77 +1,79 @@
-//! Looking at what nobody has read for long, before it is needed: is all of it there that the index and
-//! a restart would ask for?
+//! Scrubbing: verifies that all data needed by the index or by a restart is intact, before it is
+//! needed.
 //!
 //! ```text
-//! each segment, in order ─► read it piece by piece (`Engine::scan`) ─► `Look`: what is sound in it
-//!   ─► less than the index refers to, or chunks that do not hold? ─► which keys and pages (`lost_in`)
+//! each segment, in order ─► read piece by piece (`Engine::scan`) ─► `SegmentCheck`: intact records
+//!   ─► fewer than the index refers to, or corrupt chunks? ─► find the lost keys (`lost_in`)
 //! ```
 //!
-//! A segment is judged by what the index says of it, not by its chunks alone: of a file that had another
-//! life, a chunk whose header was destroyed looks like something that never was. That needs no list of
-//! what must be where: as many keys and pages must have been found as `Store::live` says. Only if they are
-//! fewer, or a chunk does not hold, the keys are gone through, which costs a walk over the index.
+//! A segment is checked against the index, because in a recycled file a chunk with a destroyed
+//! header looks like unused space. No list of expected records is needed: the number of keys and
+//! pages found must match `Store::live`. The index is walked only if fewer are found or a chunk is
+//! corrupt.
 //!
-//! A torn tail looks damaged too, for as long as its segment is there; nothing is lost with it, as the
-//! walk finds out. And what dies in a segment while it is being looked at can hide as much that is lost
-//! (not where a chunk does not hold): look at one segment quickly, and at the next one later.
+//! A torn tail also looks corrupt for as long as its segment exists; the walk then finds nothing
+//! lost. Keys that are overwritten during a check can mask an equal number of lost keys, unless a
+//! chunk is visibly corrupt. The caller should therefore check each segment quickly and pause
+//! between segments.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::batch::{Batch, Operation};
 use crate::bugs::{Bug, planted};
+pub use crate::compat::scrub::*;
 use crate::location::GRANULE_SIZE;
 use crate::log::Piece;
-use crate::store::{Named, Rank, Shelved, Store};
+use crate::store::{Rank, Spilled, Store, UnspilledKey};
 use crate::{Engine, Location, Record, RecordKind, Sequence};
 
-/// One time through the log.
+/// One scrub pass over the log.
 #[derive(Debug)]
 pub struct Pass {
     left: BTreeSet<u32>,
-    /// The record that comes next behind the start of replay.
+    /// The next sequence that replay would expect.
     expected: Sequence,
-    /// The last one that there must be.
+    /// The last sequence that must be present.
     durable: Sequence,
 }
 
-/// What was found of one segment.
+/// The state of the check of one segment.
 #[derive(Debug)]
-pub struct Look {
+pub struct SegmentCheck {
     segment: u32,
-    /// More was being written into it: the index may refer to what is not there yet.
+    /// The segment was still being written, so the index may refer to data that is not durable yet.
     is_open: bool,
-    /// Where the next piece begins.
+    /// Offset of the next piece.
     next: Option<u64>,
-    /// So much of it there was to be looked at.
+    /// The durable length of the segment when the check began.
     end: u64,
-    /// Where the records are that the index refers to and that hold, in order.
-    sound: Vec<u32>,
-    /// How many keys and pages they are.
+    /// Offsets of the intact records that the index refers to, in order.
+    intact: Vec<u32>,
+    /// Number of keys and pages in those records.
     live: u64,
-    /// Chunks that do not hold, and places where one must have been.
+    /// Number of corrupt or missing chunks.
     damaged: u64,
-    /// Where the next chunk must begin, if there is one.
+    /// The offset at which the next chunk must start.
     chunks_end: u64,
-    /// Of the first and the last record that are part of the log's order.
+    /// The sequences of the first and last main-stream record.
     sequences: Option<(Sequence, Sequence)>,
 }
 
-/// A value that the index refers to and that could not be found.
+/// A value that the index refers to and that the check did not find.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lost {
-    /// Of the key.
+    /// The key's hash slot.
     pub slot: u16,
-    /// Whose value.
+    /// The key.
     pub key: Box<[u8]>,
-    /// Which value.
+    /// The version of the lost value.
     pub version: u64,
-    /// Where it should be.
+    /// The value pointer: the record's location and the operation index in its batch.
     pub home: (Location, u32),
 }
 
 impl Pass {
-    /// Through all that there is now, and all that the index refers to.
+    /// Starts a pass over all existing segments and all segments that the index refers to.
     pub fn begin(engine: &Engine, store: &Store) -> Pass {
         let known = engine.segments().map(|(segment, _)| segment);
         let left = known.chain(store.live().keys().copied()).collect();
@@ -79,58 +81,61 @@ impl Pass {
         Pass { left, expected, durable }
     }
 
-    /// The next segment, if any.
-    pub fn next(&mut self, engine: &Engine, store: &Store) -> Option<Look> {
+    /// Starts the check of the next segment, if there is one.
+    pub fn next(&mut self, engine: &Engine, store: &Store) -> Option<SegmentCheck> {
         loop {
             let segment = self.left.pop_first()?;
             let is_needed = store.live().contains_key(&segment);
-            // Those that went meanwhile need nobody's look.
-            let is_there = engine.segments().any(|(there, _)| there == segment);
-            if (is_there || is_needed)
-                && let Some(look) = Look::begin(engine, segment)
+            // Skip segments that were released since the pass began.
+            let exists = engine.segments().any(|(other, _)| other == segment);
+            if (exists || is_needed)
+                && let Some(check) = SegmentCheck::begin(engine, segment)
             {
-                return Some(look);
+                return Some(check);
             }
         }
     }
 
-    /// Bytes that are still to be read, about.
+    /// Returns the approximate number of bytes left to read.
     pub fn bytes_left(&self, engine: &Engine) -> u64 {
         let left = self.left.iter();
         left.map(|segment| engine.durable_end(*segment)).sum()
     }
 
-    /// What was found of a segment. Whether a restart would miss something before it: see `is_short`.
-    pub fn took(&mut self, engine: &Engine, look: &Look) -> bool {
-        if look.segment < engine.start_segment() {
-            return false; // What a restart needs of it, the index refers to.
+    /// Records a finished check. Returns whether a restart would find records missing before this
+    /// segment. See also `is_tail_missing`.
+    pub fn finish_segment(&mut self, engine: &Engine, check: &SegmentCheck) -> bool {
+        if check.segment < engine.start_segment() {
+            // The segment is not replayed, so the index covers all that is needed of it.
+            return false;
         }
-        let Some((first, last)) = look.sequences else { return false };
-        // A checkpoint may have passed those before it meanwhile.
+        let Some((first, last)) = check.sequences else { return false };
+        // A checkpoint may have moved the start of replay past the earlier segments.
         let is_gap = self.expected.max(engine.start_sequence()) < first;
         self.expected = self.expected.max(Sequence(last.0 + 1));
         is_gap
     }
 
-    /// Whether a restart would miss something at the end of the log. To be asked when there is no next
-    /// segment. Take a checkpoint, and the restart will not ask for it.
-    pub fn is_short(&self, engine: &Engine) -> bool {
-        // Unless a checkpoint has passed it meanwhile.
+    /// Returns whether a restart would find records missing at the end of the log. Call it after
+    /// the last segment. A checkpoint makes the missing records unnecessary.
+    pub fn is_tail_missing(&self, engine: &Engine) -> bool {
+        // A checkpoint may have moved the start of replay past them.
         self.expected <= self.durable && engine.start_sequence() <= self.durable
     }
 }
 
-impl Look {
-    /// `None`: nothing in it is durable yet. One that is not there at all lacks everything.
-    pub fn begin(engine: &Engine, segment: u32) -> Option<Look> {
+impl SegmentCheck {
+    /// Starts a check. Returns `None` if the segment is open and has no durable data yet. If the
+    /// segment does not exist, all its data counts as lost.
+    pub fn begin(engine: &Engine, segment: u32) -> Option<SegmentCheck> {
         let (end, is_open) = (engine.durable_end(segment), engine.is_open(segment));
         let is_blank = is_open && end == 0;
-        (!is_blank).then(|| Look {
+        (!is_blank).then(|| SegmentCheck {
             segment,
             is_open,
             next: (end != 0).then_some(0),
             end,
-            sound: Vec::new(),
+            intact: Vec::new(),
             live: 0,
             damaged: 0,
             chunks_end: 0,
@@ -138,36 +143,36 @@ impl Look {
         })
     }
 
-    /// Which.
+    /// Returns the segment number.
     pub fn segment(&self) -> u32 {
         self.segment
     }
 
-    /// Which piece to read next.
+    /// Returns the offset of the next piece to read.
     pub fn next(&self) -> Option<u64> {
         self.next
     }
 
-    /// That piece was read. `slots_of` are the slots of a stream's keys.
+    /// Checks a piece of the segment. `slots_of` returns the hash slots of a stream.
     ///
     /// # Panics
-    /// It is of another segment.
-    pub fn take(
+    /// If the piece belongs to another segment.
+    pub fn add_piece(
         &mut self,
         piece: &Piece,
         store: &Store,
         slots_of: impl Fn(u32) -> Range<u16>,
         slot_of: fn(&[u8]) -> u16,
     ) {
-        assert!(piece.segment == self.segment, "one segment at a time");
-        // What came later into one that was open is for the next look.
+        assert!(piece.segment == self.segment, "the piece belongs to this segment");
+        // Data appended since the check began is left for the next pass.
         self.next = piece.next.filter(|next| *next < self.end);
         self.damaged += piece.damaged;
         for (start, end) in piece.chunks() {
             self.damaged += u64::from(self.chunks_end < start);
             self.chunks_end = end;
         }
-        // Of one that is being written, all that is durable are chunks.
+        // The durable part of an open segment must consist entirely of chunks.
         self.damaged +=
             u64::from(self.is_open && self.next.is_none() && self.chunks_end < self.end);
         if let Some((first, last)) = piece.sequences {
@@ -178,73 +183,80 @@ impl Look {
             let live = live_in(store, record, location, &slots_of(record.stream), slot_of);
             if live != 0 {
                 self.live += live;
-                self.sound.push(location.offset);
+                self.intact.push(location.offset);
             }
         });
     }
 
-    /// How many places are not as they were written.
+    /// Returns the number of corrupt or missing chunks.
     pub fn damaged(&self) -> u64 {
         self.damaged
     }
 
-    /// Whether a restart would meet one of them.
-    pub fn is_broken(&self, engine: &Engine) -> bool {
+    /// Returns whether a restart would encounter corruption in this segment.
+    pub fn breaks_replay(&self, engine: &Engine) -> bool {
         engine.start_segment() <= self.segment && 0 < self.damaged
     }
 
-    /// Whether less was found than the index refers to.
-    pub fn is_short(&self, store: &Store) -> bool {
+    /// Returns whether fewer keys and pages were found than the index refers to.
+    pub fn has_missing_records(&self, store: &Store) -> bool {
         let live = store.live().get(&self.segment).map_or(0, |live| live.count);
-        let drafted = store.drafted().iter().filter(|page| page.segment == self.segment);
-        !self.is_open && self.live < live + drafted.count() as u64
+        let draft_pages = store.draft_pages().iter().filter(|page| page.segment == self.segment);
+        !self.is_open && self.live < live + draft_pages.count() as u64
     }
 
-    /// Whether something may be missing: then each slot is to be asked for what is `lost_in` it.
+    /// Returns whether data may be lost. If so, call `lost_in` for every hash slot.
     pub fn is_suspect(&self, store: &Store) -> bool {
-        (self.is_short(store) || 0 < self.damaged) && !planted(Bug::ScrubBlind)
+        (self.has_missing_records(store) || 0 < self.damaged) && !planted(Bug::ScrubBlind)
     }
 
-    /// Whether the record at this place was found, or was not looked for.
+    /// Returns whether the record at `location` was found or is outside the checked range.
     pub fn has(&self, location: Location) -> bool {
         self.has_within(location.segment, location.offset, 1)
     }
 
-    /// The same of one that begins in so many bytes from there on.
+    /// Like `has`, for a record that starts within `size` bytes from `offset`.
     fn has_within(&self, segment: u32, offset: u32, size: u32) -> bool {
-        let next = || self.sound.get(self.sound.partition_point(|sound| *sound < offset));
+        let next = || self.intact.get(self.intact.partition_point(|intact| *intact < offset));
         segment != self.segment
             || self.is_open && self.end <= u64::from(offset)
             || next().is_some_and(|next| next - offset < size)
     }
 
-    /// The values of a slot's keys that should have been found in this segment. One that can be read all
-    /// the same must leave too: without its chunk's header, a restart may not know whose it is. (Keys that
-    /// came since are among them. That costs a copy.)
+    /// Returns the values in a hash slot that should have been found in this segment and were not.
+    /// Such a value must be copied even if it is readable, because without its chunk header a
+    /// restart may not know its incarnation. Keys written since the check may be included, which
+    /// only costs a copy.
     ///
-    /// Of some `count` keys from a rank on: a `{tag}` may have millions. With them, where the rest begins.
+    /// One call examines about `count` keys from rank `first`, because a `{tag}` may have millions.
+    /// It also returns the rank at which to continue.
     ///
     /// # Errors
-    /// One of them is shelved: ask again when it is not.
+    /// A possibly lost key is spilled. Reload it and call again.
     pub fn lost_in(
         &self,
         store: &Store,
         (slot, first): (u16, Rank),
         count: usize,
-    ) -> Result<(Vec<Lost>, Option<Rank>), Shelved> {
+    ) -> Result<(Vec<Lost>, Option<Rank>), Spilled> {
         let (mut lost, mut last) = (Vec::new(), None);
         for (index, (rank, known)) in store.all_from(slot, first).enumerate() {
             if last.replace(rank).is_some_and(|last| last != rank) && count <= index {
                 return Ok((lost, Some(rank)));
             }
             match known {
-                Ok(Named { key, found, home }) if !self.has(home.0) => {
-                    lost.push(Lost { slot, key: key.into(), version: found.version, home });
+                Ok(UnspilledKey { key, found, home: pointer }) if !self.has(pointer.0) => {
+                    lost.push(Lost {
+                        slot,
+                        key: key.into(),
+                        version: found.version,
+                        home: pointer,
+                    });
                 }
-                Err(shelved @ Shelved { vicinity, .. })
+                Err(spilled @ Spilled { vicinity, .. })
                     if !self.has_within(vicinity.segment, vicinity.offset, GRANULE_SIZE) =>
                 {
-                    return Err(shelved);
+                    return Err(spilled);
                 }
                 Ok(_) | Err(_) => (),
             }
@@ -253,7 +265,7 @@ impl Look {
     }
 }
 
-/// For how many keys and pages the index refers to this record.
+/// Returns the number of keys and pages for which the index refers to this record.
 fn live_in(
     store: &Store,
     record: &Record<'_>,
@@ -264,7 +276,8 @@ fn live_in(
     match record.kind {
         RecordKind::State => return 0,
         RecordKind::Page => {
-            let is_needed = store.has_page(slots, location) || store.drafted().contains(&location);
+            let is_needed =
+                store.has_page(slots, location) || store.draft_pages().contains(&location);
             return is_needed.into();
         }
         RecordKind::Entry | RecordKind::Item | RecordKind::Moved => (),

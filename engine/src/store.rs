@@ -1,188 +1,194 @@
-//! The index and the memory tier of one keyspace: key → version, deadline, and value or its place.
+//! The index and memory tier of one keyspace. Maps a key to its version, its expiry time, and its
+//! value or value pointer.
 //!
 //! ```text
-//! slot, hash ─► index: (tag, place)… ─► arena: header, key, value ◄─ policy: who has to go
-//!                       ▲                      in order of age
-//!               deadlines: (time, slot, tag)       order: names, if somebody wants ranges
+//! slot, hash ─► index: (tag, address)… ─► arena: header, key, value ◄─ eviction policy
+//!                       ▲                        in order of age
+//!               deadlines: (time, slot, tag)     ordered index: keys, for range queries
 //! ```
 //!
-//! The index is arranged by hash slot: a shard's keys can be walked, moved and cleared without touching
-//! the others. A `MemoryOnly` store drops keys when its budget is full, and which ones is the policy's
-//! decision; a `BackedByLog` store drops only their bytes and keeps where the log has them, so it never
-//! forgets a key. Where even names take too much, those go as well, and a word of the index is all that is left
-//! (`shelving`): see to that before asking about a key that `may_be_shelved`, or changing it.
+//! The index is partitioned by hash slot, so a shard's keys can be iterated, moved and cleared
+//! independently. When the memory budget is full, a `MemoryOnly` store evicts the keys that its
+//! policy selects. A `BackedByLog` store evicts only values and keeps their pointers into the log,
+//! so it never loses a key. If the keys themselves take too much memory, they are spilled and only
+//! their index words remain (see `spill`). Reload a key that `may_be_spilled` before reading or
+//! changing it.
 //!
-//! Invariant: `bytes_used` stays within the budget after every call, as far as there are bytes that
-//! may be dropped, and the process holds at most `BASE_BYTES` more for it, and what is noted for the
-//! next checkpoint (`census`: some MiB). There is no clock in here: whoever asks knows the time, and
-//! compares deadlines.
+//! Invariant: after every call, `bytes_used` is within the budget unless nothing can be evicted.
+//! Beyond that, the store holds at most `BASE_BYTES` and a few MiB of change tracking for the next
+//! checkpoint (`segment_usage`). The store has no clock; the caller compares expiry times.
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
-use self::census::Census;
 use self::deadlines::Deadlines;
-use self::item::{HEADER_SIZE_MAX, Header, Home};
-use self::order::Order;
+use self::item::{HEADER_SIZE_MAX, Header, ValuePointer};
+use self::ordered_index::OrderedIndex;
 use self::policy::Policy;
-use self::shelves::Shelves;
+use self::segment_usage::SegmentUsage;
+use self::spill_table::SpillTable;
 use crate::Location;
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use crate::buggify::{BuggifyPoint, buggify};
+pub use crate::compat::store::*;
 use crate::histogram::Histogram;
 use crate::index::{self, Index, Tag};
-use crate::whims::{Whim, whim};
 
-pub use self::census::{Allowance, Live, Stale};
 pub use self::deadlines::Due;
-pub use self::order::KeyRange;
+pub use self::ordered_index::KeyRange;
 pub use self::pages::Append;
 pub use self::policy::Eviction;
-pub use self::shelving::Shelved;
-pub use self::walk::{Named, Rank};
-pub use self::warm::Hint;
+pub use self::prefetch::Hint;
+pub use self::segment_usage::{Allowance, Live, Stale};
+pub use self::spill::Spilled;
+pub use self::walk::{Rank, UnspilledKey};
 
 mod arena;
-mod census;
 mod change;
 mod deadlines;
 mod item;
-mod order;
+mod ordered_index;
 mod pages;
 pub(crate) mod policy;
-mod shelves;
-mod shelving;
+mod prefetch;
+mod segment_usage;
+mod spill;
+mod spill_table;
 mod walk;
-mod warm;
 
 /// Redis Cluster's number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;
-/// What a store may hold beside its budget, in bytes: the index of no keys, and unfilled segments.
+/// Maximum memory that a store holds outside its budget, in bytes: the empty index and partly
+/// filled arena segments.
 pub const BASE_BYTES: usize =
     index::base_bytes(SLOT_COUNT as usize) + size_of::<Store>() + SLACK_BYTES as usize;
 
-/// Slots are counted in groups of so many, so that a random key is found in a few steps.
+/// Keys are counted per group of this many slots, so that `random_key` takes few steps.
 const SLOTS_PER_GROUP: usize = 128;
-/// So many items get another chance in one call; then the next one has to go, used or not.
+/// Maximum number of second chances per eviction call. After that, the next item is evicted even if
+/// it was used.
 const CHANCES_MAX: usize = 256;
-/// Below this share of dead bytes, nothing is squeezed: one part in so many.
+/// The arena is not compacted while less than one part in this many is dead.
 const DEAD_PARTS_MIN: u64 = 8;
-const USUAL: Effort = Effort { parts: DEAD_PARTS_MIN as u32, looks: 32 };
-/// Where somebody would be refused else,
-const URGENT: Effort = Effort { parts: 128, looks: 4_096 };
-/// and so many segments are squeezed for him at most.
+const USUAL: Effort = Effort { parts: DEAD_PARTS_MIN as u32, scan_max: 32 };
+/// The effort used when a write would otherwise be refused.
+const URGENT: Effort = Effort { parts: 128, scan_max: 4_096 };
+/// Maximum number of arena segments compacted for one such write.
 const RECLAIMED_COUNT_MAX: usize = 32;
 
 const _: () = assert!(KEY_SIZE_MAX <= u32::MAX as usize);
 const _: () = assert!(VALUE_SIZE_MAX <= u32::MAX as usize);
 const _: () = assert!((SLOT_COUNT as usize).is_multiple_of(SLOTS_PER_GROUP));
 
-/// What happens to a value when the budget is full.
+/// What eviction does when the budget is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
-    /// Memory is all there is: the key goes with its value.
+    /// Memory holds the only copy, so eviction removes the key and its value.
     MemoryOnly,
-    /// The log has the value too: its bytes leave memory, the key stays.
+    /// The log also holds the value, so eviction drops the value and keeps the key.
     BackedByLog,
 }
 
-/// How a store is made.
+/// Configuration of a store.
 #[derive(Debug, Clone, Copy)]
 pub struct StoreOptions {
-    /// See `Tier`.
+    /// Whether a log backs the store.
     pub tier: Tier,
-    /// The budget in bytes, `BASE_BYTES` not counted.
+    /// The memory budget in bytes, excluding `BASE_BYTES`.
     pub memory_bytes_max: u64,
-    /// Who has to go when it is full.
+    /// The eviction policy.
     pub eviction: Eviction,
-    /// The hash slot of a key, below `SLOT_COUNT`; the same that every call names.
+    /// Returns a key's hash slot, below `SLOT_COUNT`. The `slot` argument of every call must agree
+    /// with it.
     pub slot_of: fn(&[u8]) -> u16,
 }
 
-/// What the store knows of a key.
+/// The result of a key lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Found<'a> {
-    /// As given to `put`; only its low 32 bits in a `MemoryOnly` store.
+    /// The version passed to `put`. A `MemoryOnly` store keeps only its low 32 bits.
     pub version: u64,
-    /// Unix milliseconds, 0 for never. The caller compares it with the time.
+    /// Expiry time in Unix milliseconds, or 0 for none. The caller checks whether it has passed.
     pub expires_at_ms: u64,
-    /// The value or its place.
+    /// The value or its pointer.
     pub value: Value<'a>,
     /// The value's size in bytes.
     pub size: u32,
 }
 
-/// A value or its place.
+/// A value in memory, or a pointer to it in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// Its bytes.
+    /// The value itself.
     Memory(&'a [u8]),
-    /// The record that has it, and the index of its operation in that record's batch.
+    /// The location of the record and the index of the operation in its batch.
     Log(Location, u32),
 }
 
-/// A key that has to go, with all that it had.
+/// An evicted key with its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Evicted<'a> {
     /// The key.
     pub key: &'a [u8],
     /// Its value.
     pub value: &'a [u8],
-    /// Unix milliseconds, 0 for never.
+    /// Expiry time in Unix milliseconds, or 0 for none.
     pub expires_at_ms: u64,
-    /// Somebody has asked for it since it came.
+    /// The key was read since it was stored.
     pub was_read: bool,
 }
 
-/// Hears of keys that have to go. It is called in the middle of whatever the store does, and must not ask
-/// it for anything.
-pub type Overflow = Box<dyn FnMut(&Evicted<'_>)>;
+/// A callback for evicted keys. It runs in the middle of a store operation and must not access the
+/// store.
+pub type EvictionListener = Box<dyn FnMut(&Evicted<'_>)>;
 
-/// Counted since the store was made.
+/// Counters since the store was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// `get` found the value in memory. (A key past its deadline counts until it is removed.)
+    /// Calls of `get` that found the value in memory. An expired key counts until it is removed.
     pub hits: u64,
-    /// A value that was asked for came from the log (`fill`).
+    /// Values that were read from the log (`fill`).
     pub hits_log: u64,
-    /// `get` found nothing.
+    /// Calls of `get` that did not find the key.
     pub misses: u64,
-    /// Keys (`MemoryOnly`) or values (`BackedByLog`) that left memory for others.
+    /// Evicted keys (`MemoryOnly`) or values (`BackedByLog`).
     pub evicted: u64,
-    /// Keys that were removed because their time was over.
+    /// Keys removed because they expired.
     pub expired: u64,
 }
 
-/// See the module's text.
+/// The index and memory tier of one keyspace. See the module documentation.
 pub struct Store {
     tier: Tier,
     memory_bytes_max: u64,
     eviction: Eviction,
     slot_of: fn(&[u8]) -> u16,
-    /// Which bits of a hash count: all of them, but where tests and whims force collisions.
+    /// Mask applied to key hashes. All ones, except where tests and buggify points force
+    /// collisions.
     hash_mask: u64,
     index: Index,
     arena: Arena,
-    shelves: Shelves,
+    spill_table: SpillTable,
     policy: Policy,
     deadlines: Deadlines,
-    /// How many keys have a deadline.
+    /// Number of keys with an expiry time.
     volatile: usize,
-    /// Keys by groups of slots.
+    /// Number of keys in each group of slots.
     group_lens: [usize; SLOT_COUNT as usize / SLOTS_PER_GROUP],
-    /// See `Store::vanished`; by slot, in a `MemoryOnly` store.
-    vanished: Vec<u32>,
-    /// How often all keys went at once.
-    emptied: u32,
-    /// A key on its way from one place to another.
+    /// Removal counters per slot, in a `MemoryOnly` store. See `Store::removal_counter`.
+    removals: Vec<u32>,
+    /// Number of times that the whole store was cleared.
+    clear_count: u32,
+    /// Holds a key while its item is moved.
     scratch: Vec<u8>,
     stats: Stats,
     lag: Histogram,
-    census: Census,
-    /// `None`: nobody asks for ranges.
-    order: Option<Order>,
-    overflow: Option<Overflow>,
+    segment_usage: SegmentUsage,
+    /// `None` unless range queries are enabled.
+    ordered_index: Option<OrderedIndex>,
+    listener: Option<EvictionListener>,
 }
 
 impl Store {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new(options: StoreOptions) -> Store {
         let StoreOptions { tier, memory_bytes_max, eviction, slot_of } = options;
         Store {
@@ -190,92 +196,99 @@ impl Store {
             memory_bytes_max,
             eviction,
             slot_of,
-            hash_mask: if whim(Whim::SameTags) { index::TWO_TAGS_MASK } else { u64::MAX },
+            hash_mask: if buggify(BuggifyPoint::SameTags) {
+                index::TWO_TAGS_MASK
+            } else {
+                u64::MAX
+            },
             index: Index::new(usize::from(SLOT_COUNT)),
             arena: Arena::new(tier),
-            shelves: Shelves::default(),
+            spill_table: SpillTable::default(),
             policy: Policy::of(eviction),
             deadlines: Deadlines::default(),
             volatile: 0,
             group_lens: [0; SLOT_COUNT as usize / SLOTS_PER_GROUP],
-            vanished: vec![0; if tier == Tier::MemoryOnly { SLOT_COUNT.into() } else { 0 }],
-            emptied: 0,
+            removals: vec![0; if tier == Tier::MemoryOnly { SLOT_COUNT.into() } else { 0 }],
+            clear_count: 0,
             scratch: Vec::new(),
             stats: Stats::default(),
             lag: Histogram::default(),
-            census: Census::default(),
-            order: None,
-            overflow: None,
+            segment_usage: SegmentUsage::default(),
+            ordered_index: None,
+            listener: None,
         }
     }
 
-    /// From now on keys are kept in order too, for `walk_range`. It takes some ten bytes a key, which count
-    /// against the budget, and some of the processor's time whenever a key comes or goes.
+    /// Enables the ordered index that `walk_range` needs. It takes about ten bytes per key from the
+    /// budget, and some CPU time for each insertion and removal.
     ///
     /// # Panics
-    /// There are keys already.
-    pub fn keep_order(&mut self) {
-        assert!(self.is_empty(), "an order knows the keys that came after it");
-        self.order = Some(Order::default());
+    /// If the store is not empty.
+    pub fn enable_ordered_index(&mut self) {
+        assert!(self.is_empty(), "the ordered index is enabled on an empty store");
+        self.ordered_index = Some(OrderedIndex::default());
     }
 
-    /// From now on `overflow` hears of every key that makes room for others, in a `MemoryOnly` store.
-    pub fn set_overflow(&mut self, overflow: Overflow) {
-        self.overflow = Some(overflow);
+    /// Sets the callback that a `MemoryOnly` store calls for every evicted key.
+    pub fn set_eviction_listener(&mut self, listener: EvictionListener) {
+        self.listener = Some(listener);
     }
 
-    /// Finds a key and marks it as used. No allocation; writes at most one byte of the item.
+    /// Looks up a key and marks it as used. Does not allocate, and writes at most one byte of the
+    /// item.
     pub fn get(&mut self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
         let hash = self.hash(key);
-        self.policy.seen(hash);
-        let mut place = self.find_surely(slot, Tag::of(hash), key);
+        self.policy.record_access(hash);
+        let mut address = self.find_checked(slot, Tag::of(hash), key);
         if self.policy.samples(hash) {
-            self.tell_auto(hash, place);
-            if self.is_over() {
-                self.evict(); // What the sample has come to take, somebody has to give.
-                place = self.find(slot, Tag::of(hash), key);
+            self.record_sampled_lookup(hash, address);
+            if self.is_over_budget() {
+                self.evict(); // The sample may have grown beyond the budget.
+                address = self.find(slot, Tag::of(hash), key);
             }
         }
-        let Some(place) = place else {
+        let Some(address) = address else {
             self.stats.misses += 1;
             return None;
         };
-        if self.arena.queue(place).has_values() {
+        if self.arena.queue(address).has_values() {
             self.stats.hits += 1;
-            self.used(place);
+            self.used(address);
         }
-        Some(self.found(place))
+        Some(self.found(address))
     }
 
-    /// Finds a key and leaves no trace: neither the order of use nor the counters change.
+    /// Looks up a key without updating the eviction state or the counters.
     pub fn peek(&self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
-        self.find_surely(slot, Tag::of(self.hash(key)), key).map(|place| self.found(place))
+        self.find_checked(slot, Tag::of(self.hash(key)), key).map(|address| self.found(address))
     }
 
-    /// As `peek`, for whoever can do without: `None` of a key that is shelved, too.
-    pub fn peek_named(&self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
-        self.find(slot, Tag::of(self.hash(key)), key).map(|place| self.found(place))
+    /// Like `peek`, but returns `None` for a spilled key instead of panicking.
+    pub fn peek_unspilled(&self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
+        self.find(slot, Tag::of(self.hash(key)), key).map(|address| self.found(address))
     }
 
-    /// Where the log has a named key's value, in memory or not. `None` in a `MemoryOnly` store.
-    pub fn home(&self, slot: u16, key: &[u8]) -> Option<(Location, u32)> {
+    /// Returns the log pointer of a key's value, whether or not the value is in memory. Returns
+    /// `None` for an absent or spilled key and in a `MemoryOnly` store.
+    pub fn value_pointer(&self, slot: u16, key: &[u8]) -> Option<(Location, u32)> {
         if self.tier == Tier::MemoryOnly {
             return None;
         }
-        let place = self.find(slot, Tag::of(self.hash(key)), key)?;
-        let Home { location, operation } = self.header(place).home;
+        let address = self.find(slot, Tag::of(self.hash(key)), key)?;
+        let ValuePointer { location, operation } = self.header(address).pointer;
         Some((location, operation))
     }
 
-    /// Stores a value, then evicts down to the budget. A value of the same size is replaced where it
-    /// is.
+    /// Stores a value, then evicts down to the budget. A value of the same size is replaced in
+    /// place.
     ///
-    /// A value that does not fit (see `fits`) is not kept: `BackedByLog` notes its place only,
-    /// `MemoryOnly` is left without the key.
+    /// A value that does not fit (see `fits`) is not kept: a `BackedByLog` store records only its
+    /// pointer, and a `MemoryOnly` store removes the key.
     ///
     /// # Panics
-    /// `home` is missing in a `BackedByLog` store or given to a `MemoryOnly` one; a size is over the
-    /// limits of `batch`; `slot` is not the key's, or not below `SLOT_COUNT`.
+    /// If `pointer` is missing in a `BackedByLog` store or present in a `MemoryOnly` store, if a
+    /// size exceeds the limits of `batch`, or if `slot` is not the key's hash slot or not below
+    /// `SLOT_COUNT`.
     pub fn put(
         &mut self,
         slot: u16,
@@ -283,42 +296,43 @@ impl Store {
         value: &[u8],
         version: u64,
         expires_at_ms: u64,
-        home: Option<(Location, u32)>,
+        pointer: Option<(Location, u32)>,
     ) {
-        assert!(key.len() <= KEY_SIZE_MAX, "the doors refuse keys over the limit");
-        assert!(value.len() <= VALUE_SIZE_MAX, "the doors refuse values over the limit");
-        assert!(home.is_some() == (self.tier == Tier::BackedByLog), "a home if there is a log");
+        assert!(key.len() <= KEY_SIZE_MAX, "the front end rejects oversized keys");
+        assert!(value.len() <= VALUE_SIZE_MAX, "the front end rejects oversized values");
+        assert!(pointer.is_some() == (self.tier == Tier::BackedByLog), "only a log has pointers");
         if cfg!(any(debug_assertions, feature = "planted-bugs")) {
-            assert!(slot == (self.slot_of)(key), "a key has one slot");
+            assert!(slot == (self.slot_of)(key), "the slot matches the key");
         }
         let hash = self.hash(key);
-        let old = self.find_surely(slot, Tag::of(hash), key);
+        let old = self.find_checked(slot, Tag::of(hash), key);
         if old.is_some() {
-            self.policy.seen(hash); // A newcomer was asked for before, and counted then.
+            self.policy.record_access(hash); // A new key was counted by its miss.
         }
         let is_resident = self.fits(key.len(), value.len());
         if !is_resident && self.tier == Tier::MemoryOnly {
             self.stats.evicted += 1;
-            if let Some(place) = old {
-                self.drop_key(slot, Tag::of(hash), place);
+            if let Some(address) = old {
+                self.drop_key(slot, Tag::of(hash), address);
             }
             return;
         }
-        let (location, operation) = home.unwrap_or_default();
-        let home = Home { location, operation };
-        let mut header = Header::new(key, value.len(), version, expires_at_ms, home);
-        header.is_changed = self.census.is_tracking();
+        let (location, operation) = pointer.unwrap_or_default();
+        let pointer = ValuePointer { location, operation };
+        let mut header = Header::new(key, value.len(), version, expires_at_ms, pointer);
+        header.is_changed = self.segment_usage.is_tracking();
         if self.policy.samples(hash) && is_resident {
-            self.policy.stored(hash, header.item_size(self.tier, true) as u32);
+            self.policy.record_store(hash, header.item_size(self.tier, true) as u32);
         }
-        self.keep(slot, hash, old, header, key, is_resident.then_some(value));
+        self.upsert(slot, hash, old, header, key, is_resident.then_some(value));
     }
 
-    /// As `put`, of a value that is in the log and not at hand; `fill` may bring it.
+    /// Like `put`, but stores only the pointer to a value in the log. `fill` can load the value
+    /// later.
     ///
     /// # Panics
-    /// The store is `MemoryOnly`; else as `put`.
-    pub fn put_away(
+    /// If the store is `MemoryOnly`, and in the same cases as `put`.
+    pub fn put_pointer(
         &mut self,
         slot: u16,
         key: &[u8],
@@ -327,96 +341,98 @@ impl Store {
         expires_at_ms: u64,
         (location, operation): (Location, u32),
     ) {
-        assert!(key.len() <= KEY_SIZE_MAX, "the doors refuse keys over the limit");
-        assert!(self.tier == Tier::BackedByLog, "there must be a log that has the value");
+        assert!(key.len() <= KEY_SIZE_MAX, "the front end rejects oversized keys");
+        assert!(self.tier == Tier::BackedByLog, "a pointer requires a log");
         let hash = self.hash(key);
-        let old = self.find_surely(slot, Tag::of(hash), key);
-        let home = Home { location, operation };
-        let mut header = Header::new(key, value_size as usize, version, expires_at_ms, home);
-        header.is_changed = self.census.is_tracking();
-        self.keep(slot, hash, old, header, key, None);
+        let old = self.find_checked(slot, Tag::of(hash), key);
+        let pointer = ValuePointer { location, operation };
+        let mut header = Header::new(key, value_size as usize, version, expires_at_ms, pointer);
+        header.is_changed = self.segment_usage.is_tracking();
+        self.upsert(slot, hash, old, header, key, None);
     }
 
-    /// Puts bytes that were read from the log back into memory; does nothing if the key is gone, was
-    /// overwritten (`version` differs) or has its bytes already.
+    /// Caches a value that was read from the log. Does nothing if the key is absent, has another
+    /// `version`, or already has its value in memory.
     pub fn fill(&mut self, slot: u16, key: &[u8], version: u64, value: &[u8]) {
         self.stats.hits_log += 1;
         let hash = self.hash(key);
-        let Some(place) = self.find(slot, Tag::of(hash), key) else { return };
-        let header = self.header(place);
-        let is_away = !self.arena.queue(place).has_values();
-        if header.version == version && is_away && self.fits(key.len(), value.len()) {
+        let Some(address) = self.find(slot, Tag::of(hash), key) else { return };
+        let header = self.header(address);
+        let is_evicted = !self.arena.queue(address).has_values();
+        if header.version == version && is_evicted && self.fits(key.len(), value.len()) {
             assert!(value.len() == header.value_size as usize, "one version has one value");
-            self.replace(slot, hash, place, header, key, Some(value));
+            self.replace(slot, hash, address, header, key, Some(value));
             self.evict();
-            self.tidy();
+            self.compact_step();
         }
     }
 
-    /// Forgets a key. False if it was not there.
+    /// Removes a key. Returns `false` if it was absent.
     pub fn remove(&mut self, slot: u16, key: &[u8]) -> bool {
         let tag = Tag::of(self.hash(key));
-        let found = self.find_surely(slot, tag, key);
-        if let Some(place) = found {
-            self.drop_key(slot, tag, place);
-            self.census.gone(slot, key);
-            self.tidy();
-        } else if let Some(count) = self.vanished.get_mut(usize::from(slot)) {
-            *count = count.wrapping_add(1); // It may have been elsewhere, and goes from there.
+        let found = self.find_checked(slot, tag, key);
+        if let Some(address) = found {
+            self.drop_key(slot, tag, address);
+            self.segment_usage.deleted(slot, key);
+            self.compact_step();
+        } else if let Some(count) = self.removals.get_mut(usize::from(slot)) {
+            *count = count.wrapping_add(1); // The key may be in the disk tier and is removed there.
         }
         found.is_some()
     }
 
-    /// `remove`, counted as an expiry if the key's deadline is at or before `now_ms`.
+    /// Like `remove`, but counts an expiry if the key's expiry time is at or before `now_ms`.
     pub fn remove_expired(&mut self, slot: u16, key: &[u8], now_ms: u64) -> bool {
         let tag = Tag::of(self.hash(key));
-        let found = self.find_surely(slot, tag, key);
-        if let Some(place) = found {
-            self.drop_expired(slot, tag, place, now_ms);
+        let found = self.find_checked(slot, tag, key);
+        if let Some(address) = found {
+            self.drop_expired(slot, tag, address, now_ms);
         }
         found.is_some()
     }
 
-    /// Removes up to `count_max` keys whose deadline is at or before `now_ms`, the longest overdue
-    /// first. Returns how many.
+    /// Removes up to `count_max` keys that expire at or before `now_ms`, earliest first. Returns
+    /// the number removed.
     pub fn expire(&mut self, now_ms: u64, count_max: usize) -> usize {
         for count in 0..count_max {
-            let Some((slot, tag, place)) = self.overdue(now_ms).next() else { return count };
-            self.drop_expired(slot, tag, place, now_ms);
+            let Some((slot, tag, address)) = self.overdue(now_ms).next() else { return count };
+            self.drop_expired(slot, tag, address, now_ms);
         }
         count_max
     }
 
-    /// Whether a key and value of these sizes, in bytes, would be kept: they fit into the budget at
-    /// all, and, if nobody has to go (`Eviction::None`), into what is left of it.
+    /// Returns whether a key and value of these sizes in bytes would be kept. They must fit into
+    /// the budget or, with `Eviction::None`, into its unused part.
     pub fn fits(&self, key_size: usize, value_size: usize) -> bool {
-        let order = if self.is_ordered() { Order::entry_size_max(key_size) } else { 0 };
-        let size = Store::item_size_max(key_size, value_size) + order;
+        let ordered_index =
+            if self.is_ordered() { OrderedIndex::entry_size_max(key_size) } else { 0 };
+        let size = Store::item_size_max(key_size, value_size) + ordered_index;
         let taken = match self.eviction {
-            Eviction::None if self.arena.is_crowded() => return false,
+            Eviction::None if self.arena.is_out_of_addresses() => return false,
             Eviction::None => self.bytes_used(),
             _ => self.policy.bytes(),
         };
         taken.saturating_add(size) <= self.memory_bytes_max
     }
 
-    /// The most that a key and value of these sizes take in memory, index and deadline included, in
-    /// bytes; where keys are kept in order, that comes on top.
+    /// Returns the maximum memory for a key and value of these sizes, in bytes. Includes the index
+    /// and expiry entries but not the ordered index.
     pub fn item_size_max(key_size: usize, value_size: usize) -> u64 {
-        // A word of the index, and a run's room to grow.
+        // An index word plus a run's spare capacity.
         let index = 24;
         arena::taken_by(HEADER_SIZE_MAX + key_size + value_size) as u64
             + index
             + deadlines::ENTRY_BYTES
     }
 
-    /// What a key takes in memory, index, order and deadline included, in bytes.
+    /// Returns the memory used by a key in bytes, including its index, ordered index and expiry
+    /// entries.
     pub fn footprint(&self, slot: u16, key: &[u8]) -> Option<u64> {
-        let place = self.find(slot, Tag::of(self.hash(key)), key)?;
-        let header = self.header(place);
-        let size = header.item_size(self.tier, self.arena.queue(place).has_values()) as u64;
+        let address = self.find(slot, Tag::of(self.hash(key)), key)?;
+        let header = self.header(address);
+        let size = header.item_size(self.tier, self.arena.queue(address).has_values()) as u64;
         let deadline = if header.expires_at_ms == 0 { 0 } else { deadlines::ENTRY_BYTES };
-        let shared = self.index_bytes() + self.order_bytes();
+        let shared = self.index_bytes() + self.ordered_index_bytes();
         Some(size + deadline + shared.div_ceil(self.index.len() as u64))
     }
 }

@@ -1,7 +1,7 @@
-//! What the engine's threads share, in every order in which they can take turns: `loom` runs each test once for each.
-//! A wake-up that is lost shows as a deadlock.
+//! Checks the queues that the engine's threads share. `loom` runs each test for every interleaving,
+//! and a lost wake-up shows as a deadlock.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::future::poll_fn;
 
@@ -14,28 +14,28 @@ use self::mailbox::{Inbox, Outbox};
 #[path = "../src/disk/mailbox.rs"]
 mod mailbox;
 
-/// As an eventfd.
+/// A model of an eventfd.
 #[derive(Default)]
-struct Bell {
-    has_rung: Mutex<bool>,
-    rings: Condvar,
+struct EventFd {
+    is_set: Mutex<bool>,
+    condvar: Condvar,
 }
 
-impl Bell {
-    fn ring(&self) {
-        *self.has_rung.lock().unwrap() = true;
-        self.rings.notify_one();
+impl EventFd {
+    fn notify(&self) {
+        *self.is_set.lock().unwrap() = true;
+        self.condvar.notify_one();
     }
 
     fn wait(&self) {
-        let mut has_rung = self.has_rung.lock().unwrap();
-        while !std::mem::take(&mut *has_rung) {
-            has_rung = self.rings.wait(has_rung).unwrap();
+        let mut is_set = self.is_set.lock().unwrap();
+        while !std::mem::take(&mut *is_set) {
+            is_set = self.condvar.wait(is_set).unwrap();
         }
     }
 }
 
-/// Until so many have come.
+/// Waits for `count` completions.
 fn collect(outbox: &Outbox<u8>, count: usize) -> Vec<u8> {
     let mut taken = Vec::new();
     while taken.len() < count {
@@ -44,9 +44,9 @@ fn collect(outbox: &Outbox<u8>, count: usize) -> Vec<u8> {
     taken
 }
 
-/// Goal: each completion arrives once, and wakes who waits. Method: two threads, as the pool has them.
+/// With two producer threads, as in the pool, each completion arrives once and wakes the consumer.
 #[test]
-fn no_completion_is_slept_through() {
+fn no_completion_wake_up_is_lost() {
     loom::model(|| {
         let outbox = Arc::new(Outbox::new());
         let threads = [1, 2].map(|number| {
@@ -60,18 +60,19 @@ fn no_completion_is_slept_through() {
     });
 }
 
-/// What a disk and the thread of its ring share.
+/// The state that a disk shares with its reactor thread.
 struct Ring {
     inbox: Inbox<u8>,
     outbox: Outbox<u8>,
-    bell: Bell,
+    event: EventFd,
 }
 
 impl Ring {
-    /// With a thread that takes, completes and sleeps, as the real one does, until so many are done or no more come.
+    /// Starts a reactor thread that takes, completes and sleeps like the real one, until `count`
+    /// requests are done or the inbox is closed.
     fn start(mut count: usize) -> (Arc<Ring>, JoinHandle<()>) {
-        let (inbox, outbox, bell) = (Inbox::new(), Outbox::new(), Bell::default());
-        let ring = Arc::new(Ring { inbox, outbox, bell });
+        let (inbox, outbox, event) = (Inbox::new(), Outbox::new(), EventFd::default());
+        let ring = Arc::new(Ring { inbox, outbox, event });
         let shared = Arc::clone(&ring);
         let reactor = thread::spawn(move || {
             loop {
@@ -81,31 +82,32 @@ impl Ring {
                 if is_closed || count == 0 {
                     return;
                 }
-                shared.bell.wait();
+                shared.event.wait();
             }
         });
         (ring, reactor)
     }
 }
 
-/// Goal: each request is carried out, in order, though the bell rings only for some. Method: two, and nothing after them.
+/// Both requests complete in order, although only some pushes notify the reactor and nothing
+/// follows them.
 #[test]
-fn no_request_is_slept_through() {
+fn no_request_wake_up_is_lost() {
     loom::model(|| {
         let (ring, reactor) = Ring::start(2);
-        [1, 2].into_iter().for_each(|number| ring.inbox.push(number, || ring.bell.ring()));
+        [1, 2].into_iter().for_each(|number| ring.inbox.push(number, || ring.event.notify()));
         assert_eq!(collect(&ring.outbox, 2), [1, 2]);
         reactor.join().unwrap();
     });
 }
 
-/// Goal: a disk that is dropped ends, and not before what it was given. Method: a request right before the end.
+/// A request pushed just before the inbox is closed still completes, and the reactor then exits.
 #[test]
-fn the_last_request_is_carried_out() {
+fn the_last_request_completes_before_shutdown() {
     loom::model(|| {
         let (ring, reactor) = Ring::start(usize::MAX);
-        ring.inbox.push(1, || ring.bell.ring());
-        ring.inbox.close(|| ring.bell.ring());
+        ring.inbox.push(1, || ring.event.notify());
+        ring.inbox.close(|| ring.event.notify());
         reactor.join().unwrap();
         assert_eq!(collect(&ring.outbox, 1), [1]);
     });

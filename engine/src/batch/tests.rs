@@ -46,7 +46,7 @@ fn any_operations() -> impl Strategy<Value = Vec<Owned>> {
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out(
+    fn batches_round_trip(
         context in prop::collection::vec(any::<u8>(), 0..200),
         operations in any_operations(),
     ) {
@@ -61,7 +61,7 @@ proptest! {
         prop_assert_eq!(batch.operation(operations.len() as u32), None);
     }
 
-    /// Bytes from nowhere are refused or decode to something that encodes to a batch again.
+    /// Arbitrary bytes are either rejected or decode to operations that can be encoded again.
     #[test]
     fn hostile_bytes_never_panic(mut payload in prop::collection::vec(any::<u8>(), 0..80), valid: bool) {
         if valid && let Some(first) = payload.first_mut() {
@@ -74,8 +74,8 @@ proptest! {
         }
     }
 
-    /// A changed byte is not always noticed (the record's checksum does that), but never a panic and
-    /// never a read outside.
+    /// A flipped bit may go undetected (the record's checksum catches it), but never causes a panic
+    /// or an out-of-bounds read.
     #[test]
     fn flipped_bits_never_panic(operations in any_operations(), at: prop::sample::Index, bit in 0u8..8) {
         let mut payload = encode(b"context", &operations).to_vec();
@@ -88,7 +88,7 @@ proptest! {
 }
 
 #[test]
-fn the_bytes_are_those_of_the_table() {
+fn encoding_matches_the_format_table() {
     let payload = encode(
         b"cc",
         &[
@@ -105,7 +105,7 @@ fn the_bytes_are_those_of_the_table() {
 }
 
 #[test]
-fn bad_fields_are_named() {
+fn errors_name_the_invalid_field() {
     let check = |payload: &[u8], expected: BatchError| {
         assert_eq!(Batch::decode(payload).unwrap_err(), expected, "{payload:?}");
     };
@@ -122,9 +122,10 @@ fn bad_fields_are_named() {
     check(b"\x01\0\x02\x01k\x01\0\0\0", BatchError::Torn);
 }
 
-/// Every prefix is torn or ends between two operations; the record's size tells the latter.
+/// Every prefix is either rejected as truncated or ends between two operations. The record's size
+/// field detects the second case.
 #[test]
-fn a_cut_batch_is_torn_or_shorter() {
+fn a_truncated_batch_is_rejected_or_has_fewer_operations() {
     let operations =
         [Owned::Put(b"key".to_vec(), b"value".to_vec(), 9), Owned::Delete(b"other".to_vec())];
     let payload = encode(b"context", &operations);
@@ -141,7 +142,7 @@ fn a_cut_batch_is_torn_or_shorter() {
 }
 
 #[test]
-fn the_stated_capacity_is_enough() {
+fn operation_size_max_avoids_reallocation() {
     let (key, value) = ([1; 300], [2; 70_000]);
     let size = operation_size_max(key.len(), value.len());
     let mut builder = BatchBuilder::with_capacity(b"context", size);

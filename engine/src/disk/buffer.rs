@@ -1,23 +1,24 @@
-//! An aligned buffer, without `unsafe`: allocate a block more than asked and start at the boundary.
+//! An aligned buffer without `unsafe`: it allocates one extra block and starts at the first block
+//! boundary.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
 use super::BLOCK_SIZE;
 
-/// Owned bytes whose address and size are multiples of `BLOCK_SIZE`, as `O_DIRECT` wants them.
+/// An owned buffer whose address and size are multiples of `BLOCK_SIZE`, as `O_DIRECT` requires.
 pub struct Buffer {
     bytes: Vec<u8>,
     start: usize,
     size: usize,
-    /// From here on there are zeros, up to its capacity.
+    /// All bytes from this offset up to the capacity are zero.
     touched: usize,
 }
 
 impl Buffer {
-    /// `size` zero bytes; `size` is a multiple of `BLOCK_SIZE` and not zero.
+    /// Allocates `size` zero bytes. `size` must be a non-zero multiple of `BLOCK_SIZE`.
     pub fn zeroed(size: usize) -> Buffer {
-        assert!(size > 0, "a buffer holds something");
+        assert!(size > 0, "a buffer is not empty");
         assert!(size.is_multiple_of(BLOCK_SIZE), "buffers are whole blocks");
         let bytes = vec![0; size + BLOCK_SIZE];
         let start = bytes.as_ptr().align_offset(BLOCK_SIZE);
@@ -25,30 +26,31 @@ impl Buffer {
         Buffer { bytes, start, size, touched: 0 }
     }
 
-    /// The same memory as a buffer of `size` bytes, whatever they are; `None` if it is too small.
+    /// Reuses the allocation as a buffer of `size` bytes with unspecified content. Returns `None`
+    /// if the capacity is too small.
     pub(crate) fn resized(mut self, size: usize) -> Option<Buffer> {
-        assert!(size > 0, "a buffer holds something");
+        assert!(size > 0, "a buffer is not empty");
         assert!(size.is_multiple_of(BLOCK_SIZE), "buffers are whole blocks");
         self.size = size;
         (size <= self.capacity()).then_some(self)
     }
 
-    /// Its first `size` bytes, whatever they are; all others are zeros from now on. A small chunk is mostly padding,
-    /// which need not be cleared again for the next one.
+    /// Returns the first `size` bytes, with unspecified content, and zeroes the rest. Only bytes
+    /// written earlier are cleared, which is cheap for small chunks that are mostly padding.
     pub(crate) fn front(&mut self, size: usize) -> &mut [u8] {
-        assert!(size <= self.size, "it is a part of the buffer");
+        assert!(size <= self.size, "the prefix is within the buffer");
         let (front, rest) = self.bytes[self.start..].split_at_mut(size);
         rest[..self.touched.saturating_sub(size)].fill(0);
         self.touched = size;
         front
     }
 
-    /// From this byte on there are only zeros; they may begin earlier.
+    /// Returns an offset from which all bytes are zero. The zeros may start earlier.
     pub fn zeros_from(&self) -> usize {
         self.touched.min(self.size)
     }
 
-    /// How large it can become, in bytes.
+    /// Returns the maximum size in bytes that `resized` accepts.
     pub(crate) fn capacity(&self) -> usize {
         self.bytes.len() - BLOCK_SIZE
     }
@@ -88,9 +90,10 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Goal: nothing of an earlier use is left behind a front. Method: uses of all sizes, whole and in part.
+        /// No data from an earlier full or partial use remains after the prefix returned by
+        /// `front`.
         #[test]
-        fn behind_a_front_are_zeros(uses: Vec<(u8, Option<u16>)>) {
+        fn bytes_after_the_front_are_zero(uses: Vec<(u8, Option<u16>)>) {
             let mut buffer = Buffer::zeroed(3 * BLOCK_SIZE);
             for (blocks, front) in uses {
                 buffer = buffer.resized(BLOCK_SIZE * usize::from(1 + blocks % 3)).unwrap();

@@ -1,15 +1,16 @@
-//! A data directory: its lock, its files' names, and how a file is made.
+//! The data directory: locking, file names and file creation.
 //!
 //! ```text
 //! SUPER, segment-00000001.log, …   areas
-//! segment-00000002.log.creating    a file that is being filled with zeros; removed at the next open
+//! segment-00000002.log.creating    a file being zero-filled; removed at the next open
 //! ```
 //!
-//! Any other file is somebody else's and is left alone. The lock is on the directory itself, so there
-//! is no lock file to be left behind.
+//! Other files are ignored. The lock is held on the directory itself, so there is no lock file that
+//! could be left behind.
 //!
-//! **Invariant.** Nobody takes a directory while a write of an earlier process may still arrive. The kernel ends what
-//! io_uring has taken even after SIGKILL, and keeps the file open for that: so each open file has a lock too.
+//! **Invariant.** A process cannot lock a directory while a write of an earlier process may still
+//! land. The kernel completes submitted io_uring operations even after SIGKILL and keeps their
+//! files open until then, so each open file is locked too.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -24,69 +25,73 @@ use super::{Area, BLOCK_SIZE, Buffer};
 use crate::error::{AreaName, EngineError};
 
 const CREATING: &str = ".creating";
-/// Zeros are written in pieces, so that a commit in between does not wait for all of them.
+/// Size of each write when zero-filling a file, so that a concurrent commit does not wait for the
+/// whole file.
 const ZEROS_SIZE: usize = 1024 * 1024;
-/// A process that was killed has a lock until its last write has ended: it is asked for this often,
+/// Number of attempts to take a lock. A killed process holds its locks until its last write
+/// completes.
 const LOCK_TRIES: u32 = 1_000;
-/// and so long is waited in between.
+/// Pause between two attempts to take a lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
-/// What another process may put into a folder without making it a foreign one: a file system's root.
-const HARMLESS: &str = "lost+found";
+/// An entry in a file system's root that does not make a directory foreign.
+const LOST_AND_FOUND: &str = "lost+found";
 
 #[cfg(target_os = "linux")]
 const DIRECT: i32 = libc::O_DIRECT;
 #[cfg(not(target_os = "linux"))]
 const DIRECT: i32 = 0;
 
-/// What a folder holds, before anything is done to it.
+/// What a directory contains before the engine uses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DirectoryState {
-    /// Nothing, or it does not exist.
+    /// The directory is empty or does not exist.
     Empty,
-    /// A data directory.
+    /// An Evenkeel data directory.
     Evenkeel,
-    /// Other people's files, and no superblock: keep out.
+    /// Unrelated files and no superblock. The directory must not be used.
     Foreign,
 }
 
-/// Looks at a folder without changing or locking it. What is called as one of `own` does not make it a foreign one.
+/// Classifies a directory without changing or locking it. Entries named in `own` do not make it
+/// foreign.
 ///
 /// # Errors
-/// `Folder` if it cannot be listed.
+/// `Folder` if the directory cannot be listed.
 pub fn directory_state(path: &Path, own: &[&str]) -> Result<DirectoryState, EngineError> {
-    let refused = |source| EngineError::Folder { path: path.to_owned(), source };
+    let directory_error = |source| EngineError::Folder { path: path.to_owned(), source };
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirectoryState::Empty),
-        Err(error) => return Err(refused(error)),
+        Err(error) => return Err(directory_error(error)),
     };
     let mut state = DirectoryState::Empty;
     for entry in entries {
-        let name = entry.map_err(refused)?.file_name();
+        let name = entry.map_err(directory_error)?.file_name();
         let name = name.to_string_lossy();
-        match area_named(&name) {
+        match parse_area(&name) {
             Some(_) => return Ok(DirectoryState::Evenkeel),
-            None if is_half_made(&name) || name == HARMLESS || own.contains(&&*name) => (),
+            None if is_incomplete(&name) || name == LOST_AND_FOUND || own.contains(&&*name) => (),
             None => state = DirectoryState::Foreign,
         }
     }
     Ok(state)
 }
 
-/// Whether a folder has the superblock of a log, which is larger than that of a cache's ring.
+/// Returns whether a directory holds the superblock of a log, which is larger than that of a disk
+/// tier.
 pub fn holds_log(path: &Path) -> bool {
     let superblock = fs::metadata(path.join(AreaName(Area::Super).to_string()));
     superblock.is_ok_and(|superblock| (BLOCK_SIZE as u64) < superblock.len())
 }
 
-/// The areas in a folder, with their files and sizes, in order.
+/// Lists the areas in a directory in order, with their paths and sizes.
 pub(crate) fn areas_in(path: &Path) -> io::Result<BTreeMap<Area, (PathBuf, u64)>> {
     let mut areas = BTreeMap::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        let Some(area) = area_named(&entry.file_name().to_string_lossy()) else { continue };
+        let Some(area) = parse_area(&entry.file_name().to_string_lossy()) else { continue };
         let size = match entry.metadata() {
-            // For who only looks: a node that runs there has given it back since.
+            // During lock-free inspection, a running node may have removed the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             metadata => metadata?.len(),
         };
@@ -95,56 +100,57 @@ pub(crate) fn areas_in(path: &Path) -> io::Result<BTreeMap<Area, (PathBuf, u64)>
     Ok(areas)
 }
 
-/// Taken for this process as long as this lives. Shared with I/O threads.
+/// A data directory, locked until this value is dropped. Shared with the I/O threads.
 pub(super) struct Directory {
     path: PathBuf,
-    /// Holds the lock; fsynced when a file is made.
+    /// Holds the lock. Flushed after each change to the directory's entries.
     handle: File,
     files: Mutex<BTreeMap<Area, Arc<File>>>,
 }
 
 impl Directory {
     pub(super) fn open(path: &Path) -> Result<Directory, EngineError> {
-        let refused = |source| EngineError::Folder { path: path.to_owned(), source };
+        let directory_error = |source| EngineError::Folder { path: path.to_owned(), source };
         let lock = |file: &File| {
-            lock_patiently(file).map_err(|error| match error {
+            lock_with_retries(file).map_err(|error| match error {
                 TryLockError::WouldBlock => EngineError::Locked { path: path.to_owned() },
-                TryLockError::Error(error) => refused(error),
+                TryLockError::Error(error) => directory_error(error),
             })
         };
-        make_folder(path).map_err(refused)?;
-        let handle = File::open(path).map_err(refused)?;
+        create_directory(path).map_err(directory_error)?;
+        let handle = File::open(path).map_err(directory_error)?;
         lock(&handle)?;
-        for (area, (path, _)) in areas_in(path).map_err(refused)? {
+        for (area, (path, _)) in areas_in(path).map_err(directory_error)? {
             let file = OpenOptions::new().read(true).write(true).open(path);
-            let file = file.map_err(|error| refused(named(area, &error)))?;
+            let file = file.map_err(|error| directory_error(with_file_name(area, &error)))?;
             lock(&file)?;
-            file.unlock().map_err(refused)?;
+            file.unlock().map_err(directory_error)?;
         }
         let path = path.to_owned();
         Ok(Directory { path, handle, files: Mutex::new(BTreeMap::new()) })
     }
 
-    /// Removes what an earlier process had half made, and lists the rest.
+    /// Removes incomplete files left by an earlier process and lists the remaining areas.
     pub(super) fn areas(&self) -> io::Result<Vec<(Area, u64)>> {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
-            if is_half_made(&entry.file_name().to_string_lossy()) {
+            if is_incomplete(&entry.file_name().to_string_lossy()) {
                 fs::remove_file(entry.path())?;
             }
         }
-        // A name that a process which was killed has given may not have reached the disk yet. What is
-        // written under it from now on must not be found under the old one after a power cut.
+        // A rename by a killed process may not be durable yet. Without this flush, data written
+        // under the new name could appear under the old name after a power loss.
         self.handle.sync_all()?;
         let areas = areas_in(&self.path)?;
         for &area in areas.keys() {
-            // What cannot be opened, for want of a right for instance, is not damaged: nothing may be made of it.
-            self.file(area).map_err(|error| named(area, &error))?;
+            // Fail here if a file cannot be opened, for example for lack of permission, so that
+            // recovery does not treat it as corrupt.
+            self.file(area).map_err(|error| with_file_name(area, &error))?;
         }
         Ok(areas.into_iter().map(|(area, (_, size))| (area, size)).collect())
     }
 
-    /// The file of an area, opened once.
+    /// Returns the file of an area, opening it on first use.
     pub(super) fn file(&self, area: Area) -> io::Result<Arc<File>> {
         if let Some(file) = self.files().get(&area) {
             return Ok(file.clone());
@@ -156,29 +162,29 @@ impl Directory {
             Area::Notes(_) => options.open(&path)?,
             Area::Super | Area::Segment(_) => open_file(&path, &mut options)?,
         };
-        file.try_lock_shared()?; // Two threads may be here at once.
+        file.try_lock_shared()?; // Shared, because two threads may open the file at once.
         let file = Arc::new(file);
         self.files().insert(area, file.clone());
         Ok(file)
     }
 
-    /// Blocks for as long as it takes to write and flush `size` zeros.
+    /// Creates an area. Blocks until `size` zero bytes are written and flushed.
     pub(super) fn create(&self, area: Area, size: u64) -> io::Result<()> {
         let path = self.path.join(AreaName(area).to_string());
         if path.try_exists()? {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file is there already"));
         }
-        let half_made = self.path.join(format!("{}{CREATING}", AreaName(area)));
-        let made = fill(&half_made, size).and_then(|()| fs::rename(&half_made, &path));
-        if let Err(error) = made {
-            // The first error is the one to report; what is left is removed at the next open.
-            let _left = fs::remove_file(&half_made);
+        let incomplete = self.path.join(format!("{}{CREATING}", AreaName(area)));
+        let created = fill(&incomplete, size).and_then(|()| fs::rename(&incomplete, &path));
+        if let Err(error) = created {
+            // Report the first error. If the file remains, the next open removes it.
+            let _ignored = fs::remove_file(&incomplete);
             return Err(error);
         }
         self.handle.sync_all()
     }
 
-    /// The file's open handle goes with it.
+    /// Renames an area and keeps its open handle.
     pub(super) fn rename(&self, area: Area, to: Area) -> io::Result<()> {
         let (from_path, to_path) =
             (self.path.join(AreaName(area).to_string()), self.path.join(AreaName(to).to_string()));
@@ -205,12 +211,12 @@ impl Directory {
     }
 }
 
-fn named(area: Area, error: &io::Error) -> io::Error {
+fn with_file_name(area: Area, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", AreaName(area)))
 }
 
-#[expect(clippy::disallowed_methods, reason = "nothing runs yet that could be held up")]
-fn lock_patiently(file: &File) -> Result<(), TryLockError> {
+#[expect(clippy::disallowed_methods, reason = "no task is running yet, so nothing is blocked")]
+fn lock_with_retries(file: &File) -> Result<(), TryLockError> {
     for _ in 0..LOCK_TRIES {
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => thread::sleep(LOCK_PAUSE),
@@ -220,17 +226,18 @@ fn lock_patiently(file: &File) -> Result<(), TryLockError> {
     file.try_lock()
 }
 
-/// What is flushed in a new folder is lost with the folder's own name, or with that of one above it.
-fn make_folder(path: &Path) -> io::Result<()> {
+/// Creates a directory and flushes its ancestors. Otherwise a power loss could drop a new directory
+/// entry, and with it all flushed data below.
+fn create_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    // All keys and values will be in it.
+    // Only the owner gets access, because the directory will hold all keys and values.
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    for above in path.canonicalize()?.ancestors().skip(1) {
-        // One that we may not read, or that takes no writes, was not made just now.
-        let _old = File::open(above).and_then(|folder| folder.sync_all());
+    for ancestor in path.canonicalize()?.ancestors().skip(1) {
+        // An unreadable or read-only ancestor was not just created, so ignore errors.
+        let _ignored = File::open(ancestor).and_then(|directory| directory.sync_all());
     }
     Ok(())
 }
@@ -238,8 +245,8 @@ fn make_folder(path: &Path) -> io::Result<()> {
 fn fill(path: &Path, size: u64) -> io::Result<()> {
     let file =
         open_file(path, OpenOptions::new().read(true).write(true).create(true).truncate(true))?;
-    // Where there is too little room, whoever else needs the disk should not lose the rest of it meanwhile.
-    has_room(&file, size)?;
+    // Fail early if space is short, so that the attempt does not fill the disk for its other users.
+    reserve_space(&file, size)?;
     let zeros = Buffer::zeroed(ZEROS_SIZE);
     let mut offset = 0;
     while offset < size {
@@ -251,9 +258,10 @@ fn fill(path: &Path, size: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// An error if the file system knows that it has too little. Not every one does.
+/// Reserves `size` bytes. Fails if the file system reports that it lacks the space; not every file
+/// system can.
 #[cfg(target_os = "linux")]
-fn has_room(file: &File, size: u64) -> io::Result<()> {
+fn reserve_space(file: &File, size: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
     match fallocate(file, FallocateFlags::KEEP_SIZE, 0, size) {
@@ -263,11 +271,12 @@ fn has_room(file: &File, size: u64) -> io::Result<()> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn has_room(_: &File, _: u64) -> io::Result<()> {
+fn reserve_space(_: &File, _: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Past the page cache if the file system can: the engine has a cache of its own.
+/// Opens a file with direct I/O if the file system supports it, because the engine has its own
+/// cache.
 fn open_file(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let direct = options.clone().custom_flags(DIRECT).open(path);
     match direct.and_then(|file| try_direct(&file).map(|()| file)) {
@@ -276,7 +285,7 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     }
 }
 
-/// Some file systems refuse only when it comes to reading.
+/// Tests a direct read. Some file systems accept `O_DIRECT` on open and reject it on read.
 fn try_direct(file: &File) -> io::Result<()> {
     let mut block = Buffer::zeroed(BLOCK_SIZE);
     match file.read_at(&mut block, 0) {
@@ -285,11 +294,11 @@ fn try_direct(file: &File) -> io::Result<()> {
     }
 }
 
-fn is_half_made(name: &str) -> bool {
-    name.strip_suffix(CREATING).is_some_and(|name| area_named(name).is_some())
+fn is_incomplete(name: &str) -> bool {
+    name.strip_suffix(CREATING).is_some_and(|name| parse_area(name).is_some())
 }
 
-fn area_named(name: &str) -> Option<Area> {
+fn parse_area(name: &str) -> Option<Area> {
     if name == AreaName(Area::Super).to_string() {
         return Some(Area::Super);
     }
@@ -300,6 +309,6 @@ fn area_named(name: &str) -> Option<Area> {
         "notes" => Area::Notes(number),
         _ => return None,
     };
-    // Only the one spelling: `segment-1.log` is not ours.
+    // Accept only the canonical spelling, so `segment-1.log` is not an area.
     (AreaName(area).to_string() == name).then_some(area)
 }

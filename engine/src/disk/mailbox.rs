@@ -1,7 +1,9 @@
-//! All that the engine's threads share: requests on their way to the thread of a disk, and completions on their way back.
+//! The only state that the engine's threads share: queues of requests to a disk thread and of
+//! completions from it.
 //!
-//! **Invariant.** Nothing waits in a box while whoever takes from it sleeps for good. `tests/threads.rs` has this very
-//! file with `loom`'s mutex, and tries every order of threads; so it knows nothing of the crate.
+//! **Invariant.** No wake-up is lost: a consumer never sleeps forever while its queue is non-empty.
+//! `tests/threads.rs` compiles this file with loom's mutex to check every interleaving, so
+//! the file must not depend on the rest of the crate.
 
 use std::mem;
 use std::sync::PoisonError;
@@ -9,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use super::sync::{Mutex, MutexGuard};
 
-/// For a thread that sleeps until a bell rings: an eventfd, which remembers that it has.
+/// A request queue for a thread that sleeps on an eventfd, which retains notifications.
 pub(super) struct Inbox<T>(Mutex<Requests<T>>);
 
 struct Requests<T> {
@@ -17,7 +19,7 @@ struct Requests<T> {
     is_closed: bool,
 }
 
-/// For a task that polls.
+/// A completion queue for a task that polls.
 pub(super) struct Outbox<T>(Mutex<Completions<T>>);
 
 struct Completions<T> {
@@ -30,24 +32,25 @@ impl<T> Inbox<T> {
         Inbox(Mutex::new(Requests { waiting: Vec::new(), is_closed: false }))
     }
 
-    /// Rings only for the first of those that wait: the others are taken with it.
-    pub(super) fn push(&self, request: T, ring: impl FnOnce()) {
+    /// Queues a request. Calls `notify` only if the queue was empty, because the consumer takes all
+    /// requests at once.
+    pub(super) fn push(&self, request: T, notify: impl FnOnce()) {
         let mut requests = lock(&self.0);
         requests.waiting.push(request);
         let is_first = requests.waiting.len() == 1;
         drop(requests);
         if is_first {
-            ring();
+            notify();
         }
     }
 
-    /// No more will come.
-    pub(super) fn close(&self, ring: impl FnOnce()) {
+    /// Signals that no more requests will be queued.
+    pub(super) fn close(&self, notify: impl FnOnce()) {
         lock(&self.0).is_closed = true;
-        ring();
+        notify();
     }
 
-    /// All that wait, and whether they are the last.
+    /// Removes all queued requests. Also returns whether the queue is closed.
     pub(super) fn take(&self) -> (Vec<T>, bool) {
         let mut requests = lock(&self.0);
         (mem::take(&mut requests.waiting), requests.is_closed)
@@ -63,7 +66,7 @@ impl<T> Outbox<T> {
         self.extend([completion]);
     }
 
-    /// Whoever polls is woken once for all of them.
+    /// Queues several completions and wakes the polling task once.
     pub(super) fn extend(&self, more: impl IntoIterator<Item = T>) {
         let mut completions = lock(&self.0);
         completions.waiting.extend(more);
@@ -85,7 +88,7 @@ impl<T> Outbox<T> {
     }
 }
 
-/// A thread that panicked left a list that is whole: it is only ever pushed to and taken.
+/// Locks a queue and ignores poisoning: pushing and taking cannot leave it inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

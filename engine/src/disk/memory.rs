@@ -1,9 +1,8 @@
-//! A disk in memory, for tests and benches, that can lose power.
+//! An in-memory disk that can simulate power loss, for tests and benchmarks.
 //!
-//! It keeps two versions of every area: what has been written, and what a power cut would leave for
-//! sure. `MemoryDisk::power_cut` decides sector by sector which of the writes in between survive: those
-//! that were completed and not flushed, and those that were on their way. Clones are handles to the
-//! same disk, so a test keeps one while an engine owns the other.
+//! Each area has two versions: the written content and the durable content. `MemoryDisk::power_cut`
+//! decides per sector which unflushed and in-flight writes survive. Clones share the same disk, so
+//! a test can keep a handle while an engine owns another.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,10 +13,11 @@ use std::task::{Context, Poll, Waker};
 
 use super::{Area, Buffer, Completion, Disk, Operation, Ticket};
 
-/// What a power cut keeps or loses as a whole, in bytes.
+/// The unit of atomic writes on power loss, in bytes.
 pub const SECTOR_SIZE: usize = 512;
 
-/// Runs what waits for nothing but a disk in memory, which never makes anybody wait for long. (It must have power.)
+/// Polls a future to completion in a busy loop. The future must wait only for a `MemoryDisk` that
+/// has power.
 pub fn finish<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
@@ -27,7 +27,7 @@ pub fn finish<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// A kind of operation, to make one of them fail.
+/// A class of operations, for fault injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// `Operation::Create`, `Rename` and `Remove`.
@@ -40,7 +40,7 @@ pub enum Kind {
     Flush,
 }
 
-/// See the module's text.
+/// A handle to an in-memory disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk(Rc<RefCell<State>>);
 
@@ -48,14 +48,14 @@ pub struct MemoryDisk(Rc<RefCell<State>>);
 struct State {
     areas: BTreeMap<Area, Content>,
     queue: VecDeque<Submitted>,
-    /// Completions until the power fails; `None`: it does not.
+    /// Number of completions until the power fails, or `None` for never.
     power: Option<u64>,
-    /// Drives the order of completions; `None`: as submitted.
-    order: Option<u64>,
+    /// Random state that shuffles completions, or `None` for submission order.
+    shuffle_state: Option<u64>,
     fault: Option<(Kind, u64, io::ErrorKind)>,
-    /// No read that has this byte works.
-    bad_spot: Option<(Area, u64)>,
-    room: Option<u64>,
+    /// Every read that covers this byte fails.
+    unreadable_byte: Option<(Area, u64)>,
+    capacity: Option<u64>,
     rewrites: u64,
     completed: u64,
     waker: Option<Waker>,
@@ -63,15 +63,15 @@ struct State {
 
 #[derive(Debug, Clone, Default)]
 struct Content {
-    /// What a read sees.
+    /// The content that reads return.
     written: Vec<u8>,
-    /// What a power cut leaves for sure.
+    /// The content that is certain to survive a power loss.
     durable: Vec<u8>,
-    /// Sectors in which the two may differ.
+    /// Sectors in which `written` and `durable` may differ.
     unsynced: BTreeSet<usize>,
-    /// What the area held when it got its name.
+    /// The content when the area was created or last renamed.
     before: Vec<u8>,
-    /// Sectors that were written since.
+    /// Sectors written since the area was created or last renamed.
     touched: BTreeSet<usize>,
 }
 
@@ -79,55 +79,57 @@ struct Content {
 struct Submitted {
     ticket: Ticket,
     operation: Operation,
-    /// What a flush makes durable: completed before it was submitted.
+    /// For a flush, the sectors that it makes durable: those written before it was submitted.
     flushes: Vec<(usize, Vec<u8>)>,
 }
 
 impl MemoryDisk {
-    /// An empty disk that never fails.
+    /// Creates an empty disk without faults.
     pub fn new() -> MemoryDisk {
         MemoryDisk::default()
     }
 
-    /// The power fails after so many more completions: nothing completes any more.
+    /// Makes the power fail after this many more completions. No operation completes after that.
     pub fn fail_power_after(&self, completions: u64) {
         self.0.borrow_mut().power = Some(completions);
     }
 
-    /// Whether the power has failed.
-    pub fn is_dark(&self) -> bool {
+    /// Returns whether the power has failed.
+    pub fn has_lost_power(&self) -> bool {
         self.0.borrow().power == Some(0)
     }
 
-    /// From now on operations complete one at a time in an order drawn from `seed`.
+    /// Makes operations complete one at a time, in a random order determined by `seed`.
     pub fn shuffle(&self, seed: u64) {
-        self.0.borrow_mut().order = Some(seed | 1);
+        self.0.borrow_mut().shuffle_state = Some(seed | 1);
     }
 
-    /// The next operation of this kind, after `skip` others, fails. A failed write has written nothing,
-    /// and what a failed flush was to flush is lost at the next power cut, whatever is flushed later.
+    /// Makes the next operation of this kind fail, after `skip` successful ones. A failed write
+    /// writes nothing. The data of a failed flush is lost at the next power loss, even if later
+    /// flushes succeed.
     pub fn fail(&self, kind: Kind, skip: u64, error: io::ErrorKind) {
         self.0.borrow_mut().fault = Some((kind, skip, error));
     }
 
-    /// Whether the operation that is to `fail` is still to come.
+    /// Returns whether the fault set by `fail` is still pending.
     pub fn will_fail(&self) -> bool {
         self.0.borrow().fault.is_some()
     }
 
-    /// Every read that has this byte fails, on this disk; not on what a power cut or a kill leaves of it.
+    /// Makes every read that covers this byte fail. Disks returned by `power_cut` and
+    /// `process_killed` do not inherit the fault.
     pub fn fail_reads_of(&self, area: Area, offset: u64) {
-        self.0.borrow_mut().bad_spot = Some((area, offset));
+        self.0.borrow_mut().unreadable_byte = Some((area, offset));
     }
 
-    /// At most so many bytes in areas; more is `StorageFull`.
-    pub fn limit_room(&self, bytes: Option<u64>) {
-        self.0.borrow_mut().room = bytes;
+    /// Limits the total size of all areas, in bytes. Exceeding it fails with `StorageFull`.
+    pub fn limit_space(&self, bytes: Option<u64>) {
+        self.0.borrow_mut().capacity = bytes;
     }
 
-    /// What exists, as a new disk sees it after a power cut now. `survives` decides about each write,
-    /// sector by sector, that no flush has covered; it is asked in order of areas and sectors, first
-    /// for what has completed, then for what has not.
+    /// Returns a new disk with the content that remains after a power loss now. `survives` decides
+    /// the outcome of each unflushed sector write. It is called in area and sector order, first for
+    /// completed writes and then for those in flight.
     pub fn power_cut(&self, mut survives: impl FnMut(Area, usize) -> bool) -> MemoryDisk {
         let state = self.0.borrow();
         let mut areas = state.areas.clone();
@@ -154,7 +156,7 @@ impl MemoryDisk {
         }
         for content in areas.values_mut() {
             content.written.clone_from(&content.durable);
-            // A sector that nothing reached in this life of the area is as good as new.
+            // A sector that no write reached since the last rename counts as unwritten.
             let Content { durable, before, touched, .. } = content;
             touched.retain(|&sector| durable[range_of(sector)] != before[range_of(sector)]);
         }
@@ -162,15 +164,15 @@ impl MemoryDisk {
         MemoryDisk(Rc::new(RefCell::new(state)))
     }
 
-    /// What exists, as a new process sees it after the death of the one before: the kernel carries out
-    /// what it was given, and flushes nothing.
+    /// Returns a new disk as the next process sees it after a kill: the kernel completes all
+    /// submitted operations but flushes nothing.
     pub fn process_killed(&self) -> MemoryDisk {
         let old = self.0.borrow();
         let mut state =
             State { areas: old.areas.clone(), rewrites: old.rewrites, ..State::default() };
         for submitted in &old.queue {
-            // What fails now has nobody left to hear of it.
-            let _unheard = match &submitted.operation {
+            // The process is dead, so errors are not reported.
+            let _ignored = match &submitted.operation {
                 Operation::Create { area, size } => state.create(*area, *size),
                 Operation::Rename { area, to } => state.rename(*area, *to),
                 Operation::Remove { area } => {
@@ -185,7 +187,7 @@ impl MemoryDisk {
         MemoryDisk(Rc::new(RefCell::new(state)))
     }
 
-    /// How many sectors `power_cut` would ask about.
+    /// Returns the number of sector writes that `power_cut` would decide on.
     pub fn unsynced(&self) -> usize {
         let mut count = 0;
         self.power_cut(|_, _| {
@@ -195,44 +197,44 @@ impl MemoryDisk {
         count
     }
 
-    /// Sectors of segments that were written again over bytes that were there, by whomever.
+    /// Returns how many times an already written sector of a segment was overwritten.
     pub fn rewrites(&self) -> u64 {
         self.0.borrow().rewrites
     }
 
-    /// Operations completed so far.
+    /// Returns the number of completed operations.
     pub fn completed(&self) -> u64 {
         self.0.borrow().completed
     }
 
-    /// The areas with their sizes.
+    /// Returns the areas with their sizes.
     pub fn sizes(&self) -> Vec<(Area, u64)> {
         let state = self.0.borrow();
         state.areas.iter().map(|(&area, content)| (area, content.written.len() as u64)).collect()
     }
 
-    /// What a read of the whole area would see.
+    /// Returns the content of an area as a read would see it.
     pub fn bytes(&self, area: Area) -> Vec<u8> {
         self.0.borrow().areas.get(&area).map_or_else(Vec::new, |content| content.written.clone())
     }
 
-    /// Makes an area of zeros, as if it had always been there.
+    /// Durably creates a zero-filled area, bypassing the queue.
     pub fn put(&self, area: Area, size: u64) {
         let made = self.0.borrow_mut().create(area, size);
-        made.expect("a test makes what is not there");
+        made.expect("the area does not exist yet");
     }
 
-    /// Damages an area behind everyone's back.
+    /// Overwrites both the written and the durable content, to simulate corruption.
     pub fn overwrite(&self, area: Area, offset: usize, bytes: &[u8]) {
         let mut state = self.0.borrow_mut();
-        let content = state.areas.get_mut(&area).expect("a test damages what is there");
+        let content = state.areas.get_mut(&area).expect("the area exists");
         content.written[offset..offset + bytes.len()].copy_from_slice(bytes);
         content.durable[offset..offset + bytes.len()].copy_from_slice(bytes);
     }
 
-    /// Loses a whole area.
+    /// Removes an area, to simulate a lost file.
     pub fn remove(&self, area: Area) {
-        self.0.borrow_mut().areas.remove(&area).expect("a test removes what is there");
+        self.0.borrow_mut().areas.remove(&area).expect("the area exists");
     }
 }
 
@@ -274,7 +276,7 @@ impl Disk for MemoryDisk {
                 }
                 _ => completions.push(completion),
             }
-            if state.order.is_some() {
+            if state.shuffle_state.is_some() {
                 break;
             }
         }
@@ -302,7 +304,7 @@ impl State {
             | Operation::Commit { area: area @ Area::Segment(_), offset, buffer } => {
                 let Some(content) = self.areas.get_mut(area) else { return Vec::new() };
                 for (sector, bytes) in sectors(*offset, buffer) {
-                    // Zeros over what nobody has written are as good as nothing.
+                    // Writing zeros to an unwritten sector does not count as a write.
                     let is_blank = bytes.iter().all(|&byte| byte == 0);
                     let is_rewrite = match is_blank {
                         true => content.touched.contains(&sector),
@@ -327,8 +329,8 @@ impl State {
         }
         self.power = self.power.map(|left| left - 1);
         self.completed += 1;
-        let index = self.order.as_mut().map_or(0, |state| {
-            // xorshift64 (Marsaglia, 2003): no more than a shuffle needs.
+        let index = self.shuffle_state.as_mut().map_or(0, |state| {
+            // xorshift64 (Marsaglia, 2003), which is sufficient for shuffling.
             *state ^= *state << 13;
             *state ^= *state >> 7;
             *state ^= *state << 17;
@@ -377,7 +379,8 @@ impl State {
             }
             Operation::Read { area, offset, buffer } => {
                 let bytes = *offset..offset + buffer.len() as u64;
-                if self.bad_spot.is_some_and(|(bad, at)| bad == *area && bytes.contains(&at)) {
+                if self.unreadable_byte.is_some_and(|(bad, at)| bad == *area && bytes.contains(&at))
+                {
                     return Err(io::ErrorKind::Other.into());
                 }
                 Kind::Read
@@ -407,7 +410,7 @@ impl State {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let used: usize = self.areas.values().map(|content| content.written.len()).sum();
-        if self.room.is_some_and(|room| room < used as u64 + size) {
+        if self.capacity.is_some_and(|capacity| capacity < used as u64 + size) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let zeros = vec![0; size as usize];
@@ -417,7 +420,7 @@ impl State {
         Ok(())
     }
 
-    /// The area's new life: what is written now is written for the first time.
+    /// Renames an area and resets its overwrite tracking.
     fn rename(&mut self, area: Area, to: Area) -> io::Result<()> {
         if self.areas.contains_key(&to) {
             return Err(io::ErrorKind::AlreadyExists.into());

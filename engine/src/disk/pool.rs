@@ -1,7 +1,8 @@
-//! The disk on threads that block, for where io_uring cannot be used.
+//! A disk backend on blocking threads, for systems without io_uring.
 //!
-//! Five threads: two read, one writes and flushes, one does what no client waits for, one makes files. So a read
-//! never waits for a flush, and a commit neither for compaction nor for the zeros of a new segment.
+//! There are five threads: two for reads, one for writes and flushes, one for background I/O and
+//! one for directory changes. A read thus never waits for a flush, and a commit never waits for
+//! compaction or for zero-filling a new segment.
 
 use std::fs::File;
 use std::io;
@@ -26,11 +27,11 @@ struct Queues {
     files: Queue,
 }
 
-/// See the module's text.
+/// A `Disk` backed by a thread pool.
 pub struct PoolDisk {
     directory: Arc<Directory>,
     outbox: Arc<Outbox<Completion>>,
-    /// Gone when the disk is dropped.
+    /// `None` only during drop.
     queues: Option<Queues>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -67,18 +68,18 @@ impl Disk for PoolDisk {
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let Queues { reads, writes, files, .. } =
-            self.queues.as_ref().expect("there until dropped");
+            self.queues.as_ref().expect("the queues exist until drop");
         let queue = match operation {
             Operation::Read { .. } => reads,
             Operation::Write { .. } | Operation::Commit { .. } | Operation::Flush { .. } => writes,
             Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => files,
         };
-        queue.send((ticket, operation)).expect("its threads end only after the queue does");
+        queue.send((ticket, operation)).expect("the threads outlive their queue");
     }
 
     fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
-        let queue = &self.queues.as_ref().expect("there until dropped").background;
-        queue.send((ticket, operation)).expect("its thread ends only after the queue does");
+        let queue = &self.queues.as_ref().expect("the queues exist until drop").background;
+        queue.send((ticket, operation)).expect("the thread outlives its queue");
     }
 
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
@@ -91,11 +92,11 @@ impl Disk for PoolDisk {
 }
 
 impl Drop for PoolDisk {
-    /// Ends what was submitted, so that the lock on the directory goes last.
+    /// Waits for all submitted operations, so that the directory lock is released last.
     fn drop(&mut self) {
         self.queues = None;
         for thread in self.threads.drain(..) {
-            // A panic in there was printed by its thread.
+            // A thread that panicked has already printed its message.
             let _panicked = thread.join();
         }
     }

@@ -1,13 +1,13 @@
-//! The disk on io_uring: one thread owns the ring and sleeps in the kernel.
+//! A disk backend on io_uring. One reactor thread owns the ring and sleeps in the kernel.
 //!
 //! ```text
 //! submit ─► inbox, eventfd ─► reactor: slab of operations ⇄ ring
 //!   poll ◄─ outbox, waker  ◄──┘
 //! ```
 //!
-//! Invariant: what the kernel may read or write lives in the slab, or in the reactor itself, until the
-//! kernel has said that it is done with it. Nobody outside can free it: a caller that goes away leaves
-//! its buffer here.
+//! Invariant: all memory that the kernel may access is owned by the slab or the reactor until the
+//! kernel reports completion. A cancelled caller cannot free it, because the caller gave up its
+//! buffer on submission.
 #![expect(unsafe_code, reason = "the kernel shares memory with the ring; see the invariant")]
 
 use std::fs::File;
@@ -19,34 +19,34 @@ use std::thread::{self, JoinHandle};
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
-use self::turns::{Class, FLYING_COUNT_MAX, Turns};
+use self::scheduler::{Class, IN_FLIGHT_COUNT_MAX, Scheduler};
 use super::directory::Directory;
 use super::mailbox::{Inbox, Outbox};
 use super::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 
-mod turns;
+mod scheduler;
 
-/// Entries of the ring: all operations that the kernel has at a time, and the read of the eventfd.
-const DEPTH: u32 = (FLYING_COUNT_MAX + 1).next_power_of_two() as u32;
-/// So many are submitted at once. The device works on them while the next ones are prepared; with all at once, it
-/// and the processor would wait for each other in turn.
+/// Ring size: all operations in flight plus the read of the eventfd.
+const DEPTH: u32 = (IN_FLIGHT_COUNT_MAX + 1).next_power_of_two() as u32;
+/// Maximum number of operations per submission. Small batches let the device work while the next
+/// batch is prepared, instead of device and CPU taking turns.
 const SUBMITTED_COUNT_MAX: usize = 4;
-/// The lowest level of the class "best effort" (ioprio_set(2)); the class "idle" could starve.
+/// The lowest level of the best-effort class (ioprio_set(2)). The idle class could starve.
 const BACKGROUND_PRIORITY: u16 = 2 << 13 | 7;
-/// The read of the eventfd is not in the slab.
+/// `user_data` of the eventfd read, which is not in the slab.
 const WAKE: u64 = u64::MAX;
 
-/// A ring that works: the system allowed it, knows all that it is asked here, and answered.
+/// Creates a ring and verifies that it supports the required opcodes and completes an operation.
 ///
 /// # Errors
-/// What the system said; `Uncategorized` or `PermissionDenied` under a seccomp filter, `Unsupported` before
-/// Linux 5.6, whose rings take no plain reads and writes.
+/// The operating system's error: `Uncategorized` or `PermissionDenied` under a seccomp filter, and
+/// `Unsupported` before Linux 5.6, which lacks plain reads and writes.
 pub(super) fn probe() -> io::Result<IoUring> {
     let mut ring = IoUring::new(DEPTH)?;
-    let mut known = Probe::new();
-    ring.submitter().register_probe(&mut known).map_err(|_| io::ErrorKind::Unsupported)?;
-    let asked = [opcode::Read::CODE, opcode::Write::CODE, opcode::Fsync::CODE];
-    if !asked.into_iter().all(|code| known.is_supported(code)) {
+    let mut probe = Probe::new();
+    ring.submitter().register_probe(&mut probe).map_err(|_| io::ErrorKind::Unsupported)?;
+    let required = [opcode::Read::CODE, opcode::Write::CODE, opcode::Fsync::CODE];
+    if !required.into_iter().all(|code| probe.is_supported(code)) {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let entry = opcode::Nop::new().build();
@@ -57,18 +57,18 @@ pub(super) fn probe() -> io::Result<IoUring> {
     result_of(&completion).map(|_| ring)
 }
 
-/// See the module's text.
+/// A `Disk` backed by io_uring.
 pub struct UringDisk {
     directory: Arc<Directory>,
     shared: Arc<Shared>,
     reactor: Option<JoinHandle<()>>,
-    makers: Vec<JoinHandle<()>>,
+    directory_threads: Vec<JoinHandle<()>>,
 }
 
 struct Shared {
     inbox: Inbox<(Ticket, Operation, Class)>,
     outbox: Outbox<Completion>,
-    /// Counts up when the inbox is no longer empty.
+    /// An eventfd that is signalled when the inbox becomes non-empty.
     wake: File,
 }
 
@@ -79,7 +79,7 @@ impl UringDisk {
         if wake < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor was made just now and nobody else has it.
+        // SAFETY: the descriptor was just created and has no other owner.
         let wake = File::from(unsafe { OwnedFd::from_raw_fd(wake) });
         let shared = Arc::new(Shared { inbox: Inbox::new(), outbox: Outbox::new(), wake });
         let directory = Arc::new(directory);
@@ -89,48 +89,49 @@ impl UringDisk {
             shared: shared.clone(),
             slab: Vec::new(),
             free: Vec::new(),
-            turns: Turns::default(),
-            ended: Vec::new(),
+            scheduler: Scheduler::default(),
+            completed: Vec::new(),
             wake_count: Box::new(0),
             armed: false,
             stop: false,
         };
         let thread = thread::Builder::new().name("disk-uring".to_owned());
         let reactor = Some(thread.spawn(move || reactor.run())?);
-        Ok(UringDisk { directory, shared, reactor, makers: Vec::new() })
+        Ok(UringDisk { directory, shared, reactor, directory_threads: Vec::new() })
     }
 
-    fn hand_over(&mut self, ticket: Ticket, operation: Operation, class: Class) {
+    fn dispatch(&mut self, ticket: Ticket, operation: Operation, class: Class) {
         let operation = match operation {
             Operation::Create { area, size } => {
-                return self.rearrange(ticket, move |directory| directory.create(area, size));
+                return self
+                    .change_directory(ticket, move |directory| directory.create(area, size));
             }
             Operation::Rename { area, to } => {
-                return self.rearrange(ticket, move |directory| directory.rename(area, to));
+                return self.change_directory(ticket, move |directory| directory.rename(area, to));
             }
             Operation::Remove { area } => {
-                return self.rearrange(ticket, move |directory| directory.remove(area));
+                return self.change_directory(ticket, move |directory| directory.remove(area));
             }
             other => other,
         };
         self.shared.inbox.push((ticket, operation, class), || self.shared.wake());
     }
 
-    /// What changes the directory blocks (a new file takes many calls), and none of it is urgent: a
-    /// thread of its own does it.
-    fn rearrange(
+    /// Runs a directory change on its own thread. Such changes block (creating a file takes many
+    /// system calls) and are not urgent.
+    fn change_directory(
         &mut self,
         ticket: Ticket,
         work: impl FnOnce(&Directory) -> io::Result<()> + Send + 'static,
     ) {
-        self.makers.retain(|maker| !maker.is_finished());
+        self.directory_threads.retain(|handle| !handle.is_finished());
         let (directory, shared) = (self.directory.clone(), self.shared.clone());
         let make = move || {
             let result = work(&directory);
             shared.outbox.push(Completion { ticket, result, buffer: None });
         };
         match thread::Builder::new().name("disk-make".to_owned()).spawn(make) {
-            Ok(maker) => self.makers.push(maker),
+            Ok(handle) => self.directory_threads.push(handle),
             Err(error) => {
                 self.shared.outbox.push(Completion { ticket, result: Err(error), buffer: None });
             }
@@ -145,11 +146,11 @@ impl Disk for UringDisk {
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let is_read = matches!(operation, Operation::Read { .. });
-        self.hand_over(ticket, operation, if is_read { Class::Read } else { Class::Commit });
+        self.dispatch(ticket, operation, if is_read { Class::Read } else { Class::Commit });
     }
 
     fn submit_background(&mut self, ticket: Ticket, operation: Operation) {
-        self.hand_over(ticket, operation, Class::Background);
+        self.dispatch(ticket, operation, Class::Background);
     }
 
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
@@ -162,11 +163,11 @@ impl Disk for UringDisk {
 }
 
 impl Drop for UringDisk {
-    /// Waits until the kernel has ended everything, so that the lock on the directory goes last.
+    /// Waits for all operations to complete, so that the directory lock is released last.
     fn drop(&mut self) {
         self.shared.inbox.close(|| self.shared.wake());
-        for thread in self.reactor.take().into_iter().chain(self.makers.drain(..)) {
-            // A panic in there was printed by its thread.
+        for thread in self.reactor.take().into_iter().chain(self.directory_threads.drain(..)) {
+            // A thread that panicked has already printed its message.
             let _panicked = thread.join();
         }
     }
@@ -174,21 +175,21 @@ impl Drop for UringDisk {
 
 impl Shared {
     fn wake(&self) {
-        let one = 1_u64.to_le_bytes(); // Any number but zero will do, in any byte order.
-        io::Write::write_all(&mut &self.wake, &one).expect("an eventfd takes 2^56 of these");
+        let one = 1_u64.to_le_bytes(); // Any non-zero value works, in either byte order.
+        io::Write::write_all(&mut &self.wake, &one).expect("an eventfd accepts 2^56 such writes");
     }
 }
 
-/// An operation, from submission to completion.
+/// An operation between submission and completion.
 struct Flight {
     ticket: Ticket,
     file: Arc<File>,
     step: Step,
     class: Class,
     offset: u64,
-    /// Goes back to whoever gave it when everything has ended.
+    /// Returned to the caller on completion.
     buffer: Option<Buffer>,
-    /// So many of its bytes, whole blocks, are there.
+    /// Bytes transferred so far, in whole blocks.
     done: usize,
 }
 
@@ -196,7 +197,8 @@ struct Flight {
 enum Step {
     Read,
     Write,
-    /// A write that ends when it is durable (`RWF_DSYNC`, pwritev2(2)); so does each part of a short one.
+    /// A write that completes when it is durable (`RWF_DSYNC`, pwritev2(2)). The flag also applies
+    /// to each retry after a short write.
     Commit,
     Flush,
 }
@@ -208,20 +210,20 @@ impl Step {
 }
 
 impl Flight {
-    /// Takes in what the kernel says. `None` if there is more to ask of it.
+    /// Processes a result from the kernel. Returns `None` if the operation must be resubmitted.
     fn advance(&mut self, result: io::Result<usize>) -> Option<io::Result<()>> {
-        let moved = match result {
-            Ok(moved) => moved,
-            Err(error) if is_passing(&error) => return None,
+        let transferred = match result {
+            Ok(transferred) => transferred,
+            Err(error) if is_transient(&error) => return None,
             Err(error) => return Some(Err(error)),
         };
         let size = match (self.step, &self.buffer) {
             (Step::Flush, _) | (_, None) => return Some(Ok(())),
             (_, Some(buffer)) => buffer.len(),
         };
-        if self.done + moved < size {
-            // Short: go on at the last whole block, since direct I/O takes nothing else.
-            let whole = (self.done + moved) / BLOCK_SIZE * BLOCK_SIZE;
+        if self.done + transferred < size {
+            // After a short transfer, continue at the last block boundary, as direct I/O requires.
+            let whole = (self.done + transferred) / BLOCK_SIZE * BLOCK_SIZE;
             if whole == self.done {
                 let is_read = self.step == Step::Read;
                 let kind =
@@ -239,15 +241,15 @@ struct Reactor {
     ring: IoUring,
     directory: Arc<Directory>,
     shared: Arc<Shared>,
-    /// Operations by the number under which the kernel knows them.
+    /// Pending operations, indexed by their `user_data`.
     slab: Vec<Option<Flight>>,
     free: Vec<usize>,
-    turns: Turns,
-    /// On their way to the outbox.
-    ended: Vec<Completion>,
-    /// The kernel writes here when it wakes us.
+    scheduler: Scheduler,
+    /// Completions not yet moved to the outbox.
+    completed: Vec<Completion>,
+    /// Destination of the eventfd read.
     wake_count: Box<u64>,
-    /// The kernel has the read of the eventfd.
+    /// The eventfd read is in flight.
     armed: bool,
     stop: bool,
 }
@@ -260,18 +262,18 @@ impl Reactor {
             self.arm();
             let mut count = 0;
             while count < SUBMITTED_COUNT_MAX
-                && let Some(index) = self.turns.next()
+                && let Some(index) = self.scheduler.next()
             {
                 self.push(index);
                 count += 1;
             }
-            if self.stop && self.turns.is_idle() && !self.armed {
+            if self.stop && self.scheduler.is_idle() && !self.armed {
                 return;
             }
             let may_sleep = count < SUBMITTED_COUNT_MAX;
             match self.ring.submit_and_wait(usize::from(may_sleep)) {
                 Ok(_) => (),
-                Err(error) if is_passing(&error) => (),
+                Err(error) if is_transient(&error) => (),
                 Err(error) => panic!("io_uring no longer takes submissions: {error}"),
             }
             completions.extend(self.ring.completion());
@@ -281,8 +283,8 @@ impl Reactor {
                     index => self.complete(index as usize, result_of(&completion)),
                 }
             }
-            if !self.ended.is_empty() {
-                self.shared.outbox.extend(self.ended.drain(..));
+            if !self.completed.is_empty() {
+                self.shared.outbox.extend(self.completed.drain(..));
             }
         }
     }
@@ -303,7 +305,7 @@ impl Reactor {
                 }
                 Operation::Flush { area } => (area, Step::Flush, 0, None),
                 Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => {
-                    unreachable!("done by a thread of its own")
+                    unreachable!("directory changes run on their own thread")
                 }
             };
             match self.directory.file(area) {
@@ -322,12 +324,12 @@ impl Reactor {
             self.slab.push(None);
             self.slab.len() - 1
         });
-        assert!(self.slab[index].is_none(), "a free place holds nothing");
-        self.turns.add(flight.class, index);
+        assert!(self.slab[index].is_none(), "a free slab entry is empty");
+        self.scheduler.add(flight.class, index);
         self.slab[index] = Some(flight);
     }
 
-    /// Asks the kernel to say when the eventfd counts, unless it has been asked.
+    /// Submits the eventfd read unless it is already in flight.
     fn arm(&mut self) {
         if self.armed || self.stop {
             return;
@@ -335,14 +337,14 @@ impl Reactor {
         let count: *mut u64 = &mut *self.wake_count;
         let fd = types::Fd(self.shared.wake.as_raw_fd());
         let entry = opcode::Read::new(fd, count.cast(), size_of::<u64>() as u32);
-        // SAFETY: `wake_count` is boxed, touched by nobody else, and `run` returns only when the
-        // kernel has ended this read (`armed` is false).
+        // SAFETY: `wake_count` is boxed and not otherwise accessed, and `run` returns only after
+        // the kernel has completed this read (`armed` is false).
         unsafe { self.submit(&entry.build().user_data(WAKE)) };
         self.armed = true;
     }
 
     fn push(&mut self, index: usize) {
-        let flight = self.slab[index].as_mut().expect("what waits is in the slab");
+        let flight = self.slab[index].as_mut().expect("a queued operation is in the slab");
         let fd = types::Fd(flight.file.as_raw_fd());
         let offset = flight.offset + flight.done as u64;
         let priority = if flight.class == Class::Background { BACKGROUND_PRIORITY } else { 0 };
@@ -364,34 +366,34 @@ impl Reactor {
             }
             Step::Flush => opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(),
         };
-        // SAFETY: the buffer's bytes are on the heap and do not move with the slab; the flight, which
-        // owns them and keeps the file open, stays in the slab until this entry's completion, and
-        // nothing touches the bytes before.
+        // SAFETY: the buffer is on the heap and does not move with the slab. `flight` owns the
+        // buffer, keeps the file open, and stays in the slab until this entry completes. Nothing
+        // accesses the buffer before then.
         unsafe { self.submit(&entry.user_data(index as u64)) };
     }
 
     /// # Safety
-    /// What the entry refers to stays valid until its completion.
+    /// All memory that `entry` refers to must stay valid until its completion.
     unsafe fn submit(&mut self, entry: &squeue::Entry) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
             match self.ring.submit() {
                 Ok(_) => (),
-                Err(error) if is_passing(&error) => (),
+                Err(error) if is_transient(&error) => (),
                 Err(error) => panic!("io_uring no longer takes submissions: {error}"),
             }
         }
     }
 
     fn complete(&mut self, index: usize, result: io::Result<usize>) {
-        let flight = self.slab[index].as_mut().expect("the kernel ends what is in the slab");
-        self.turns.end(flight.class);
+        let flight = self.slab[index].as_mut().expect("a completed operation is in the slab");
+        self.scheduler.end(flight.class);
         let Some(result) = flight.advance(result) else {
-            return self.turns.add(flight.class, index);
+            return self.scheduler.add(flight.class, index);
         };
-        let Flight { ticket, buffer, .. } = self.slab[index].take().expect("looked at just now");
+        let Flight { ticket, buffer, .. } = self.slab[index].take().expect("checked above");
         self.free.push(index);
-        self.ended.push(Completion { ticket, result, buffer });
+        self.completed.push(Completion { ticket, result, buffer });
     }
 }
 
@@ -400,15 +402,15 @@ fn result_of(completion: &cqueue::Entry) -> io::Result<usize> {
         .map_err(|_| io::Error::from_raw_os_error(-completion.result()))
 }
 
-/// Asking again is all that it takes.
-fn is_passing(error: &io::Error) -> bool {
+/// Returns whether the operation should simply be retried.
+fn is_transient(error: &io::Error) -> bool {
     match error.raw_os_error() {
         Some(code) => code == libc::EINTR || code == libc::EAGAIN || code == libc::EBUSY,
         None => false,
     }
 }
 
-/// An operation that lasts until there is something to read in `file`.
+/// Submits an operation that stays in flight until `file` is readable.
 #[cfg(test)]
 fn begin_poll(ring: &mut IoUring, file: &File) -> io::Result<()> {
     let entry = opcode::PollAdd::new(types::Fd(file.as_raw_fd()), libc::POLLIN as u32).build();

@@ -1,36 +1,38 @@
-//! What a restart must know of a segment's items, in their order: a string of bits, the lowest of a byte first.
+//! Segment footers: the fingerprint and location of each item, in order, from which a restart
+//! rebuilds the index. They form a bit string, least significant bit first.
 //!
 //! ```text
 //! bits   field
-//!   41   mark
-//!    1   placed   0: all of it lies in the page in which the item before it ends
-//! –, 14  page     in which it begins
-//! –, 6   span
+//!   41   fingerprint
+//!    1   explicit   0: the item lies entirely in the page in which the previous item ends
+//! –, 14  page       the item's first page, only if explicit
+//! –, 6   span       only if explicit
 //! ```
 //!
-//! Of small items one in a page is placed, so each takes five bytes and a third; none takes eight.
+//! With small items, one footer per page is explicit, so a footer averages five and a third bytes.
+//! Every footer is under eight bytes.
 
-use super::known::{MARK_BITS, Mark, PAGE_BITS, SPAN_BITS, Span};
+use super::key_index::{FINGERPRINT_BITS, Fingerprint, PAGE_BITS, SPAN_BITS, Span};
 use super::page::PAYLOAD_SIZE;
 
-const BITS_MAX: usize = (MARK_BITS + 1 + PAGE_BITS + SPAN_BITS) as usize;
+const BITS_MAX: usize = (FINGERPRINT_BITS + 1 + PAGE_BITS + SPAN_BITS) as usize;
 
-/// Of one item.
+/// The footer of one item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Footer {
-    pub(super) mark: Mark,
+    pub(super) fingerprint: Fingerprint,
     pub(super) page: u32,
     pub(super) span: Span,
 }
 
 impl Footer {
-    /// Where it ends, as far as its span tells.
+    /// Returns the item's last page according to its span.
     fn last_page(self) -> u32 {
         self.page + self.span.pages() as u32 - 1
     }
 }
 
-/// See the module's text.
+/// The encoded footers of a segment.
 #[derive(Debug, Default)]
 pub(super) struct Footers {
     bytes: Vec<u8>,
@@ -40,28 +42,28 @@ pub(super) struct Footers {
 
 impl Footers {
     pub(super) fn push(&mut self, footer: Footer) {
-        let is_placed = (footer.page, footer.span.pages()) != (self.last_page, 1);
-        self.put(footer.mark.number(), MARK_BITS);
-        self.put(is_placed.into(), 1);
-        if is_placed {
+        let is_explicit = (footer.page, footer.span.pages()) != (self.last_page, 1);
+        self.put(footer.fingerprint.number(), FINGERPRINT_BITS);
+        self.put(is_explicit.into(), 1);
+        if is_explicit {
             self.put(footer.page.into(), PAGE_BITS);
             self.put(footer.span.number(), SPAN_BITS);
         }
         self.last_page = footer.last_page();
     }
 
-    /// Filled up with zeros, which are too few for another one.
+    /// Returns the encoded bytes. The zero padding is too short to be read as a footer.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// How many pages they take at most, if one more comes.
+    /// Returns the maximum number of pages needed after adding one more footer.
     pub(super) fn page_count_with_one_more(&self) -> usize {
         (self.bit_count + BITS_MAX).div_ceil(8 * PAYLOAD_SIZE)
     }
 
     fn put(&mut self, number: u64, width: u32) {
-        assert!(number >> width == 0, "a field has its width");
+        assert!(number >> width == 0, "the value fits its field");
         let (at, shifted) = (self.bit_count / 8, number << (self.bit_count % 8));
         self.bit_count += width as usize;
         self.bytes.resize(self.bit_count.div_ceil(8), 0);
@@ -71,7 +73,8 @@ impl Footers {
     }
 }
 
-/// All that these bytes hold whole. Any bytes will do: the pages that they name may not exist.
+/// Decodes all complete footers. Accepts any bytes, so the resulting page numbers may be out of
+/// range.
 pub(super) fn read(bytes: &[u8]) -> impl Iterator<Item = Footer> {
     let (mut at, mut last_page) = (0, 0);
     let mut take = move |width: u32| {
@@ -82,21 +85,22 @@ pub(super) fn read(bytes: &[u8]) -> impl Iterator<Item = Footer> {
         Some(number >> (first % 8) & ((1 << width) - 1))
     };
     std::iter::from_fn(move || {
-        let mark = Mark::from_number(take(MARK_BITS)?);
+        let fingerprint = Fingerprint::from_number(take(FINGERPRINT_BITS)?);
         let (page, span) = match take(1)? {
             0 => (last_page, Span::of(1)),
             _ => (take(PAGE_BITS)? as u32, Span::from_number(take(SPAN_BITS)?)),
         };
-        let footer = Footer { mark, page, span };
+        let footer = Footer { fingerprint, page, span };
         last_page = footer.last_page();
         Some(footer)
     })
 }
 
-/// The same of an earlier release: a word each, with span, page and mark from its lowest bit on.
-pub(super) fn read_earlier(bytes: &[u8]) -> impl Iterator<Item = Footer> {
+/// Like `read`, for the legacy format: one 64-bit word per footer, with span, page and fingerprint
+/// from the lowest bit up.
+pub(super) fn read_legacy(bytes: &[u8]) -> impl Iterator<Item = Footer> {
     bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).map(|word| Footer {
-        mark: Mark::from_number(word >> (SPAN_BITS + PAGE_BITS)),
+        fingerprint: Fingerprint::from_number(word >> (SPAN_BITS + PAGE_BITS)),
         page: (word >> SPAN_BITS) as u32 % (1 << PAGE_BITS),
         span: Span::from_number(word),
     })
@@ -109,16 +113,16 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Goal: they come back as they were, and take no more room than was kept. Method: items of one page and of
-        /// many, side by side and apart.
+        /// Footers round-trip and stay within `BITS_MAX`, for single-page and multi-page items,
+        /// adjacent or not.
         #[test]
-        fn footers_come_back(items: Vec<(u64, bool, Option<u8>)>) {
+        fn footers_round_trip(items: Vec<(u64, bool, Option<u8>)>) {
             let (mut footers, mut all, mut page) = (Footers::default(), Vec::new(), 1);
-            for (mark, is_apart, more) in items {
+            for (fingerprint, is_apart, more) in items {
                 let more = more.map_or(0, |more| u32::from(more % 40));
                 page += u32::from(is_apart);
-                let (mark, span) = (Mark::from_number(mark), Span::of(1 + more as usize));
-                let (footer, before) = (Footer { mark, page, span }, footers.bit_count);
+                let (fingerprint, span) = (Fingerprint::from_number(fingerprint), Span::of(1 + more as usize));
+                let (footer, before) = (Footer { fingerprint, page, span }, footers.bit_count);
                 footers.push(footer);
                 all.push(footer);
                 prop_assert!(footers.bit_count <= before + BITS_MAX);

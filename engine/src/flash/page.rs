@@ -1,60 +1,61 @@
-//! What one segment of the ring consists of: pages that stand for themselves.
+//! The format of a disk tier page, which can be verified on its own.
 //!
 //! ```text
 //! offset  size  field
-//!      0     4  checksum   CRC-32 of the ring's number (8), the segment's generation (4), the page's
-//!                          number in it (4), and bytes 4 to the end
-//!      4     2  first      where the first item that begins here begins in the payload; 65535: none;
-//!                          65534: it holds footers
+//!      0     4  checksum   CRC-32 of the tier ID (8), the segment's generation (4), the page
+//!                          number (4), and bytes 4 to the end
+//!      4     2  first      payload offset of the first item that starts in this page;
+//!                          65535: none; 65534: the page holds footers
 //!      6     2  zeros
-//!      8  4072  payload    encrypted if the ring is
-//!   4080    16  tag        encrypted; else zeros
+//!      8  4072  payload    encrypted if the tier is
+//!   4080    16  tag        if encrypted, else zeros
 //! ```
 //!
-//! A read of one value touches few pages, and each of them says whether it is what was written there,
-//! in this life of the segment: nothing else is believed. The checksum is over what is stored.
+//! Reading a value touches few pages, and each page's checksum proves that it was written at this
+//! address in this generation. The checksum covers the stored bytes.
 
 use crate::disk::BLOCK_SIZE;
-use crate::format::{Place, put, u16_at, u32_at};
+use crate::format::{DiskAddress, put, u16_at, u32_at};
 use crate::keys::DataKey;
 use crate::limits::SEAL_TAG_SIZE;
 
 const HEADER_SIZE: usize = 8;
-/// What a page holds, in bytes.
+/// Payload capacity of a page, in bytes.
 pub(super) const PAYLOAD_SIZE: usize = BLOCK_SIZE - HEADER_SIZE - SEAL_TAG_SIZE;
-/// No item begins here.
+/// No item starts in this page.
 pub(super) const NONE: u16 = u16::MAX;
-/// No item goes on here, either. After a crash footers are written where the end of the last item would have been.
+/// The page holds footers, so no item continues in it either. After a crash, footers are written
+/// where the end of the last item would have been.
 pub(super) const FOOTERS: u16 = NONE - 1;
 
 const TAG_AT: usize = BLOCK_SIZE - SEAL_TAG_SIZE;
 
 const _: () = assert!(PAYLOAD_SIZE < FOOTERS as usize);
 
-/// Where a page lies, and in which life of the segment.
+/// The address of a page, including the segment's generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Address {
-    /// The ring's number.
-    pub(super) ring: u64,
-    /// The segment's; every use of a segment has another.
+    /// The tier ID.
+    pub(super) tier_id: u64,
+    /// The segment's generation, which differs for every use of a segment.
     pub(super) generation: u32,
-    /// Within the segment.
+    /// The page number within the segment.
     pub(super) page: u32,
 }
 
 impl Address {
-    /// So many pages behind this one.
-    pub(super) fn behind(self, pages: usize) -> Address {
+    /// Returns the address `pages` pages after this one.
+    pub(super) fn plus(self, pages: usize) -> Address {
         Address { page: self.page + pages as u32, ..self }
     }
 
-    /// What encryption is bound to: under one key each place is written once.
-    fn place(self) -> Place {
-        Place { incarnation: self.ring, segment: self.generation, offset: self.page }
+    /// Returns the address used for encryption. Each is written once per key.
+    fn disk_address(self) -> DiskAddress {
+        DiskAddress { incarnation: self.tier_id, segment: self.generation, offset: self.page }
     }
 }
 
-/// Makes `page`, which is all zeros, hold a payload.
+/// Encodes a payload into `page`, which must be all zeros.
 pub(super) fn seal(
     page: &mut [u8],
     address: Address,
@@ -62,20 +63,20 @@ pub(super) fn seal(
     payload: &[u8],
     key: Option<&DataKey>,
 ) {
-    assert!(payload.len() <= PAYLOAD_SIZE, "whoever fills pages knows their size");
+    assert!(payload.len() <= PAYLOAD_SIZE, "the payload fits into a page");
     put(page, 4, &first.to_le_bytes());
     put(page, HEADER_SIZE, payload);
     if let Some(key) = key {
         let (fields, body) = page[4..TAG_AT].split_at_mut(HEADER_SIZE - 4);
-        let tag = key.seal(address.place(), fields, body);
+        let tag = key.seal(address.disk_address(), fields, body);
         put(page, TAG_AT, &tag);
     }
     let checksum = checksum(page, address);
     put(page, 0, &checksum.to_le_bytes());
 }
 
-/// Appends the payload to `target` and returns `first`; `None`, and nothing is appended, if this is not
-/// what was written there.
+/// Verifies a page, appends its payload to `target` and returns its `first` field. Returns `None`
+/// and appends nothing if verification fails.
 pub(super) fn open(
     page: &[u8],
     address: Address,
@@ -89,7 +90,12 @@ pub(super) fn open(
     match key {
         None => target.extend_from_slice(body),
         Some(key) => {
-            target.extend_from_slice(&key.open(address.place(), fields, body, &page[TAG_AT..])?);
+            target.extend_from_slice(&key.open(
+                address.disk_address(),
+                fields,
+                body,
+                &page[TAG_AT..],
+            )?);
         }
     }
     Some(u16_at(page, 4))
@@ -97,7 +103,7 @@ pub(super) fn open(
 
 fn checksum(page: &[u8], address: Address) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&address.ring.to_le_bytes());
+    hasher.update(&address.tier_id.to_le_bytes());
     hasher.update(&address.generation.to_le_bytes());
     hasher.update(&address.page.to_le_bytes());
     hasher.update(&page[4..]);

@@ -1,11 +1,11 @@
-//! So many bytes a second, and a second's worth at once.
+//! A token bucket that limits bytes per second, with a burst of one second.
 
-/// See the module's text.
+/// A write rate limiter.
 #[derive(Debug, Default)]
 pub(super) struct Rate {
-    /// Bytes; 0 for no limit.
+    /// Bytes per second, or 0 for no limit.
     per_s: u64,
-    /// What may be written now, in bytes; less than nothing after something large.
+    /// Available bytes. Negative after a large write.
     left: i64,
     ticked_us: Option<u64>,
 }
@@ -22,15 +22,15 @@ impl Rate {
         self.left = self.left.saturating_add(more as i64).min(self.per_s as i64);
     }
 
-    /// Whether so many bytes may be written now; they count as written then.
+    /// Returns whether `size` bytes may be written now, and if so deducts them.
     pub(super) fn take(&mut self, size: usize) -> bool {
         if self.per_s == 0 {
             return true;
         }
-        let may = 0 < self.left;
-        if may {
+        let is_allowed = 0 < self.left;
+        if is_allowed {
             self.left -= size as i64;
         }
-        may
+        is_allowed
     }
 }

@@ -1,15 +1,15 @@
-//! Reads of single values: one trip to the device each, and no answer that is not the key's.
+//! Value reads from the disk tier. Each takes one device read and verifies the full key.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::known::{Mark, Span, Spot};
-use super::notes::Note;
+use super::key_index::{Fingerprint, ItemLocation, Span};
 use super::page::Address;
 use super::position::Position;
 use super::stream::{Search, Stream};
+use super::tombstones::Tombstone;
 use super::work::Purpose;
 use super::{Event, Flash, Found, ReadTicket, State};
 use crate::bugs::{Bug, planted};
@@ -17,12 +17,12 @@ use crate::disk::{Area, BLOCK_SIZE, Buffer, Completion, Operation};
 use crate::keys::DataKey;
 use crate::limits::READ_COUNT_MAX;
 
-/// A read that the device is to answer.
+/// A pending device read.
 pub(super) struct Reading {
     ticket: ReadTicket,
     key: Box<[u8]>,
     wanted: Wanted,
-    /// Where the value was when it was asked for.
+    /// The position of the value when the read was requested.
     position: Position,
     segment: u16,
     address: Address,
@@ -30,76 +30,81 @@ pub(super) struct Reading {
     cipher: Option<Rc<DataKey>>,
 }
 
-/// Those that wait for their turn, and how many are under way.
+/// The queued reads and the number in flight.
 #[derive(Default)]
 pub(super) struct Reads {
     last: u64,
     waiting: VecDeque<Reading>,
-    flying: usize,
+    in_flight: usize,
 }
 
-/// What the index knows of an item.
+/// The index's information about an item.
 #[derive(Clone, Copy)]
 struct Wanted {
-    mark: Mark,
-    /// Which bits of a hash count.
+    fingerprint: Fingerprint,
+    /// The hash mask; see `Options::hash_mask`.
     mask: u64,
     span: Span,
 }
 
-/// What a search came to.
+/// The result of searching the pages.
 enum Outcome {
     Found(Found),
-    Stranger,
+    FalsePositive,
     Damaged,
 }
 
 impl Outcome {
-    /// The index means an item by its key's mark; it may be another key's.
+    /// Finds the item by fingerprint and compares keys, because the item may belong to another key.
     fn of(stream: &Stream, page: u32, wanted: Wanted, key: &[u8]) -> Outcome {
-        let Wanted { mark, mask, span } = wanted;
-        match stream.meant(page, span, |item| Mark::of(item.key, mask) == mark) {
-            Search::Found(item) if item.key == key || planted(Bug::MarkTakenForKey) => {
+        let Wanted { fingerprint, mask, span } = wanted;
+        match stream.find_last(page, span, |item| Fingerprint::of(item.key, mask) == fingerprint) {
+            Search::Found(item) if item.key == key || planted(Bug::FingerprintTakenForKey) => {
                 Outcome::Found(Found {
                     value: Bytes::copy_from_slice(item.value),
                     expires_at_ms: item.expires_at_ms,
                 })
             }
-            Search::Found(_) | Search::Absent => Outcome::Stranger,
+            Search::Found(_) | Search::Absent => Outcome::FalsePositive,
             Search::Broken => Outcome::Damaged,
         }
     }
 }
 
 impl Flash {
-    pub(super) fn begin_read(&mut self, mark: Mark, spot: Spot, key: &[u8]) -> ReadTicket {
+    pub(super) fn begin_read(
+        &mut self,
+        fingerprint: Fingerprint,
+        location: ItemLocation,
+        key: &[u8],
+    ) -> ReadTicket {
         self.reads.last += 1;
         let ticket = ReadTicket(self.reads.last);
-        let page = u32::from(spot.page);
-        let wanted = Wanted { mark, mask: self.options.hash_mask, span: spot.span };
-        let filling = self.filling.iter().find(|filling| filling.segment == spot.segment);
+        let page = u32::from(location.page);
+        let wanted = Wanted { fingerprint, mask: self.options.hash_mask, span: location.span };
+        let filling = self.filling.iter().find(|filling| filling.segment == location.segment);
         if let Some(stream) = filling.and_then(|filling| filling.pending(page)) {
             let outcome = Outcome::of(stream, page, wanted, key);
-            self.answer(ticket, mark, self.position_of(spot), outcome);
+            self.complete_read(ticket, fingerprint, self.position_of(location), outcome);
             return ticket;
         }
-        let slot = &self.slots[&spot.segment];
-        let left = (self.author.page_count - page) as usize;
+        let state = &self.segment_states[&location.segment];
+        let left = (self.writer.page_count - page) as usize;
         self.reads.waiting.push_back(Reading {
             ticket,
             key: key.into(),
             wanted,
-            position: self.position_of(spot),
-            segment: spot.segment,
-            address: Address { ring: self.author.ring, generation: slot.generation, page },
-            page_count: spot.span.pages().min(left),
-            cipher: slot.key.clone(),
+            position: self.position_of(location),
+            segment: location.segment,
+            address: Address { tier_id: self.writer.tier_id, generation: state.generation, page },
+            page_count: location.span.pages().min(left),
+            cipher: state.key.clone(),
         });
         ticket
     }
 
     pub(super) fn start_reads(&mut self) {
-        while self.reads.flying < READ_COUNT_MAX
+        while self.reads.in_flight < READ_COUNT_MAX
             && let Some(reading) = self.reads.waiting.pop_front()
         {
             let operation = Operation::Read {
@@ -107,14 +112,14 @@ impl Flash {
                 offset: u64::from(reading.address.page) * BLOCK_SIZE as u64,
                 buffer: Buffer::zeroed(reading.page_count * BLOCK_SIZE),
             };
-            self.reads.flying += 1;
+            self.reads.in_flight += 1;
             self.status.device_reads += 1;
             self.submit(operation, Purpose::Read(reading));
         }
     }
 
     pub(super) fn end_read(&mut self, reading: &Reading, completion: &Completion) {
-        self.reads.flying -= 1;
+        self.reads.in_flight -= 1;
         let Reading { ticket, wanted, position, .. } = *reading;
         let outcome = match (&completion.result, &completion.buffer) {
             (Ok(()), Some(pages)) => {
@@ -123,33 +128,42 @@ impl Flash {
             }
             _ => Outcome::Damaged,
         };
-        self.answer(ticket, wanted.mark, position, outcome);
+        self.complete_read(ticket, wanted.fingerprint, position, outcome);
     }
 
-    /// Whoever waits for the device hears that there is nothing.
-    pub(super) fn give_up_reads(&mut self) {
+    /// Completes all queued reads as misses.
+    pub(super) fn fail_reads(&mut self) {
         for reading in std::mem::take(&mut self.reads.waiting) {
             self.events.push(Event::Read { ticket: reading.ticket, found: None });
         }
     }
 
-    fn answer(&mut self, ticket: ReadTicket, mark: Mark, position: Position, outcome: Outcome) {
-        let spot = self.known.get(mark).filter(|spot| self.position_of(*spot) == position);
-        let found = match (spot, outcome) {
-            (Some(spot), Outcome::Found(found)) => {
+    fn complete_read(
+        &mut self,
+        ticket: ReadTicket,
+        fingerprint: Fingerprint,
+        position: Position,
+        outcome: Outcome,
+    ) {
+        let location = self
+            .key_index
+            .get(fingerprint)
+            .filter(|location| self.position_of(*location) == position);
+        let found = match (location, outcome) {
+            (Some(location), Outcome::Found(found)) => {
                 self.status.hits += 1;
-                if !spot.used {
-                    self.known.put(mark, Spot { used: true, ..spot });
+                if !location.used {
+                    self.key_index.put(fingerprint, ItemLocation { used: true, ..location });
                 }
                 Some(found)
             }
             (Some(_), Outcome::Damaged) => {
                 self.status.damaged += 1;
-                self.disown(mark, position);
+                self.invalidate_unreadable(fingerprint, position);
                 None
             }
-            // It went while the device was busy, or another key has the same mark.
-            (None, _) | (Some(_), Outcome::Stranger) => {
+            // The item was removed during the read, or another key has the same fingerprint.
+            (None, _) | (Some(_), Outcome::FalsePositive) => {
                 self.status.strangers += 1;
                 None
             }
@@ -157,11 +171,12 @@ impl Flash {
         self.events.push(Event::Read { ticket, found });
     }
 
-    /// What cannot be read now might be readable after a restart, when the key may have another value.
-    fn disown(&mut self, mark: Mark, position: Position) {
-        if self.state == State::Unclaimed {
-            self.unlink(mark);
+    /// Invalidates an unreadable item. It might be readable after a restart, when the key may have
+    /// another value.
+    fn invalidate_unreadable(&mut self, fingerprint: Fingerprint, position: Position) {
+        if self.state == State::NotYetValid {
+            self.unlink(fingerprint);
         }
-        let _nobody_waits = self.notes.add(Note::Death(mark, position));
+        let _number = self.tombstones.add(Tombstone::Key(fingerprint, position));
     }
 }

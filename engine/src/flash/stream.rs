@@ -1,17 +1,17 @@
-//! Items one behind the other, over as many pages as it takes.
+//! The encoding of items in a segment: consecutive items that may span pages.
 //!
 //! ```text
 //! size   field
-//!    …   key_size     varint, one more than it is; 0: nothing follows in this segment
-//!    …   value_size   varint, doubled, and one more if there is a deadline
+//!    …   key_size     varint, the size plus one; 0 ends the segment's items
+//!    …   value_size   varint, twice the size, plus one if there is a deadline
 //! –, 8   deadline     Unix milliseconds
 //!    …   key
 //!    …   value
 //! ```
 //!
-//! A page says where its first item begins, so reading can start at any page.
+//! Each page records where its first item starts, so reading can start at any page.
 
-use super::known::Span;
+use super::key_index::Span;
 use super::page::{self, Address, FOOTERS, NONE, PAYLOAD_SIZE};
 use crate::bugs::{Bug, planted};
 use crate::disk::BLOCK_SIZE;
@@ -19,18 +19,18 @@ use crate::format::{u64_at, varint};
 use crate::keys::DataKey;
 use crate::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 
-/// What an item adds to key and value at most, in bytes.
+/// Maximum overhead of an item beyond its key and value, in bytes.
 pub(super) const ITEM_OVERHEAD_MAX: usize = 4 + 5 + 8;
-/// No item lies in more pages than this.
+/// Maximum number of pages that an item spans.
 pub(super) const ITEM_PAGES_MAX: usize =
     (KEY_SIZE_MAX + VALUE_SIZE_MAX + ITEM_OVERHEAD_MAX) / PAYLOAD_SIZE + 2;
 
-/// One key and what it has.
+/// A key with its value and expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Item<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
-    /// Unix milliseconds, 0 for never.
+    /// Expiry time in Unix milliseconds, or 0 for none.
     pub(super) expires_at_ms: u64,
 }
 
@@ -47,55 +47,55 @@ impl Item<'_> {
     }
 }
 
-/// What there is at some place.
+/// The result of decoding at an offset.
 enum Next<'a> {
-    /// An item, and where the next one begins.
+    /// An item and the offset of the next one.
     Item(Item<'a>, usize),
-    /// The segment has no more.
+    /// The end of the segment's items.
     End,
-    /// Its end is not here.
+    /// The item continues beyond the available pages.
     Short,
 }
 
-/// What a search for an item came to.
+/// The result of a search for an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Search<'a> {
     Found(Item<'a>),
-    /// All that begins in the page was looked at.
+    /// No item that starts in the page matches.
     Absent,
-    /// Some of it is missing or cannot be read.
+    /// Required pages are missing or unreadable.
     Broken,
 }
 
 impl Search<'_> {
-    /// Whether it is this very item, and not one that looks the same.
+    /// Returns whether the search found this very item, compared by address.
     pub(super) fn is_at(&self, item: &Item<'_>) -> bool {
         matches!(self, Search::Found(found) if std::ptr::eq(found.key.as_ptr(), item.key.as_ptr()))
     }
 }
 
-/// The payloads of some pages in a row.
+/// The payloads of consecutive pages.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// The number of the first.
+    /// The number of the first page.
     page: u32,
-    /// Where the first item of each page begins.
+    /// The offset of the first item in each page.
     firsts: Vec<u16>,
     bytes: Vec<u8>,
 }
 
 impl Stream {
-    /// Nothing yet; the first item will lie at the beginning of this page.
+    /// Creates an empty stream that starts at this page.
     pub(super) fn at(page: u32) -> Stream {
         Stream { page, ..Stream::default() }
     }
 
-    /// What `pages` hold, the first of which lies at `address`; up to the first that does not hold, or holds
+    /// Decodes `pages`, which start at `address`, up to the first page that is invalid or holds
     /// footers.
     pub(super) fn read(pages: &[u8], address: Address, key: Option<&DataKey>) -> Stream {
         let mut stream = Stream::at(address.page);
         for (index, page) in pages.chunks(BLOCK_SIZE).enumerate() {
-            match page::open(page, address.behind(index), key, &mut stream.bytes) {
+            match page::open(page, address.plus(index), key, &mut stream.bytes) {
                 Some(FOOTERS) if planted(Bug::FootersTakenForItems) => stream.firsts.push(NONE),
                 Some(FOOTERS) | None => break,
                 Some(first) => stream.firsts.push(first),
@@ -105,32 +105,32 @@ impl Stream {
         stream
     }
 
-    /// The number of the first page.
+    /// Returns the number of the first page.
     pub(super) fn first_page(&self) -> u32 {
         self.page
     }
 
-    /// The number of the page in which the next item begins.
+    /// Returns the number of the page in which the next item starts.
     pub(super) fn next_page(&self) -> u32 {
         self.page + (self.bytes.len() / PAYLOAD_SIZE) as u32
     }
 
-    /// How many pages have been begun.
+    /// Returns the number of pages, including a partly filled one.
     pub(super) fn page_count(&self) -> usize {
         self.firsts.len()
     }
 
-    /// How many of them are full.
+    /// Returns the number of full pages.
     pub(super) fn full_count(&self) -> usize {
         self.bytes.len() / PAYLOAD_SIZE
     }
 
-    /// In how many pages an item of this size would lie, in bytes.
+    /// Returns the number of pages that a next item of `size` bytes would span.
     pub(super) fn span(&self, size: usize) -> usize {
         (self.bytes.len() % PAYLOAD_SIZE + size).div_ceil(PAYLOAD_SIZE)
     }
 
-    /// Adds an item. Returns the page in which it begins, and in how many it lies.
+    /// Adds an item. Returns its first page and the number of pages that it spans.
     pub(super) fn push(&mut self, item: &Item<'_>) -> (u32, usize) {
         let (page, start) = (self.next_page(), self.bytes.len());
         item.write(&mut self.bytes);
@@ -142,18 +142,18 @@ impl Stream {
         (page, (self.bytes.len() - 1) / PAYLOAD_SIZE + 1 - start / PAYLOAD_SIZE)
     }
 
-    /// Nothing more comes: the last page is as full as it will be.
+    /// Pads the last page with zeros.
     pub(super) fn end(&mut self) {
         self.bytes.resize(self.firsts.len() * PAYLOAD_SIZE, 0);
     }
 
-    /// The pages, each with where its first item begins.
+    /// Returns each page's first-item offset and payload.
     pub(super) fn pages(&self) -> impl Iterator<Item = (u16, &[u8])> {
         self.firsts.iter().copied().zip(self.bytes.chunks(PAYLOAD_SIZE))
     }
 
-    /// Of the first `count` pages, those without which all other items are whole: the last one may go on
-    /// behind them.
+    /// Returns how many of the first `count` pages can be dropped without truncating an item that
+    /// continues after them.
     pub(super) fn closed_count(&self, count: usize) -> usize {
         match self.firsts.get(count) {
             None | Some(0) => count,
@@ -161,28 +161,28 @@ impl Stream {
         }
     }
 
-    /// The pages behind the first `count` are lost.
+    /// Drops all pages after the first `count`.
     #[cfg(test)]
-    pub(super) fn cut(&mut self, count: usize) {
+    pub(super) fn truncate(&mut self, count: usize) {
         self.firsts.truncate(count);
         self.bytes.truncate(count * PAYLOAD_SIZE);
     }
 
-    /// The first pages are not needed any more.
+    /// Drops the first `count` pages.
     pub(super) fn drop_front(&mut self, count: usize) {
         self.page += count as u32;
         self.firsts.drain(..count);
         self.bytes.drain(..count * PAYLOAD_SIZE);
     }
 
-    /// What is meant in this page: the last such item, since an older one may lie before it. It must have the
-    /// span that the index says: if its end is missing, the older one is not taken for it. (Of the items that
-    /// begin in a page, only the last goes on in the next one.)
-    pub(super) fn meant(
+    /// Returns the last matching item that starts in `page`, because an older value may precede it.
+    /// The item must have the indexed `span`, so that an older value is not returned when the end
+    /// of the newer one is missing. Only the last item in a page can continue in the next.
+    pub(super) fn find_last(
         &self,
         page: u32,
         span: Span,
-        is_meant: impl Fn(&Item<'_>) -> bool,
+        is_match: impl Fn(&Item<'_>) -> bool,
     ) -> Search<'_> {
         let index = page.wrapping_sub(self.page) as usize;
         let Some(&first) = self.firsts.get(index) else { return Search::Broken };
@@ -191,10 +191,10 @@ impl Stream {
         while first != NONE && at < end {
             match self.next(at) {
                 Next::Item(item, next) => {
-                    if is_meant(&item) {
+                    if is_match(&item) {
                         let pages = (next - 1) / PAYLOAD_SIZE + 1 - index;
-                        let is_whole = Span::of(pages) == span;
-                        last = if is_whole { Search::Found(item) } else { Search::Broken };
+                        let is_complete = Span::of(pages) == span;
+                        last = if is_complete { Search::Found(item) } else { Search::Broken };
                     }
                     at = next;
                 }
@@ -205,8 +205,8 @@ impl Stream {
         last
     }
 
-    /// Hands out every whole item with its page and its pages. Returns the page where it goes on: that
-    /// of an item whose end is not here, or the one behind the last.
+    /// Calls `take` with the first page, page count and content of every complete item. Returns the
+    /// page at which to continue: that of an incomplete item, or the page after the last.
     pub(super) fn walk(&self, mut take: impl FnMut(u32, usize, &Item<'_>)) -> u32 {
         for (index, &first) in self.firsts.iter().enumerate().filter(|(_, first)| **first != NONE) {
             let page = self.page + index as u32;
@@ -237,7 +237,7 @@ impl Stream {
     }
 }
 
-/// Takes one item off the front; `None` if its end is missing.
+/// Decodes and removes the first item. Returns `None` if it is truncated.
 fn item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
     let key_size = usize::try_from(varint::read(rest)?).ok()? - 1;
     let sizes = varint::read(rest)?;

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::KeyHash;
-use super::known::{Crowd, Known, Mark, Span, Spot};
+use super::key_index::{Fingerprint, ItemLocation, KeyFilter, KeyIndex, Span};
 use super::rate::Rate;
 use super::stream::{ITEM_PAGES_MAX, Item, Search, Stream};
 
@@ -15,35 +15,42 @@ fn a_span_is_exact_for_small_items_and_an_eighth_too_long_at_most() {
     }
 }
 
-/// Goal: at most ten bytes a key, and the index is a map. Method: half a million keys, some of which go.
+/// Inserts half a million keys and removes some, checking memory use and map semantics.
 #[test]
 fn a_key_on_disk_takes_less_than_ten_bytes_of_memory() {
-    let mut known = Known::new();
-    let mark = |number: u64| Mark::of(&number.to_le_bytes(), u64::MAX);
-    let spot = |number: u64| Spot {
+    let mut key_index = KeyIndex::new();
+    let fingerprint = |number: u64| Fingerprint::of(&number.to_le_bytes(), u64::MAX);
+    let location = |number: u64| ItemLocation {
         segment: number as u16 & 1023,
         page: (number >> 3) as u16 & 1023,
         span: Span::of(1 + number as usize % 40),
         used: number.is_multiple_of(3),
     };
     for number in 0..500_000 {
-        assert_eq!(known.put(mark(number), spot(number + 1)), None);
-        assert_eq!(known.put(mark(number), spot(number)), Some(spot(number + 1)));
+        assert_eq!(key_index.put(fingerprint(number), location(number + 1)), None);
+        assert_eq!(
+            key_index.put(fingerprint(number), location(number)),
+            Some(location(number + 1))
+        );
     }
-    assert!(known.bytes() <= 500_000 * 10, "{}", known.bytes());
+    assert!(key_index.bytes() <= 500_000 * 10, "{}", key_index.bytes());
     for number in (0..500_000).step_by(2) {
-        assert_eq!(known.remove(mark(number)), Some(spot(number)));
+        assert_eq!(key_index.remove(fingerprint(number)), Some(location(number)));
     }
     for number in 0..1_000 {
-        let there = !number % 2 == 0;
-        assert_eq!(known.get(mark(number)), there.then(|| spot(number)), "{number}");
+        let is_present = !number % 2 == 0;
+        assert_eq!(
+            key_index.get(fingerprint(number)),
+            is_present.then(|| location(number)),
+            "{number}"
+        );
     }
     let mut next = Some(0);
     while let Some(first) = next {
-        next = known.sweep_from(first, 1, |spot| spot.segment == 1);
+        next = key_index.sweep_from(first, 1, |location| location.segment == 1);
     }
-    assert_eq!(known.get(mark(1025)), None);
-    assert_eq!(known.get(mark(1027)), Some(spot(1027)));
+    assert_eq!(key_index.get(fingerprint(1025)), None);
+    assert_eq!(key_index.get(fingerprint(1027)), Some(location(1027)));
 }
 
 #[test]
@@ -59,7 +66,7 @@ fn items_are_found_from_the_page_in_which_they_begin() {
     stream.drop_front(3);
     for (number, (page, span)) in pages {
         let key = number.to_le_bytes();
-        let found = stream.meant(page, Span::of(span), |item| item.key == key);
+        let found = stream.find_last(page, Span::of(span), |item| item.key == key);
         if page < 4 {
             assert_eq!(found, Search::Broken);
             continue;
@@ -68,31 +75,36 @@ fn items_are_found_from_the_page_in_which_they_begin() {
         assert_eq!(item.value.len(), (number * 37 % 9_000) as usize);
         assert_eq!(item.expires_at_ms, number % 2 * number);
         assert!(item.value.len().div_ceil(4072) <= span && span <= item.value.len() / 4072 + 2);
-        assert_eq!(stream.meant(page, Span::of(1), |item| item.key == b"another"), Search::Absent);
+        assert_eq!(
+            stream.find_last(page, Span::of(1), |item| item.key == b"another"),
+            Search::Absent
+        );
     }
     let mut count = 0;
     stream.walk(|_, _, _| count += 1);
     assert!(250 < count, "{count}");
 }
 
-/// Goal: half of a new value is not taken for the old one. Method: both begin in one page, and the next page
-/// is missing.
+/// The old and the new value start in the same page, and the page with the end of the new value is
+/// missing.
 #[test]
-fn an_older_value_in_the_same_page_is_not_taken_for_one_that_is_cut_short() {
+fn a_truncated_value_does_not_expose_an_older_one_in_the_same_page() {
     let mut stream = Stream::at(1);
     let item = |value| Item { key: b"key", value, expires_at_ms: 0 };
     let (page, _) = stream.push(&item(&[1; 100]));
     let (same_page, span) = stream.push(&item(&[2; 6_000]));
     assert_eq!((page, same_page, span), (1, 1, 2));
     let is_key = |item: &Item<'_>| item.key == b"key";
-    let Search::Found(found) = stream.meant(1, Span::of(2), is_key) else { panic!("it is there") };
+    let Search::Found(found) = stream.find_last(1, Span::of(2), is_key) else {
+        panic!("not found")
+    };
     assert_eq!(found.value[0], 2);
-    stream.cut(1);
-    assert_eq!(stream.meant(1, Span::of(2), is_key), Search::Broken);
+    stream.truncate(1);
+    assert_eq!(stream.find_last(1, Span::of(2), is_key), Search::Broken);
 }
 
 #[test]
-fn no_more_is_written_in_a_second_than_may_be() {
+fn the_write_rate_is_limited() {
     let mut rate = Rate::new(1_000_000);
     let mut written = 0;
     for step in 0..10_000 {
@@ -103,13 +115,14 @@ fn no_more_is_written_in_a_second_than_may_be() {
     assert!((0..100).all(|_| Rate::new(0).take(1 << 30)));
 }
 
-/// Goal: what is written during a restart takes few others with it. Method: a million keys, and as many strangers.
+/// Keys written during startup invalidate few other keys. Adds a million keys and probes a million
+/// absent ones.
 #[test]
-fn a_crowd_has_its_own_and_few_others() {
-    let mut crowd = Crowd::new();
-    (0..1_000_000_u32).for_each(|key| crowd.add(KeyHash::of(&key.to_le_bytes())));
-    let has = |key: &u32| crowd.may_have(Mark::of(&key.to_le_bytes(), u64::MAX));
+fn a_key_filter_has_no_false_negatives_and_few_false_positives() {
+    let mut filter = KeyFilter::new();
+    (0..1_000_000_u32).for_each(|key| filter.add(KeyHash::of(&key.to_le_bytes())));
+    let has = |key: &u32| filter.may_contain(Fingerprint::of(&key.to_le_bytes(), u64::MAX));
     assert_eq!((0..1_000_000).filter(has).count(), 1_000_000);
-    let strangers = (1_000_000..2_000_000).filter(has).count();
-    assert!(strangers < 2_000, "{strangers}");
+    let false_positives = (1_000_000..2_000_000).filter(has).count();
+    assert!(false_positives < 2_000, "{false_positives}");
 }

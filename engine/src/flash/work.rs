@@ -1,59 +1,61 @@
-//! What the ring does with its disk: whatever is ready starts, and what has ended has consequences.
+//! The I/O loop of the disk tier: submits operations that are ready and processes their
+//! completions.
 
 use std::io;
 use std::task::{Context, Poll};
 
-use super::claim::Standing;
-use super::notes::{self, Note};
 use super::reads::Reading;
-use super::{Event, Flash, Slot, State};
+use super::superblock::Validity;
+use super::tombstones::{self, Tombstone};
+use super::{Event, Flash, SegmentState, State};
 use crate::disk::{Area, Completion, Operation};
 
-/// A disk without room for another segment is asked again after this, in microseconds.
+/// Retry interval after the disk had no space for a new segment, in microseconds.
 const FULL_PAUSE_US: u64 = 60_000_000;
-/// A disk that refuses to make the ring void, likewise.
-const VOID_PAUSE_US: u64 = 100_000;
+/// Retry interval after invalidating the superblock failed, in microseconds.
+const INVALIDATION_PAUSE_US: u64 = 100_000;
 
-/// What a completion is about.
+/// The purpose of a disk operation.
 pub(super) enum Purpose {
     Read(Reading),
-    Note,
+    Tombstone,
     Fill,
-    /// A segment's files are made, first that for its notes.
-    Make(Area),
-    /// The first notes beside a segment that is being made.
-    Begin(u16),
-    /// A part of the segment that is being emptied.
-    Walk,
-    /// The ring is valid for the next process.
-    Claim,
-    /// It is no more, or its claim is gone.
-    Void,
+    /// Creates one of a segment's files. The tombstone file comes first.
+    Create(Area),
+    /// Writes the first tombstone block of a new segment.
+    InitTombstones(u16),
+    /// Reads a part of the segment that is being evicted.
+    EvictionRead,
+    /// Marks the tier valid for the next process.
+    MarkValid,
+    /// Invalidates or removes the superblock.
+    Invalidate,
 }
 
-/// What is under way, of what there is one at a time.
+/// Which of the operations that run one at a time are in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Busy {
-    pub(super) fills: bool,
-    pub(super) makes: bool,
-    pub(super) claims: bool,
-    pub(super) voids: bool,
+    pub(super) is_filling: bool,
+    pub(super) is_creating: bool,
+    pub(super) is_marking_valid: bool,
+    pub(super) is_invalidating: bool,
 }
 
 impl Flash {
-    /// Drives everything, and appends what has happened to `events`. `Pending` when nothing has.
+    /// Drives all I/O and appends the resulting events to `events`. Returns `Pending` if there are
+    /// none.
     pub fn poll(&mut self, context: &mut Context<'_>, events: &mut Vec<Event>) -> Poll<()> {
         let mut completions = Vec::new();
         loop {
             self.start_work();
-            if self.conversation.disk.poll(context, &mut completions).is_pending() {
+            if self.disk_io.disk.poll(context, &mut completions).is_pending() {
                 break;
             }
             for completion in completions.drain(..) {
                 self.complete(completion);
             }
         }
-        if self.has_more_to_forget() {
+        if self.has_keys_to_remove() {
             context.waker().wake_by_ref();
         }
         if self.events.is_empty() {
@@ -66,232 +68,237 @@ impl Flash {
 
     pub(super) fn submit(&mut self, operation: Operation, purpose: Purpose) {
         let ticket = match purpose {
-            Purpose::Fill | Purpose::Walk => self.conversation.submit_background(operation),
-            _ => self.conversation.submit(operation),
+            Purpose::Fill | Purpose::EvictionRead => self.disk_io.submit_background(operation),
+            _ => self.disk_io.submit(operation),
         };
         self.purposes.insert(ticket, purpose);
     }
 
-    /// Reads first, then what clients wait for, then the rest.
+    /// Submits I/O in priority order: reads, writes that clients wait for, background work.
     fn start_work(&mut self) {
         match self.state {
             State::Off => return,
             State::Failing => {
-                self.start_reads(); // What is there is still true: no change is acknowledged meanwhile.
-                return self.start_void();
+                // The stored values are still current, because no change is acknowledged in this
+                // state.
+                self.start_reads();
+                return self.start_invalidation();
             }
-            State::Unclaimed | State::Claimed => (),
+            State::NotYetValid | State::Valid => (),
         }
         self.start_reads();
         loop {
-            // What one of them ends, another one may have waited for.
-            self.moves = false;
+            // Repeat while one step may have unblocked another.
+            self.made_progress = false;
             self.start_fill();
             self.prepare_segment();
             self.start_eviction();
-            self.start_note();
-            if !self.moves {
+            self.start_tombstone_write();
+            if !self.made_progress {
                 break;
             }
         }
-        let has_home = !self.filling.is_empty();
-        if self.state == State::Unclaimed && self.notes.is_quiet() && has_home {
-            self.start_claim();
+        let has_open_segment = !self.filling.is_empty();
+        if self.state == State::NotYetValid && self.tombstones.is_idle() && has_open_segment {
+            self.start_mark_valid();
         }
     }
 
-    fn start_note(&mut self) {
-        if self.notes.is_full() {
-            // If none is free now, one will be; what frees it may have to be noted here.
+    fn start_tombstone_write(&mut self) {
+        if self.tombstones.is_full() {
+            // If no segment is free, eviction will free one, and may need to write its floor to the
+            // current file.
             self.begin_segment();
         }
-        let author = notes::Author::of(&self.author, self.notes_key.as_ref());
-        if let Some(write) = self.notes.next(author) {
+        let writer = tombstones::WriterInfo::of(&self.writer, self.tombstone_key.as_ref());
+        if let Some(write) = self.tombstones.next(writer) {
             self.status.note_writes += 1;
-            self.submit(write, Purpose::Note);
+            self.submit(write, Purpose::Tombstone);
         }
     }
 
-    /// What lies beside a segment from the beginning.
-    pub(super) fn first_notes(&mut self, segment: u16) -> Operation {
-        let author = notes::Author::of(&self.author, self.notes_key.as_ref());
-        self.notes.first(segment, author)
+    /// Returns the write of the empty first block of a segment's tombstone file.
+    pub(super) fn first_tombstone_block(&mut self, segment: u16) -> Operation {
+        let writer = tombstones::WriterInfo::of(&self.writer, self.tombstone_key.as_ref());
+        self.tombstones.first(segment, writer)
     }
 
     pub(super) fn start_fill(&mut self) {
-        while !self.busy.fills
+        while !self.busy.is_filling
             && let Some(filling) = self.filling.front_mut()
         {
-            if self.notes.is_owed() && filling.generation == self.newest {
-                return; // Its notes come first.
+            if self.tombstones.needs_first_block() && filling.generation == self.newest {
+                return; // The segment's first tombstone block must be written first.
             }
-            if let Some(write) = filling.next(&self.author) {
+            if let Some(write) = filling.next(&self.writer) {
                 if let Operation::Write { buffer, .. } = &write {
                     self.status.written_bytes += buffer.len() as u64;
                 }
-                self.busy.fills = true;
+                self.busy.is_filling = true;
                 return self.submit(write, Purpose::Fill);
             }
             if !filling.is_done() {
                 return;
             }
-            let filling = self.filling.pop_front().expect("looked at just now");
-            let slot = self.slots.get_mut(&filling.segment).expect("its files are there");
-            slot.end = filling.end();
+            let filling = self.filling.pop_front().expect("checked above");
+            let state = self.segment_states.get_mut(&filling.segment).expect("the segment exists");
+            state.end = filling.end();
         }
     }
 
-    /// Sees to it that there is a segment to go on with when this one is full.
+    /// Ensures that a free segment is ready when the open one is full, by creating or evicting one.
     fn prepare_segment(&mut self) {
-        if self.is_closing && !self.notes.is_full() {
-            return; // Only a death that must be noted needs more room now.
+        if self.is_closing && !self.tombstones.is_full() {
+            return; // While closing, only pending tombstones can need another segment.
         }
         if self.filling.is_empty() && !self.is_closing {
             self.begin_segment();
         }
-        if !self.free.is_empty() || self.busy.makes || self.eviction.is_some() {
+        if !self.free.is_empty() || self.busy.is_creating || self.eviction.is_some() {
             return;
         }
-        let has_room = self.full_until_us.is_none_or(|until_us| until_us <= self.now_us);
-        if (self.slots.len() as u64) < self.options.segment_count_max() && has_room {
+        let has_space = self.full_until_us.is_none_or(|until_us| until_us <= self.now_us);
+        if (self.segment_states.len() as u64) < self.options.segment_count_max() && has_space {
             let mut numbers = 1..=self.options.segment_count_max() as u16;
-            let number = numbers.find(|number| !self.slots.contains_key(number));
-            let number = number.expect("there are fewer than that").into();
-            self.make(Area::Notes(number), self.options.notes_size());
-        } else if 1 < self.slots.len() {
+            let number = numbers.find(|number| !self.segment_states.contains_key(number));
+            let number = number.expect("a segment number is unused").into();
+            self.create(Area::Notes(number), self.options.tombstone_file_size());
+        } else if 1 < self.segment_states.len() {
             self.begin_eviction();
         }
     }
 
-    fn make(&mut self, area: Area, size: u64) {
-        self.busy.makes = true;
-        self.submit(Operation::Create { area, size }, Purpose::Make(area));
+    fn create(&mut self, area: Area, size: u64) {
+        self.busy.is_creating = true;
+        self.submit(Operation::Create { area, size }, Purpose::Create(area));
     }
 
-    /// From the moment on in which this is asked for, the next process may take the ring.
-    fn start_claim(&mut self) {
-        self.state = State::Claimed;
-        self.claim.standing = Standing::Open;
-        self.busy.claims = true;
-        let (area, buffer) = (Area::Super, self.claim.encode());
-        self.submit(Operation::Write { area, offset: 0, buffer }, Purpose::Claim);
+    /// Marks the tier valid. The next process may reuse it from the moment this write is submitted.
+    fn start_mark_valid(&mut self) {
+        self.state = State::Valid;
+        self.superblock.validity = Validity::Open;
+        self.busy.is_marking_valid = true;
+        let (area, buffer) = (Area::Super, self.superblock.encode());
+        self.submit(Operation::Write { area, offset: 0, buffer }, Purpose::MarkValid);
     }
 
     fn complete(&mut self, completion: Completion) {
         let Some(purpose) = self.purposes.remove(&completion.ticket) else { return };
-        self.busy.claims &= !matches!(purpose, Purpose::Claim);
+        self.busy.is_marking_valid &= !matches!(purpose, Purpose::MarkValid);
         match purpose {
             Purpose::Read(reading) => self.end_read(&reading, &completion),
-            Purpose::Void => self.end_void(&completion.result),
-            _ if !matches!(self.state, State::Unclaimed | State::Claimed) => (),
-            Purpose::Make(area) => self.end_make(area, &completion.result),
-            Purpose::Walk => self.end_walk(&completion),
-            Purpose::Begin(_) | Purpose::Note | Purpose::Fill | Purpose::Claim => {
-                match completion.result {
-                    Err(error) => self.fail(&error),
-                    Ok(()) => match purpose {
-                        Purpose::Begin(number) => {
-                            self.make(Area::Segment(number.into()), self.options.segment_size);
-                        }
-                        Purpose::Note => self.end_note(),
-                        Purpose::Fill => {
-                            self.busy.fills = false;
-                            self.filling.front_mut().expect("it was being written").written();
-                        }
-                        _ => (),
-                    },
-                }
-            }
+            Purpose::Invalidate => self.end_invalidation(&completion.result),
+            _ if !matches!(self.state, State::NotYetValid | State::Valid) => (),
+            Purpose::Create(area) => self.end_create(area, &completion.result),
+            Purpose::EvictionRead => self.end_eviction_read(&completion),
+            Purpose::InitTombstones(_)
+            | Purpose::Tombstone
+            | Purpose::Fill
+            | Purpose::MarkValid => match completion.result {
+                Err(error) => self.fail(&error),
+                Ok(()) => match purpose {
+                    Purpose::InitTombstones(number) => {
+                        self.create(Area::Segment(number.into()), self.options.segment_size);
+                    }
+                    Purpose::Tombstone => self.end_tombstone_write(),
+                    Purpose::Fill => {
+                        self.busy.is_filling = false;
+                        self.filling.front_mut().expect("a segment was being written").written();
+                    }
+                    _ => (),
+                },
+            },
         }
     }
 
-    fn end_note(&mut self) {
-        for note in self.notes.end() {
-            match note {
-                Note::Death(mark, upto) => {
-                    let spot = self.known.get(mark);
-                    if spot.is_some_and(|spot| self.position_of(spot) <= upto) {
-                        self.unlink(mark);
+    fn end_tombstone_write(&mut self) {
+        for tombstone in self.tombstones.end() {
+            match tombstone {
+                Tombstone::Key(fingerprint, upto) => {
+                    let location = self.key_index.get(fingerprint);
+                    if location.is_some_and(|location| self.position_of(location) <= upto) {
+                        self.unlink(fingerprint);
                     }
                 }
-                Note::All(upto) => self.drop_upto(upto),
+                Tombstone::All(upto) => self.drop_upto(upto),
             }
         }
-        self.events.push(Event::Noted(self.notes.written()));
+        self.events.push(Event::Noted(self.tombstones.written()));
     }
 
-    fn end_make(&mut self, area: Area, result: &io::Result<()>) {
-        self.busy.makes = false;
+    fn end_create(&mut self, area: Area, result: &io::Result<()>) {
+        self.busy.is_creating = false;
         match (area, result) {
             (Area::Notes(number), Ok(())) => {
-                self.busy.makes = true;
-                let first = self.first_notes(number as u16);
-                self.submit(first, Purpose::Begin(number as u16));
+                self.busy.is_creating = true;
+                let first = self.first_tombstone_block(number as u16);
+                self.submit(first, Purpose::InitTombstones(number as u16));
             }
             (Area::Segment(number), Ok(())) => {
-                self.slots.insert(number as u16, Slot::default());
+                self.segment_states.insert(number as u16, SegmentState::default());
                 self.free.push_back(number as u16);
             }
-            (_, Ok(())) => unreachable!("segments and notes are made, and nothing else"),
-            // With one segment alone there would be none to fill while that is emptied.
-            (_, Err(error)) if self.slots.len() < 2 => self.fail(error),
+            (_, Ok(())) => unreachable!("only segments and tombstone files are created"),
+            // With a single segment, none could be filled while it is evicted.
+            (_, Err(error)) if self.segment_states.len() < 2 => self.fail(error),
             (area, Err(error)) => {
                 if self.full_until_us.is_none() {
-                    let segments = self.slots.len();
+                    let segments = self.segment_states.len();
                     tracing::warn!(%error, segments, "the disk has no room for more of the keyspace `cache`");
                 }
                 self.full_until_us = Some(self.now_us + FULL_PAUSE_US);
                 if let Area::Segment(number) = area {
-                    // Its notes are there, and would be in the way of the next try.
+                    // Remove its tombstone file, which would make the next attempt fail.
                     let area = Area::Notes(number);
-                    let _unheard = self.conversation.submit(Operation::Remove { area });
+                    let _ignored = self.disk_io.submit(Operation::Remove { area });
                 }
             }
         }
     }
 
-    /// The disk has refused a write. What it says of the ring may lack a death from now on.
+    /// Handles a failed write. From now on the tier on disk may lack a tombstone.
     pub(super) fn fail(&mut self, error: &io::Error) {
         tracing::warn!(
             %error,
             "the disk refuses what the keyspace `cache` writes: until the next start it is in memory only"
         );
-        self.full_until_us = None; // To make the ring void is more urgent than another segment.
+        self.full_until_us = None; // Invalidating the superblock must not wait for the retry timer.
         match self.state {
-            State::Claimed => self.state = State::Failing,
+            State::Valid => self.state = State::Failing,
             _ => self.turn_off(),
         }
     }
 
-    /// Writes that the ring is void, or else removes the claim; again and again.
-    fn start_void(&mut self) {
+    /// Invalidates the superblock, alternating between overwriting and removing it until one
+    /// succeeds.
+    fn start_invalidation(&mut self) {
         let is_early = self.full_until_us.is_some_and(|until_us| self.now_us < until_us);
-        // A claim that is being written must not come last.
-        if self.busy.voids || self.busy.claims || is_early {
+        // An in-flight write that marks the tier valid must not land after this one.
+        if self.busy.is_invalidating || self.busy.is_marking_valid || is_early {
             return;
         }
-        self.busy.voids = true;
+        self.busy.is_invalidating = true;
         let area = Area::Super;
-        let operation = match self.claim.standing {
-            Standing::Void => {
-                self.claim.standing = Standing::Open; // Should this fail too, it is written again.
+        let operation = match self.superblock.validity {
+            Validity::Invalid => {
+                self.superblock.validity = Validity::Open; // If this fails, overwrite again.
                 Operation::Remove { area }
             }
-            Standing::Open | Standing::Clean => {
-                self.claim.standing = Standing::Void;
-                Operation::Write { area, offset: 0, buffer: self.claim.encode() }
+            Validity::Open | Validity::Clean => {
+                self.superblock.validity = Validity::Invalid;
+                Operation::Write { area, offset: 0, buffer: self.superblock.encode() }
             }
         };
         self.full_until_us = None;
-        self.submit(operation, Purpose::Void);
+        self.submit(operation, Purpose::Invalidate);
     }
 
-    fn end_void(&mut self, result: &io::Result<()>) {
-        self.busy.voids = false;
+    fn end_invalidation(&mut self, result: &io::Result<()>) {
+        self.busy.is_invalidating = false;
         match result {
             Ok(()) => self.turn_off(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.turn_off(),
-            Err(_) => self.full_until_us = Some(self.now_us + VOID_PAUSE_US),
+            Err(_) => self.full_until_us = Some(self.now_us + INVALIDATION_PAUSE_US),
         }
     }
 
@@ -300,7 +307,7 @@ impl Flash {
         self.drop_all();
         self.filling.clear();
         self.eviction = None;
-        self.give_up_reads();
-        self.events.push(Event::Noted(self.notes.asked()));
+        self.fail_reads();
+        self.events.push(Event::Noted(self.tombstones.requested()));
     }
 }

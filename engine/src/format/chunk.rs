@@ -1,41 +1,44 @@
-//! A chunk: what one write carries. A header, records, zeros up to the next block.
+//! The format of a chunk, the unit of one write: a header, records, and zero padding to a block
+//! boundary.
 //!
 //! ```text
 //! offset  size  field
 //!      0     4  header_checksum    CRC-32 of bytes 4..128
 //!      4     4  magic              "EKCH"
 //!      8     2  format             3
-//!     10     2  flags              1 the file had another life before this one, 2 aside, 4 encrypted
+//!     10     2  flags              1 recycled segment file, 2 cold stream, 4 encrypted
 //!                                  (format 1: 0, format 2: never 4)
 //!     12     4  payload_size       bytes of records, 1..=CHUNK_SIZE_MAX - 128
 //!     16     4  payload_checksum   CRC-32 of the records
-//!     20     4  previous_checksum  header_checksum of the chunk before, 0 if there is none
-//!     24     4  segment            where this chunk lies
-//!     28     4  offset             its first byte in the segment, a multiple of 4096
+//!     20     4  previous_checksum  header_checksum of the previous chunk, 0 if there is none
+//!     24     4  segment            the segment that holds this chunk
+//!     28     4  offset             offset in the segment, a multiple of 4096
 //!     32     8  incarnation        the writer's
 //!     40     8  incarnation_start  sequence of the incarnation's first record
 //!     48     8  number             1 for the first chunk of the log, then one more each
 //!     56     8  first_sequence     of the first record
 //!     64     8  last_sequence      of the last record
 //!     72     8  durable_upto       every record up to here was durable when this was written
-//!     80     8  cluster            who wrote it
+//!     80     8  cluster            the writer's identity
 //!     88     8  node
-//!     96    16  salt               encrypted: the key of its records follows from it; else zeros
+//!     96    16  salt               input to the data key if encrypted, else zeros
 //!    112    16  zeros
 //!    128     …  records, then zeros up to a multiple of 4096
 //! ```
 //!
-//! Two checksums, since a flipped bit in a size must not look like the end of the log: a header that
-//! holds is believed, whatever has become of the payload. A chunk *aside* is not part of the log's
-//! order: its records are found by their places only, and its number, sequences and `durable_upto` are
-//! 0. `incarnation_start` tells which chunks of
-//! older incarnations are the remains of writes that were never acknowledged: those whose records a
-//! later incarnation numbered anew. The header is within the first sector, so a power cut leaves all
-//! of it or nothing.
+//! Header and payload have separate checksums so that a corrupt size cannot look like the end of
+//! the log: a valid header is trusted even if the payload is corrupt. The header fits into the
+//! first sector, so a power loss keeps all of it or none.
+//!
+//! A chunk of the *cold* stream is not replayed. Its records are found only by location, and its
+//! number, sequences and `durable_upto` are 0.
+//!
+//! `incarnation_start` identifies the remains of unacknowledged writes: a chunk is obsolete if a
+//! later incarnation reused its sequence numbers.
 
 use super::{
-    FORMAT, FORMAT_MIN, Place, SECTOR_SIZE, array_at, checksum_matches, is_blank, put, u16_at,
-    u32_at, u64_at,
+    DiskAddress, FORMAT, FORMAT_MIN, SECTOR_SIZE, array_at, checksum_matches, is_blank, put,
+    u16_at, u32_at, u64_at,
 };
 use crate::bugs::{Bug, planted};
 use crate::disk::{BLOCK_SIZE, Buffer};
@@ -44,22 +47,22 @@ use crate::limits::{CHUNK_HEADER_SIZE, CHUNK_SIZE_MAX};
 
 const MAGIC: [u8; 4] = *b"EKCH";
 const FLAG_RECYCLED: u16 = 1;
-const FLAG_ASIDE: u16 = 2;
+const FLAG_COLD: u16 = 2;
 const FLAG_ENCRYPTED: u16 = 4;
 const SALT_OFFSET: usize = 96;
-/// A header with fewer bytes that are not zero was never written: magic, format, sizes, sequences
-/// and two checksums have more, and a few flipped bits do not make up for them.
+/// A header with fewer non-zero bytes is treated as never written. Magic, format, sizes, sequences
+/// and checksums always exceed this count, and a few flipped bits in a blank block do not reach it.
 const WRITTEN_BYTES_MIN: usize = 8;
 
-/// What a header says; see the table. The checksums are not in here but for the chain's.
+/// A decoded chunk header; see the table above. Of the checksums, only `previous_checksum` is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// Where, and in which incarnation.
-    pub(crate) place: Place,
-    /// The segment's file had another life.
+    /// The chunk's address and the writer's incarnation.
+    pub(crate) address: DiskAddress,
+    /// The segment file was recycled.
     pub(crate) recycled: bool,
-    /// Not part of the log's order.
-    pub(crate) aside: bool,
+    /// The chunk belongs to the cold stream.
+    pub(crate) cold: bool,
     pub(crate) incarnation_start: u64,
     pub(crate) number: u64,
     pub(crate) first_sequence: u64,
@@ -69,73 +72,73 @@ pub(crate) struct Header {
     pub(crate) node: u64,
     pub(crate) previous_checksum: u32,
     pub(crate) payload_size: u32,
-    /// There if its records are encrypted.
+    /// Present if the records are encrypted.
     pub(crate) salt: Option<Salt>,
 }
 
 impl Header {
-    /// The whole chunk, padding included, in bytes.
+    /// Returns the size of the chunk in bytes, including padding.
     pub(crate) fn chunk_size(&self) -> usize {
         chunk_size(self.payload_size as usize)
     }
 }
 
-/// What is at a block boundary where a chunk may start.
+/// The content found at a block boundary where a chunk may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
-    /// A whole chunk.
+    /// An intact chunk.
     Chunk {
-        /// What it says.
+        /// The decoded header.
         header: Header,
-        /// Its header's checksum, for the chain.
+        /// The header checksum, which the next chunk refers to.
         checksum: u32,
     },
-    /// The header holds, the payload does not.
+    /// A valid header with a corrupt payload.
     BadPayload {
-        /// What it says.
+        /// The decoded header.
         header: Header,
-        /// Its header's checksum, for the chain.
+        /// The header checksum, which the next chunk refers to.
         checksum: u32,
-        /// A power cut may have done it: some sector is all zeros.
+        /// A power loss could explain it, because a sector is all zeros.
         torn: bool,
     },
-    /// No header, and yet not blank.
+    /// A non-blank block without a valid header.
     BadBlock {
-        /// A power cut may have done it: the first sector is (all but) zeros.
+        /// A power loss could explain it, because the header bytes are (almost) all zeros.
         torn: bool,
     },
-    /// A header that holds, of another segment: what the file held in an earlier life, or a
-    /// misdirected write.
+    /// A valid header of another segment: old content of a recycled file, or a misdirected write.
     Stale,
-    /// The header holds and has a format of its own.
+    /// A valid header with an unknown format version.
     OtherFormat(u16),
     /// A block of zeros.
     Blank,
-    /// The window ends within the chunk: look again with this many bytes.
+    /// The window ends inside the chunk. Retry with this many bytes.
     More(usize),
 }
 
-/// How many bytes a chunk with that much payload takes.
+/// Returns the size in bytes of a chunk with the given payload size.
 pub(crate) fn chunk_size(payload_size: usize) -> usize {
     (CHUNK_HEADER_SIZE + payload_size).next_multiple_of(BLOCK_SIZE)
 }
 
-/// The chunk as it is written, and its header's checksum. `buffer` has its size, and any content.
+/// Encodes a chunk into `buffer` and returns it with the header checksum. `buffer` must have the
+/// chunk's size and may hold any content.
 pub(crate) fn encode(header: &Header, payload: &[u8], mut buffer: Buffer) -> (Buffer, u32) {
     assert!(!payload.is_empty(), "a chunk has records");
     assert!(payload.len() == header.payload_size as usize, "the header describes the payload");
-    assert!(header.chunk_size() <= CHUNK_SIZE_MAX, "a chunk has a bound");
-    assert!((header.place.offset as usize).is_multiple_of(BLOCK_SIZE), "chunks start at blocks");
+    assert!(header.chunk_size() <= CHUNK_SIZE_MAX, "the chunk is within its size limit");
+    assert!((header.address.offset as usize).is_multiple_of(BLOCK_SIZE), "chunks start at blocks");
     assert!(header.first_sequence <= header.last_sequence, "a chunk has records");
     assert!(
-        header.aside || header.durable_upto < header.first_sequence,
-        "what is being written is not durable"
+        header.cold || header.durable_upto < header.first_sequence,
+        "a chunk being written is not yet durable"
     );
     let flag = |set: bool, flag: u16| if set { flag } else { 0 };
     let flags = flag(header.recycled, FLAG_RECYCLED)
-        | flag(header.aside, FLAG_ASIDE)
+        | flag(header.cold, FLAG_COLD)
         | flag(header.salt.is_some(), FLAG_ENCRYPTED);
-    assert!(buffer.len() == header.chunk_size(), "the buffer was made for this chunk");
+    assert!(buffer.len() == header.chunk_size(), "the buffer has the size of the chunk");
     let bytes = buffer.front(CHUNK_HEADER_SIZE + payload.len());
     bytes[..CHUNK_HEADER_SIZE].fill(0);
     put(bytes, 4, &MAGIC);
@@ -144,9 +147,9 @@ pub(crate) fn encode(header: &Header, payload: &[u8], mut buffer: Buffer) -> (Bu
     put(bytes, 12, &header.payload_size.to_le_bytes());
     put(bytes, 16, &crc32fast::hash(payload).to_le_bytes());
     put(bytes, 20, &header.previous_checksum.to_le_bytes());
-    put(bytes, 24, &header.place.segment.to_le_bytes());
-    put(bytes, 28, &header.place.offset.to_le_bytes());
-    put(bytes, 32, &header.place.incarnation.to_le_bytes());
+    put(bytes, 24, &header.address.segment.to_le_bytes());
+    put(bytes, 28, &header.address.offset.to_le_bytes());
+    put(bytes, 32, &header.address.incarnation.to_le_bytes());
     put(bytes, 40, &header.incarnation_start.to_le_bytes());
     put(bytes, 48, &header.number.to_le_bytes());
     put(bytes, 56, &header.first_sequence.to_le_bytes());
@@ -161,7 +164,7 @@ pub(crate) fn encode(header: &Header, payload: &[u8], mut buffer: Buffer) -> (Bu
     (buffer, checksum)
 }
 
-/// Looks at `window`, whole blocks from `offset` of `segment` on.
+/// Classifies the start of `window`, which holds whole blocks from `offset` in `segment`.
 pub(crate) fn examine(window: &[u8], segment: u32, offset: u32) -> Extent {
     let block = &window[..BLOCK_SIZE];
     let (header, checksum) = match header(block, segment, offset) {
@@ -179,7 +182,8 @@ pub(crate) fn examine(window: &[u8], segment: u32, offset: u32) -> Extent {
     Extent::BadPayload { header, checksum, torn }
 }
 
-/// The header in this block and its checksum, or what is there instead.
+/// Decodes the header in `block` and returns it with its checksum, or returns what the block holds
+/// instead.
 pub(crate) fn header(block: &[u8], segment: u32, offset: u32) -> Result<(Header, u32), Extent> {
     if is_blank(block) {
         return Err(Extent::Blank);
@@ -192,15 +196,15 @@ pub(crate) fn header(block: &[u8], segment: u32, offset: u32) -> Result<(Header,
         return Err(Extent::OtherFormat(u16_at(block, 8)));
     }
     let header = fields(block);
-    let here = header.place.segment == segment
-        && (header.place.offset == offset || planted(Bug::MisdirectedWriteAccepted));
+    let is_at_address = header.address.segment == segment
+        && (header.address.offset == offset || planted(Bug::MisdirectedWriteAccepted));
     let payload_size = header.payload_size as usize;
-    let sensible = payload_size != 0
+    let is_plausible = payload_size != 0
         && payload_size <= CHUNK_SIZE_MAX - CHUNK_HEADER_SIZE
         && header.first_sequence <= header.last_sequence;
-    if (here || planted(Bug::StaleBlockAccepted)) && sensible {
+    if (is_at_address || planted(Bug::StaleBlockAccepted)) && is_plausible {
         Ok((header, checksum))
-    } else if header.place.segment != segment {
+    } else if header.address.segment != segment {
         Err(Extent::Stale)
     } else {
         Err(Extent::BadBlock { torn: false })
@@ -210,13 +214,13 @@ pub(crate) fn header(block: &[u8], segment: u32, offset: u32) -> Result<(Header,
 fn fields(block: &[u8]) -> Header {
     let flags = u16_at(block, 10);
     Header {
-        place: Place {
+        address: DiskAddress {
             incarnation: u64_at(block, 32),
             segment: u32_at(block, 24),
             offset: u32_at(block, 28),
         },
         recycled: flags & FLAG_RECYCLED != 0,
-        aside: flags & FLAG_ASIDE != 0,
+        cold: flags & FLAG_COLD != 0,
         incarnation_start: u64_at(block, 40),
         number: u64_at(block, 48),
         first_sequence: u64_at(block, 56),

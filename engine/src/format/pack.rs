@@ -1,11 +1,11 @@
-//! What becomes of a payload on its way to the disk: compressed, if that is worth it, then encrypted.
+//! Compression and encryption settings for record payloads. Compression comes first.
 //!
-//! Invariant: a payload is stored compressed only if it has at least `COMPRESSED_SIZE_MIN` bytes and
-//! becomes smaller by an eighth or more.
+//! Invariant: a payload is stored compressed only if it has at least `COMPRESSED_SIZE_MIN` bytes
+//! and shrinks by at least an eighth.
 //!
-//! LZ4 in its block format (no frame, no size: the record has both sizes). Data that does not compress
-//! is mostly like the data before it, so after some failures in a row only every so many-th payload is
-//! tried, until one succeeds again.
+//! Compression uses the LZ4 block format, without frame or size, because the record stores both
+//! sizes. Incompressible payloads tend to come in runs, so after several consecutive failures only
+//! a sample of payloads is tried until one compresses again.
 
 use std::rc::Rc;
 
@@ -18,14 +18,14 @@ use crate::keys::DataKey;
 use crate::limits::{COMPRESSED_SIZE_MIN, SEAL_TAG_SIZE};
 use crate::record::{Record, RecordKind};
 
-/// So many failures in a row, and most payloads are not tried any more.
+/// Number of consecutive incompressible payloads after which compression is only sampled.
 const FAILURE_COUNT_MAX: u32 = 4;
-/// Of those, one in so many still is.
+/// While sampling, one payload in this many is tried.
 const TRIED_ONE_IN: u32 = 16;
-/// What one byte of LZ4 makes at most, in bytes: a run is lengthened by 255 for each.
+/// Maximum expansion ratio of LZ4: each length byte extends a match by 255 bytes.
 pub(crate) const EXPANSION_MAX: usize = 255;
 
-/// Packs payloads, one after another.
+/// Compression state and encryption key of one write stream.
 #[derive(Debug, Default)]
 pub(crate) struct Packer {
     compressor: Option<Compressor>,
@@ -33,17 +33,17 @@ pub(crate) struct Packer {
     pub(crate) counts: Counts,
 }
 
-/// What was packed, in bytes of payloads.
+/// Compression statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Counts {
-    /// As they were given.
+    /// Payload bytes before compression.
     pub(crate) given: u64,
-    /// As they are stored.
+    /// Payload bytes as stored.
     pub(crate) stored: u64,
-    /// How many are stored compressed.
+    /// Number of payloads stored compressed.
     pub(crate) compressed: u64,
-    /// How many were compressed in vain.
-    pub(crate) futile: u64,
+    /// Number of payloads that were tried and did not shrink enough.
+    pub(crate) incompressible: u64,
 }
 
 impl Packer {
@@ -52,30 +52,31 @@ impl Packer {
         Packer { compressor, key, counts: Counts::default() }
     }
 
-    /// What encrypts, if anything does.
+    /// Returns the data key, if encryption is on.
     pub(crate) fn key(&self) -> Option<&DataKey> {
         self.key.as_deref()
     }
 
-    /// What encryption adds to a record, in bytes.
+    /// Returns the number of bytes that encryption adds to a record.
     pub(crate) fn tag_size(&self) -> usize {
         if self.key.is_some() { SEAL_TAG_SIZE } else { 0 }
     }
 
-    /// The record's payload compressed, if that is how it is to be stored.
+    /// Returns the compressed payload, or `None` if it should be stored uncompressed.
     pub(crate) fn compress(&mut self, record: &Record<'_>) -> Option<&[u8]> {
         let payload = record.payload;
         self.counts.given += payload.len() as u64;
-        let packed = self.compressor.as_mut().filter(|_| is_worth_a_try(record));
+        let packed = self.compressor.as_mut().filter(|_| should_compress(record));
         let packed = packed.and_then(|compressor| compressor.compress(payload, &mut self.counts));
         self.counts.stored += packed.map_or(payload.len(), <[u8]>::len) as u64;
         packed
     }
 }
 
-/// Long enough, and not several values in one: the index tells by a record's size what of a segment is
-/// still needed (`store::census`), and that of several values says little about one of them.
-fn is_worth_a_try(record: &Record<'_>) -> bool {
+/// Returns whether the payload is large enough and holds at most one value. The segment usage table
+/// (`store::segment_usage`) estimates a value's live bytes from its record's size, which does not
+/// work for several values compressed together.
+fn should_compress(record: &Record<'_>) -> bool {
     if record.payload.len() < COMPRESSED_SIZE_MIN {
         return false;
     }
@@ -89,23 +90,24 @@ fn is_worth_a_try(record: &Record<'_>) -> bool {
 
 #[derive(Default)]
 struct Compressor {
-    /// For up to 64 KiB: what has to be cleared before each use is half the size.
+    /// Hash table for payloads under 64 KiB. It is half the size, so it is faster to clear before
+    /// each use.
     small: CompressTable,
     large: Option<CompressTable>,
     buffer: Vec<u8>,
-    /// In a row.
+    /// Number of consecutive incompressible payloads.
     failures: u32,
-    /// Not to be tried.
-    passed: u32,
+    /// Number of payloads skipped since the last attempt.
+    skipped: u32,
 }
 
 impl Compressor {
     fn compress(&mut self, payload: &[u8], counts: &mut Counts) -> Option<&[u8]> {
-        if FAILURE_COUNT_MAX <= self.failures && self.passed + 1 < TRIED_ONE_IN {
-            self.passed += 1;
+        if FAILURE_COUNT_MAX <= self.failures && self.skipped + 1 < TRIED_ONE_IN {
+            self.skipped += 1;
             return None;
         }
-        self.passed = 0;
+        self.skipped = 0;
         let size_max = get_maximum_output_size(payload.len());
         if self.buffer.len() < size_max {
             self.buffer.resize(size_max, 0);
@@ -115,10 +117,10 @@ impl Compressor {
             false => self.large.get_or_insert_with(CompressTable::large),
         };
         let size = compress_into_with_table(payload, &mut self.buffer, table);
-        let size = size.expect("the buffer has the size that this never exceeds");
+        let size = size.expect("the buffer has the maximum output size");
         if payload.len() - payload.len() / 8 < size {
             self.failures = self.failures.saturating_add(1);
-            counts.futile += 1;
+            counts.incompressible += 1;
             return None;
         }
         self.failures = 0;
@@ -133,8 +135,8 @@ impl std::fmt::Debug for Compressor {
     }
 }
 
-/// `None`: these bytes are not what compresses to `plain_size`. Allocates that much and no more; the
-/// caller has checked it against the limits.
+/// Decompresses `packed`. Returns `None` unless the result has exactly `plain_size` bytes.
+/// Allocates `plain_size` bytes, which the caller must have checked against the limits.
 pub(crate) fn expand(packed: &[u8], plain_size: usize) -> Option<Vec<u8>> {
     let mut plain = vec![0; plain_size];
     let size = decompress_into(packed, &mut plain).ok()?;

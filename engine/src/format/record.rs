@@ -1,4 +1,4 @@
-//! A record within a chunk.
+//! The format of a record within a chunk.
 //!
 //! ```text
 //! offset  size  field
@@ -6,31 +6,31 @@
 //!                               record's offset in it (4), and bytes 4 to the end of the record
 //!      4     1  kind            1 entry, 2 state, 3 item, 4 moved, 5 page; and, since format 3,
 //!                               64 for a compressed payload, 128 for an encrypted one
-//!      5     …  sequence_delta  varint: this record's sequence less its chunk's first
+//!      5     …  sequence_delta  varint: this record's sequence minus its chunk's first
 //!      …     …  stream          varint, fits 32 bits
 //!      …     …  position        varint
 //!      …     …  stamp           two varints
 //!      …     …  commit          varint
 //!      …     …  payload_size    varint, 0..=RECORD_PAYLOAD_SIZE_MAX: as stored
-//!      –, …  …  plain_size      varint, ..=RECORD_PAYLOAD_SIZE_MAX, only if compressed: as given
+//!      –, …  …  plain_size      varint, ..=RECORD_PAYLOAD_SIZE_MAX, only if compressed
 //!      …     …  payload         LZ4 (block format) if compressed; that, or the payload, encrypted
 //!      –, … 16  tag             only if encrypted
 //! ```
 //!
-//! A varint is LEB128 in its shortest form, at most ten bytes. The place is part of the checksum, so a
-//! record that belongs elsewhere, or to an older life of the same offset, is not taken for this one.
+//! A varint is LEB128 in its shortest form, at most ten bytes. The checksum covers the record's
+//! address, so a misdirected record or one left from an earlier use of the file is rejected.
 //!
-//! Encryption is AES-256-GCM; key and nonce as in `keys`. The nonce is segment (4 bytes), offset (4),
-//! zeros (4). Authenticated with the payload: incarnation (8), segment (4), offset (4), and the record
-//! from `kind` up to the payload. The checksum covers what is stored, so a record can be checked without
-//! a key.
+//! Encryption is AES-256-GCM with the key and nonce described in `keys`. The nonce is the segment
+//! (4 bytes), the offset (4) and zeros (4). The associated data is the incarnation (8), the segment
+//! (4), the offset (4) and the record from `kind` up to the payload. The checksum covers the stored
+//! bytes, so it can be verified without a key.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
 use super::pack::{EXPANSION_MAX, Packer, expand};
-use super::{Place, array_at, checksum_matches, put, varint};
+use super::{DiskAddress, array_at, checksum_matches, put, varint};
 use crate::bugs::{Bug, planted};
 use crate::keys::DataKey;
 use crate::limits::{
@@ -43,79 +43,82 @@ const COMPRESSED: u8 = 64;
 const ENCRYPTED: u8 = 128;
 
 const _: () = assert!(CHECKSUM_SIZE + 1 + 2 * 5 + 5 * 10 - 1 <= RECORD_OVERHEAD_MAX);
-// The second size is there only if the payload has become smaller by more than it takes.
+// `plain_size` is stored only if compression saved more bytes than the field takes.
 const _: () = assert!(5 < COMPRESSED_SIZE_MIN / 8);
 
-/// Why bytes are not the record that should be there.
+/// The bytes are not a valid record for this address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
-    /// Cut short, or a field that no writer writes.
+    /// The record is truncated, or the named field has an invalid value.
     #[error("field `{0}` is out of range")]
     Field(&'static str),
-    /// The frame makes sense, its bytes are not the ones that were written here.
+    /// The fields are plausible, but the checksum does not match.
     #[error("checksum does not match")]
     Checksum {
-        /// How large the record says it is; a guess.
+        /// The size that the record's unverified header claims.
         size: usize,
     },
 }
 
-/// Why a record whose checksum holds cannot be had all the same: damage like any other.
+/// A record has a valid checksum but cannot be decrypted or decompressed. This is treated as
+/// corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OpenError {
-    /// The bytes are as they were written, and not what this folder's key has encrypted here.
+    /// Authentication failed: the record was not encrypted for this address with this directory's
+    /// key.
     #[error("it was not encrypted for this place with this folder's key")]
     Sealed,
-    /// The folder is encrypted and the record is not, or the other way round.
+    /// The directory is encrypted and the record is not, or vice versa.
     #[error("it is encrypted and the folder is not, or the other way round")]
     Mixed,
-    /// What should be compressed is not.
+    /// The payload is marked as compressed but does not decompress.
     #[error("its compressed payload cannot be expanded")]
     Compressed,
 }
 
-/// A record as it lies on the disk: its checksum holds.
+/// A record in its stored form, with a verified checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
-    /// Its payload is as stored.
+    /// The record with its payload as stored.
     stored: Record<'a>,
-    place: Place,
-    /// From `kind` up to the payload.
+    address: DiskAddress,
+    /// The encoded header from `kind` up to the payload.
     fields: &'a [u8],
-    /// Before it was compressed, in bytes.
+    /// Uncompressed payload size in bytes, if the payload is compressed.
     pub(crate) plain_size: Option<usize>,
-    /// There if the payload is encrypted.
+    /// The authentication tag, if the payload is encrypted.
     tag: Option<&'a [u8]>,
-    /// See the table.
+    /// The record's sequence minus the first sequence of its chunk.
     pub(crate) sequence_delta: u32,
-    /// Bytes, checksum and header included.
+    /// Total size in bytes, including checksum and header.
     pub(crate) size: usize,
 }
 
-/// A record read back.
+/// A decrypted and decompressed record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Decoded<'a> {
     frame: Frame<'a>,
     payload: Cow<'a, [u8]>,
 }
 
-/// A payload that was read back and is not looked at yet: it takes as much memory as it takes of the disk.
+/// A payload read from the log and not yet decompressed, so it uses no more memory than it does
+/// disk space. Encrypted payloads are decompressed at once.
 #[derive(Debug, Clone)]
-pub struct Folded {
+pub struct StoredPayload {
     stored: Bytes,
-    /// Before it was compressed, in bytes.
+    /// Uncompressed size in bytes, if `stored` is compressed.
     plain_size: Option<usize>,
 }
 
-impl From<Bytes> for Folded {
-    /// Of one that is open already.
-    fn from(stored: Bytes) -> Folded {
-        Folded { stored, plain_size: None }
+impl From<Bytes> for StoredPayload {
+    /// Wraps an uncompressed payload.
+    fn from(stored: Bytes) -> StoredPayload {
+        StoredPayload { stored, plain_size: None }
     }
 }
 
-impl Folded {
-    /// What was appended. `None`: nothing that was ever appended is stored so.
+impl StoredPayload {
+    /// Returns the original payload, or `None` if decompression fails.
     pub fn open(self) -> Option<Bytes> {
         match self.plain_size {
             Some(size) => expand(&self.stored, size).map(Bytes::from),
@@ -124,20 +127,20 @@ impl Folded {
     }
 }
 
-/// How much `encode` will append at most, in bytes.
+/// Returns the maximum number of bytes that `encode` appends.
 pub(crate) fn size_max(payload_size: usize, packer: &Packer) -> usize {
     payload_size + RECORD_OVERHEAD_MAX + packer.tag_size()
 }
 
-/// Appends the record to `target`.
+/// Appends the record to `target` and returns its encoded size.
 pub(crate) fn encode(
     record: &Record<'_>,
     sequence_delta: u32,
-    place: Place,
+    address: DiskAddress,
     packer: &mut Packer,
     target: &mut Vec<u8>,
 ) -> usize {
-    assert!(record.payload.len() <= RECORD_PAYLOAD_SIZE_MAX, "checked by whoever appends");
+    assert!(record.payload.len() <= RECORD_PAYLOAD_SIZE_MAX, "the caller checked the payload size");
     let start = target.len();
     let size_max = size_max(record.payload.len(), packer);
     let encrypted = if packer.key().is_some() { ENCRYPTED } else { 0 };
@@ -160,18 +163,18 @@ pub(crate) fn encode(
     target.extend_from_slice(stored);
     if let Some(key) = packer.key() {
         let (head, payload) = target.split_at_mut(payload_start);
-        let tag = key.seal(place, &head[start + CHECKSUM_SIZE..], payload);
+        let tag = key.seal(address, &head[start + CHECKSUM_SIZE..], payload);
         target.extend_from_slice(&tag);
     }
-    let checksum = checksum(place, &target[start + CHECKSUM_SIZE..]);
+    let checksum = checksum(address, &target[start + CHECKSUM_SIZE..]);
     target[start..start + CHECKSUM_SIZE].copy_from_slice(&checksum.to_le_bytes());
     let size = target.len() - start;
-    assert!(size <= size_max, "the overhead has a bound");
+    assert!(size <= size_max, "the record overhead is within its limit");
     size
 }
 
-/// Reads the record at the start of `source`, as far as that needs no key.
-pub(crate) fn decode(source: &[u8], place: Place) -> Result<Frame<'_>, RecordError> {
+/// Decodes and verifies the record at the start of `source`, without decrypting it.
+pub(crate) fn decode(source: &[u8], address: DiskAddress) -> Result<Frame<'_>, RecordError> {
     if source.len() <= CHECKSUM_SIZE {
         return Err(RecordError::Field("size"));
     }
@@ -208,38 +211,40 @@ pub(crate) fn decode(source: &[u8], place: Place) -> Result<Frame<'_>, RecordErr
     let (payload, rest) = rest.split_at(payload_size);
     let (tag, rest) = rest.split_at(tag_size);
     let size = source.len() - rest.len();
-    if !checksum_matches(stored, checksum(place, &source[CHECKSUM_SIZE..size])) {
+    if !checksum_matches(stored, checksum(address, &source[CHECKSUM_SIZE..size])) {
         return Err(RecordError::Checksum { size });
     }
     let stamp = [round, replica];
     let stored = Record { kind, stream, position, stamp, commit, payload };
     let tag = Some(tag).filter(|tag| !tag.is_empty());
-    Ok(Frame { stored, place, fields, plain_size, tag, sequence_delta, size })
+    Ok(Frame { stored, address, fields, plain_size, tag, sequence_delta, size })
 }
 
-/// Whether that much can have become so little: nothing is allocated for a size that cannot be.
+/// Returns whether `packed_size` bytes can decompress to `plain_size`. This avoids allocating for
+/// an impossible size.
 fn is_expansion(packed_size: usize, plain_size: usize) -> bool {
     let possible = packed_size.saturating_mul(EXPANSION_MAX);
     packed_size < plain_size && plain_size <= possible.min(RECORD_PAYLOAD_SIZE_MAX)
 }
 
 impl<'a> Frame<'a> {
-    /// As it is stored: the payload may be compressed and encrypted.
+    /// Returns the record as stored; its payload may be compressed and encrypted.
     pub(crate) fn stored(&self) -> &Record<'a> {
         &self.stored
     }
 
-    /// Whether the payload can be read with a key only.
+    /// Returns whether the payload is encrypted.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.tag.is_some()
     }
 
-    /// What was appended. `key` is that of the record's writer, in a folder that is encrypted.
+    /// Decrypts and decompresses the record. In an encrypted directory, `key` is the writer's data
+    /// key.
     pub(crate) fn open(self, key: Option<&DataKey>) -> Result<Decoded<'a>, OpenError> {
         let payload = match (key, self.tag) {
             (None, None) => Cow::Borrowed(self.stored.payload),
             (Some(key), Some(tag)) => {
-                let opened = key.open(self.place, self.fields, self.stored.payload, tag);
+                let opened = key.open(self.address, self.fields, self.stored.payload, tag);
                 Cow::Owned(opened.ok_or(OpenError::Sealed)?)
             }
             (Some(_), None) | (None, Some(_)) => return Err(OpenError::Mixed),
@@ -251,24 +256,29 @@ impl<'a> Frame<'a> {
         Ok(Decoded { frame: self, payload })
     }
 
-    /// The same, not expanded yet; `source` is what the record was decoded from.
-    pub(crate) fn fold(self, key: Option<&DataKey>, source: &Bytes) -> Result<Folded, OpenError> {
+    /// Like `open`, but leaves an unencrypted payload compressed. `source` is the buffer that the
+    /// record was decoded from.
+    pub(crate) fn into_stored(
+        self,
+        key: Option<&DataKey>,
+        source: &Bytes,
+    ) -> Result<StoredPayload, OpenError> {
         if key.is_none() && self.tag.is_none() {
             let stored = source.slice_ref(self.stored.payload);
-            return Ok(Folded { stored, plain_size: self.plain_size });
+            return Ok(StoredPayload { stored, plain_size: self.plain_size });
         }
         let stored = self.open(key)?.into_bytes();
-        Ok(Folded { stored, plain_size: None })
+        Ok(StoredPayload { stored, plain_size: None })
     }
 }
 
 impl<'a> Decoded<'a> {
-    /// What was appended.
+    /// Returns the record as it was appended.
     pub(crate) fn record(&self) -> Record<'_> {
         Record { payload: &self.payload, ..self.frame.stored }
     }
 
-    /// The payload alone.
+    /// Returns the payload.
     pub(crate) fn into_bytes(self) -> Bytes {
         match self.payload {
             Cow::Borrowed(bytes) => Bytes::copy_from_slice(bytes),
@@ -282,13 +292,13 @@ fn number(source: &mut &[u8], field: &'static str) -> Result<u32, RecordError> {
     u32::try_from(value).map_err(|_| RecordError::Field(field))
 }
 
-fn checksum(place: Place, body: &[u8]) -> u32 {
+fn checksum(address: DiskAddress, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     if !planted(Bug::StaleBlockAccepted) {
-        let offset = if planted(Bug::MisdirectedWriteAccepted) { 0 } else { place.offset };
+        let offset = if planted(Bug::MisdirectedWriteAccepted) { 0 } else { address.offset };
         let mut bytes = [0; 16];
-        put(&mut bytes, 0, &place.incarnation.to_le_bytes());
-        put(&mut bytes, 8, &place.segment.to_le_bytes());
+        put(&mut bytes, 0, &address.incarnation.to_le_bytes());
+        put(&mut bytes, 8, &address.segment.to_le_bytes());
         put(&mut bytes, 12, &offset.to_le_bytes());
         hasher.update(&bytes);
     }

@@ -1,4 +1,5 @@
-//! The superblock: whose directory this is, and what must be known before the log is read.
+//! The format of the superblock: the directory's owner and the metadata that recovery needs before
+//! it reads the log.
 //!
 //! ```text
 //! offset  size  field
@@ -7,7 +8,7 @@
 //!     12     2  format             3
 //!     14     1  state              0 in use, 1 stopped cleanly
 //!     15     1  name_size          bytes, 0..=NAME_SIZE_MAX
-//!     16     8  generation         copy = generation % 2; the higher valid one counts
+//!     16     8  generation         copy = generation % 2; the valid copy with the higher one wins
 //!     24     8  cluster            the identity
 //!     32     8  node
 //!     40     8  incarnation        the last one that may have written
@@ -18,25 +19,25 @@
 //!     72     8  tail_number        the last chunk's number
 //!     80     4  tail_checksum      the last chunk's header_checksum
 //!     84     4  zeros
-//!     88    64  name               UTF-8, zeros behind it
+//!     88    64  name               UTF-8, zero-padded
 //!    152     4  start_segment      where replay begins; 0: at the first segment (format 1: zeros)
 //!    156     4  start_offset
-//!    160     8  start_sequence     of the first record behind the start
+//!    160     8  start_sequence     sequence of the first record to replay
 //!    168     1  cipher             0 none, 1 AES-256-GCM (formats 1 and 2: 0)
 //!    169     7  zeros
-//!    176     8  root_key           which root key opens the wrap; this and what follows: else zeros
+//!    176     8  root_key           ID of the root key; bytes 176..244 are zeros if unencrypted
 //!    184    12  wrap_nonce
 //!    196    32  wrapped_key        the directory key, encrypted
 //!    228    16  wrap_tag
-//!    244     4  reach_frontier     no later segment was written to; 0: unknown, as older releases leave it
-//!    248     4  reach_segment      no chunk of the log's order ends behind this place
-//!    252     4  reach_offset
-//!    256     4  reach_fresh        bit n: segment reach_frontier + 1 + n is zeros throughout
+//!    244     4  high_frontier      high-water mark: highest segment; 0 in older releases
+//!    248     4  high_segment       with high_offset: latest end of the main stream
+//!    252     4  high_offset
+//!    256     4  high_fresh         bit n: segment high_frontier + 1 + n is all zeros
 //!    260     …  zeros
 //! ```
 //!
-//! The file has two copies of 4096 bytes, and a write touches one of them; all that is not zero is in
-//! its first sector. Both are written when the engine opens, so either one tells the incarnation.
+//! The file holds two copies of 4096 bytes, and each write replaces one. All fields are in a copy's
+//! first sector. Opening the engine writes both copies, so either one has the current incarnation.
 
 use super::{FORMAT, FORMAT_MIN, array_at, put, u16_at, u32_at, u64_at};
 use crate::Identity;
@@ -44,7 +45,7 @@ use crate::disk::{BLOCK_SIZE, Buffer};
 use crate::keys::{KEY_SIZE, KeyId, Wrap};
 use crate::limits::{NAME_SIZE_MAX, SEAL_TAG_SIZE};
 
-/// Two copies.
+/// Size of the superblock file, which holds two copies.
 pub(crate) const SUPER_SIZE: usize = 2 * BLOCK_SIZE;
 
 const MAGIC: [u8; 8] = *b"EVENKEEL";
@@ -55,13 +56,13 @@ const START_OFFSET: usize = NAME_OFFSET + NAME_SIZE_MAX;
 const CIPHER_OFFSET: usize = START_OFFSET + 16;
 const CIPHER_AES_256_GCM: u8 = 1;
 const WRAP_OFFSET: usize = CIPHER_OFFSET + 8;
-const REACH_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
-const FIELDS_SIZE: usize = REACH_OFFSET + 16;
+const HIGH_WATER_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
+const FIELDS_SIZE: usize = HIGH_WATER_OFFSET + 16;
 
-const _: () = assert!(WRAP_OFFSET == 176 && REACH_OFFSET == 244);
+const _: () = assert!(WRAP_OFFSET == 176 && HIGH_WATER_OFFSET == 244);
 const _: () = assert!(FIELDS_SIZE <= super::SECTOR_SIZE);
 
-/// See the table.
+/// A decoded superblock; see the table above.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Superblock {
     pub(crate) generation: u64,
@@ -69,50 +70,51 @@ pub(crate) struct Superblock {
     pub(crate) incarnation: u64,
     pub(crate) incarnation_start: u64,
     pub(crate) durable_upto: u64,
-    /// There after a clean stop.
+    /// Present after a clean stop.
     pub(crate) tail: Option<Tail>,
-    /// There once a checkpoint has made what lies before it superfluous for replay.
+    /// Present once a checkpoint has made the log before it unnecessary for replay.
     pub(crate) start: Option<Start>,
-    /// There if the directory is encrypted, from its first record on.
+    /// Present if the directory is encrypted, which is decided at creation.
     pub(crate) wrap: Option<Wrap>,
-    /// There if whoever wrote this has kept to it.
-    pub(crate) reach: Option<Reach>,
+    /// Present if the writer maintained a high-water mark.
+    pub(crate) high_water: Option<HighWaterMark>,
 }
 
-/// How far anything may have been written: recovery need not look for more.
+/// An upper bound on what may have been written. Recovery need not read beyond it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Reach {
-    /// The last segment, of either lane.
+pub(crate) struct HighWaterMark {
+    /// The highest segment that either write stream may have written to.
     pub(crate) frontier: u32,
-    /// With `offset`: where the log's order ends at the latest.
+    /// With `offset`, the latest position at which the main stream may end.
     pub(crate) segment: u32,
     pub(crate) offset: u32,
-    /// A bit for each segment behind the frontier, the lowest for the next: its file has had no other life.
+    /// One bit per segment after `frontier`, lowest bit first: set if the file is new rather than
+    /// recycled.
     pub(crate) fresh: u32,
 }
 
-impl Reach {
-    /// Whether it is known that there are zeros only in this segment.
+impl HighWaterMark {
+    /// Returns whether `segment` is known to be all zeros.
     pub(crate) fn is_fresh(self, segment: u32) -> bool {
         self.frontier < segment && self.fresh.unbounded_shr(segment - self.frontier - 1) & 1 == 1
     }
 
-    /// Whether a chunk of the log's order may end at this place.
+    /// Returns whether a chunk of the main stream may end at this position.
     pub(crate) fn covers(self, segment: u32, end: u64) -> bool {
         (segment, end) <= (self.segment, u64::from(self.offset))
     }
 }
 
-/// Where replay begins.
+/// The position at which replay starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Start {
     pub(crate) segment: u32,
     pub(crate) offset: u32,
-    /// Of the first record behind it.
+    /// Sequence of the first record to replay.
     pub(crate) sequence: u64,
 }
 
-/// Where the log ended.
+/// The end of the log at a clean stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tail {
     pub(crate) segment: u32,
@@ -121,33 +123,33 @@ pub(crate) struct Tail {
     pub(crate) checksum: u32,
 }
 
-/// Why a copy is not used.
+/// The reason why a copy of the superblock is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SuperblockError {
-    /// Never written.
+    /// The copy was never written.
     Blank,
-    /// Damaged, or cut short by a power cut.
+    /// The copy is corrupt or was torn by a power loss.
     Damaged,
-    /// Written by another release.
+    /// The copy has an unknown format version.
     Format(u16),
 }
 
 impl Superblock {
-    /// Where in the file this generation goes.
+    /// Returns the file offset of the copy that holds this generation.
     pub(crate) fn offset(&self) -> u64 {
         self.generation % 2 * BLOCK_SIZE as u64
     }
 
-    /// One copy.
+    /// Encodes one copy.
     pub(crate) fn encode(&self) -> Buffer {
         self.encode_into(Buffer::zeroed(BLOCK_SIZE))
     }
 
-    /// The same, in a block with any content.
+    /// Encodes one copy into `block`, which may hold any content.
     pub(crate) fn encode_into(&self, mut block: Buffer) -> Buffer {
         assert!(block.len() == BLOCK_SIZE, "a copy is a block");
         let name = self.identity.name.as_bytes();
-        assert!(name.len() <= NAME_SIZE_MAX, "an identity is checked when it is made");
+        assert!(name.len() <= NAME_SIZE_MAX, "the identity was validated at creation");
         let tail = self.tail.unwrap_or(Tail { segment: 0, offset: 0, number: 0, checksum: 0 });
         let copy = block.front(FIELDS_SIZE);
         copy.fill(0);
@@ -179,17 +181,17 @@ impl Superblock {
             put(copy, WRAP_OFFSET + 20, &wrap.sealed);
             put(copy, WRAP_OFFSET + 52, &wrap.tag);
         }
-        let reach = self.reach.unwrap_or_default();
-        put(copy, REACH_OFFSET, &reach.frontier.to_le_bytes());
-        put(copy, REACH_OFFSET + 4, &reach.segment.to_le_bytes());
-        put(copy, REACH_OFFSET + 8, &reach.offset.to_le_bytes());
-        put(copy, REACH_OFFSET + 12, &reach.fresh.to_le_bytes());
+        let high_water = self.high_water.unwrap_or_default();
+        put(copy, HIGH_WATER_OFFSET, &high_water.frontier.to_le_bytes());
+        put(copy, HIGH_WATER_OFFSET + 4, &high_water.segment.to_le_bytes());
+        put(copy, HIGH_WATER_OFFSET + 8, &high_water.offset.to_le_bytes());
+        put(copy, HIGH_WATER_OFFSET + 12, &high_water.fresh.to_le_bytes());
         let checksum = crc32fast::hash(&block[4..]);
         put(block.front(FIELDS_SIZE), 0, &checksum.to_le_bytes());
         block
     }
 
-    /// Reads one copy.
+    /// Decodes one copy.
     pub(crate) fn decode(copy: &[u8]) -> Result<Superblock, SuperblockError> {
         assert!(copy.len() == BLOCK_SIZE, "a copy is a block");
         if super::is_blank(copy) {
@@ -218,10 +220,11 @@ impl Superblock {
         };
         let aligned = |offset: u32| offset.is_multiple_of(BLOCK_SIZE as u32);
         if !aligned(tail.offset) || !aligned(start.offset) {
-            return Err(SuperblockError::Damaged); // A right checksum over what no release writes.
+            // The checksum matches, but no release writes such offsets.
+            return Err(SuperblockError::Damaged);
         }
         if CIPHER_AES_256_GCM < copy[CIPHER_OFFSET] {
-            return Err(SuperblockError::Damaged); // The same.
+            return Err(SuperblockError::Damaged); // No release writes this cipher ID.
         }
         let wrap = Wrap {
             root: KeyId(array_at(copy, WRAP_OFFSET)),
@@ -230,7 +233,7 @@ impl Superblock {
             tag: array_at(copy, WRAP_OFFSET + 52),
         };
         let [frontier, segment, offset, fresh] =
-            [0, 4, 8, 12].map(|at| u32_at(copy, REACH_OFFSET + at));
+            [0, 4, 8, 12].map(|at| u32_at(copy, HIGH_WATER_OFFSET + at));
         let has_start = start.segment != 0 && start.sequence != 0;
         Ok(Superblock {
             generation: u64_at(copy, 16),
@@ -241,16 +244,22 @@ impl Superblock {
             tail: (copy[14] == 1).then_some(tail),
             start: has_start.then_some(start),
             wrap: (copy[CIPHER_OFFSET] == CIPHER_AES_256_GCM).then_some(wrap),
-            reach: (frontier != 0).then_some(Reach { frontier, segment, offset, fresh }),
+            high_water: (frontier != 0).then_some(HighWaterMark {
+                frontier,
+                segment,
+                offset,
+                fresh,
+            }),
         })
     }
 }
 
-/// Of both copies, the one that counts, and how many were readable.
+/// Returns the current copy of the superblock and the number of readable copies.
 pub(crate) fn choose(file: &[u8]) -> Result<(Superblock, usize), SuperblockError> {
     assert!(file.len() == SUPER_SIZE, "both copies were read");
     let copies = [&file[..BLOCK_SIZE], &file[BLOCK_SIZE..]].map(Superblock::decode);
-    // The sole copy may be of a format that the other, older copy is not: a newer release was here.
+    // If either copy has an unknown format, a newer release has used the directory, even if the
+    // other copy is readable.
     if let Some(format) = copies.iter().find_map(|copy| match copy {
         Err(SuperblockError::Format(format)) => Some(*format),
         Ok(_) | Err(_) => None,
@@ -260,8 +269,8 @@ pub(crate) fn choose(file: &[u8]) -> Result<(Superblock, usize), SuperblockError
     match copies {
         [Ok(first), Ok(second)] if first.generation < second.generation => Ok((second, 2)),
         [Ok(first), Ok(_)] => Ok((first, 2)),
-        // With one copy gone, a lost write of the other would not be made up for.
-        [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => Ok((Superblock { reach: None, ..copy }, 1)),
+        // The high-water mark needs both copies: with only one, a lost write would go unnoticed.
+        [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => Ok((Superblock { high_water: None, ..copy }, 1)),
         [Err(SuperblockError::Blank), Err(SuperblockError::Blank)] => Err(SuperblockError::Blank),
         [Err(_), Err(_)] => Err(SuperblockError::Damaged),
     }

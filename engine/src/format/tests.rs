@@ -6,14 +6,14 @@ use super::chunk::{self, Extent, Header};
 use super::pack::Packer;
 use super::record::{OpenError, RecordError};
 use super::superblock::{self, Start, Superblock, SuperblockError, Tail};
-use super::{Place, record, varint};
+use super::{DiskAddress, record, varint};
 use crate::Identity;
 use crate::disk::{BLOCK_SIZE, Buffer};
 use crate::keys::{DirectoryKey, KEY_SIZE, KeyId, SALT_SIZE, Seed, Wrap};
 use crate::limits::CHUNK_HEADER_SIZE;
 use crate::record::{Record, RecordKind};
 
-const PLACE: Place = Place { incarnation: 2, segment: 3, offset: 4096 };
+const ADDRESS: DiskAddress = DiskAddress { incarnation: 2, segment: 3, offset: 4096 };
 
 fn sample() -> Record<'static> {
     let (kind, stream, stamp) = (RecordKind::Entry, 300, [7, 1]);
@@ -22,9 +22,9 @@ fn sample() -> Record<'static> {
 
 fn header(payload: &[u8]) -> Header {
     Header {
-        place: PLACE,
+        address: ADDRESS,
         recycled: true,
-        aside: false,
+        cold: false,
         incarnation_start: 4,
         number: 5,
         first_sequence: 6,
@@ -47,11 +47,11 @@ fn encrypting(compress: bool) -> Packer {
     Packer::new(compress, Some(Rc::new(key)))
 }
 
-/// For ever: a directory written today opens with any later release.
+/// The format is frozen: every later release must open existing directories.
 #[test]
-fn a_record_is_the_bytes_of_the_table() {
+fn record_encoding_matches_the_format_table() {
     let mut bytes = Vec::new();
-    record::encode(&sample(), 0, PLACE, &mut plain(), &mut bytes);
+    record::encode(&sample(), 0, ADDRESS, &mut plain(), &mut bytes);
     assert_eq!(bytes[4..], *b"\x01\x00\xac\x02\x09\x07\x01\x08\x07payload");
     let mut covered = vec![2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 16, 0, 0];
     covered.extend_from_slice(&bytes[4..]);
@@ -59,7 +59,7 @@ fn a_record_is_the_bytes_of_the_table() {
 }
 
 #[test]
-fn a_chunk_is_the_bytes_of_the_table() {
+fn chunk_encoding_matches_the_format_table() {
     let (bytes, checksum) =
         chunk::encode(&header(b"records"), b"records", Buffer::zeroed(BLOCK_SIZE));
     let mut expected = b"EKCH\x03\x00\x01\x00\x07\x00\x00\x00".to_vec();
@@ -77,7 +77,7 @@ fn a_chunk_is_the_bytes_of_the_table() {
 }
 
 #[test]
-fn a_superblock_is_the_bytes_of_the_table() {
+fn superblock_encoding_matches_the_format_table() {
     let superblock = Superblock {
         generation: 3,
         identity: Identity { cluster: 1, node: 2, name: "oslo".to_owned() },
@@ -87,7 +87,7 @@ fn a_superblock_is_the_bytes_of_the_table() {
         tail: Some(Tail { segment: 7, offset: 4096, number: 8, checksum: 9 }),
         start: Some(Start { segment: 5, offset: 8192, sequence: 4 }),
         wrap: None,
-        reach: None,
+        high_water: None,
     };
     let copy = superblock.encode();
     let mut expected = b"EVENKEEL\x03\x00\x01\x04".to_vec();
@@ -114,26 +114,25 @@ fn a_superblock_is_the_bytes_of_the_table() {
 }
 
 #[test]
-fn a_record_is_itself_only_where_it_was_written() {
+fn a_record_is_valid_only_at_its_own_address() {
     let mut bytes = Vec::new();
-    let size = record::encode(&sample(), 1, PLACE, &mut plain(), &mut bytes);
-    let frame = record::decode(&bytes, PLACE).expect("it was written here");
+    let size = record::encode(&sample(), 1, ADDRESS, &mut plain(), &mut bytes);
+    let frame = record::decode(&bytes, ADDRESS).expect("the address matches");
     assert_eq!((frame.sequence_delta, frame.size), (1, size));
-    assert_eq!(frame.open(None).expect("it is not encrypted").record(), sample());
+    assert_eq!(frame.open(None).expect("the record is not encrypted").record(), sample());
     for elsewhere in [
-        Place { incarnation: 3, ..PLACE },
-        Place { segment: 4, ..PLACE },
-        Place { offset: 0, ..PLACE },
+        DiskAddress { incarnation: 3, ..ADDRESS },
+        DiskAddress { segment: 4, ..ADDRESS },
+        DiskAddress { offset: 0, ..ADDRESS },
     ] {
-        let error = record::decode(&bytes, elsewhere).expect_err("it was not written there");
+        let error = record::decode(&bytes, elsewhere).expect_err("the address differs");
         assert_eq!(error, RecordError::Checksum { size });
     }
 }
 
-/// Goal: nothing of what a buffer held before gets to the disk. Method: the same chunk in a new buffer and
-/// in a used, larger one.
+/// The previous content of a reused, larger buffer must not reach the disk.
 #[test]
-fn a_chunk_in_a_used_buffer_is_the_same_bytes() {
+fn a_chunk_encodes_identically_in_a_reused_buffer() {
     let (fresh, sum) = chunk::encode(&header(b"records"), b"records", Buffer::zeroed(BLOCK_SIZE));
     let mut used = Buffer::zeroed(3 * BLOCK_SIZE);
     used.fill(0xff);
@@ -141,23 +140,23 @@ fn a_chunk_in_a_used_buffer_is_the_same_bytes() {
     let (again, sum_again) = chunk::encode(&header(b"records"), b"records", used);
     assert_eq!(sum, sum_again);
     assert!(*fresh == *again);
-    assert!(again.resized(4 * BLOCK_SIZE).is_none(), "it cannot grow");
+    assert!(again.resized(4 * BLOCK_SIZE).is_none(), "a buffer cannot grow");
 }
 
 #[test]
 fn an_encrypted_chunk_has_its_salt_in_its_header() {
     let salt = Some(std::array::from_fn(|index| index as u8 + 1));
-    let header = Header { salt, aside: true, ..header(b"records") };
+    let header = Header { salt, cold: true, ..header(b"records") };
     let (bytes, _) = chunk::encode(&header, b"records", Buffer::zeroed(BLOCK_SIZE));
     assert_eq!(bytes[10..12], [7, 0]);
     assert_eq!(bytes[96..112], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
     assert_eq!(bytes[112..128], [0; 16]);
-    let read = chunk::header(&bytes, 3, 4096).expect("it was written here");
+    let read = chunk::header(&bytes, 3, 4096).expect("the address matches");
     assert_eq!(read.0, header);
 }
 
 #[test]
-fn the_superblock_has_the_wrap_of_a_directory_key_and_the_reach() {
+fn the_superblock_stores_the_wrapped_key_and_the_high_water_mark() {
     let superblock = Superblock {
         generation: 3,
         identity: Identity { cluster: 1, node: 2, name: "oslo".to_owned() },
@@ -172,7 +171,7 @@ fn the_superblock_has_the_wrap_of_a_directory_key_and_the_reach() {
             sealed: [3; KEY_SIZE],
             tag: [4; 16],
         }),
-        reach: Some(superblock::Reach {
+        high_water: Some(superblock::HighWaterMark {
             frontier: 0x0505_0505,
             segment: 0x0606_0606,
             offset: 0x0707_0707,
@@ -186,7 +185,7 @@ fn the_superblock_has_the_wrap_of_a_directory_key_and_the_reach() {
     }
     assert_eq!(copy[168..260], expected);
     assert_eq!(Superblock::decode(&copy), Ok(superblock.clone()));
-    // A cipher that no release knows.
+    // An unknown cipher ID.
     copy[168] = 2;
     let checksum = crc32fast::hash(&copy[4..]);
     copy[..4].copy_from_slice(&checksum.to_le_bytes());
@@ -194,76 +193,76 @@ fn the_superblock_has_the_wrap_of_a_directory_key_and_the_reach() {
 }
 
 #[test]
-fn a_compressed_and_encrypted_record_is_the_bytes_of_the_table() {
+fn compressed_and_encrypted_record_encoding_matches_the_format_table() {
     let record = Record { payload: &[7; 300], ..sample() };
     let mut bytes = Vec::new();
-    record::encode(&record, 0, PLACE, &mut Packer::new(true, None), &mut bytes);
+    record::encode(&record, 0, ADDRESS, &mut Packer::new(true, None), &mut bytes);
     assert_eq!(bytes[4..15], *b"\x41\x00\xac\x02\x09\x07\x01\x08\x0d\xac\x02");
-    // Fifteen and more literals: one; a match of fifteen and more, one byte back; five literals.
+    // LZ4: one literal, a long match at distance 1, then the trailing literals.
     assert_eq!(bytes[15..], *b"\x1f\x07\x01\x00\xff\x13\x60\x07\x07\x07\x07\x07\x07");
     let (size, mut sealed) = (bytes.len(), Vec::new());
-    record::encode(&record, 0, PLACE, &mut encrypting(true), &mut sealed);
+    record::encode(&record, 0, ADDRESS, &mut encrypting(true), &mut sealed);
     assert_eq!(sealed.len(), size + 16);
     assert_eq!(sealed[4..15], *b"\xc1\x00\xac\x02\x09\x07\x01\x08\x0d\xac\x02");
     assert_ne!(sealed[15..28], bytes[15..28]);
-    let frame = record::decode(&sealed, PLACE).expect("it was written here");
-    let opened = frame.open(encrypting(true).key()).expect("it was encrypted here");
+    let frame = record::decode(&sealed, ADDRESS).expect("the address matches");
+    let opened = frame.open(encrypting(true).key()).expect("the key and the address match");
     assert_eq!(opened.record(), record);
 }
 
 #[test]
-fn a_record_is_encrypted_in_an_encrypted_folder_and_nowhere_else() {
+fn record_encryption_must_match_the_directory() {
     for (mut packer, other, error) in [
         (plain(), encrypting(false), OpenError::Mixed),
         (encrypting(false), plain(), OpenError::Mixed),
     ] {
         let mut bytes = Vec::new();
-        record::encode(&sample(), 0, PLACE, &mut packer, &mut bytes);
-        let frame = record::decode(&bytes, PLACE).expect("it was written here");
+        record::encode(&sample(), 0, ADDRESS, &mut packer, &mut bytes);
+        let frame = record::decode(&bytes, ADDRESS).expect("the address matches");
         assert_eq!(frame.open(other.key()), Err(error));
         assert_eq!(frame.open(packer.key()).map(|opened| opened.record() == sample()), Ok(true));
     }
 }
 
-/// Whoever can write to the disk can make checksums match.
-fn forge(bytes: &mut [u8], place: Place) {
-    let mut covered = place.incarnation.to_le_bytes().to_vec();
-    covered.extend_from_slice(&place.segment.to_le_bytes());
-    covered.extend_from_slice(&place.offset.to_le_bytes());
+/// Recomputes the record's checksum, as an attacker with write access to the disk could.
+fn forge(bytes: &mut [u8], address: DiskAddress) {
+    let mut covered = address.incarnation.to_le_bytes().to_vec();
+    covered.extend_from_slice(&address.segment.to_le_bytes());
+    covered.extend_from_slice(&address.offset.to_le_bytes());
     covered.extend_from_slice(&bytes[4..]);
     bytes[..4].copy_from_slice(&crc32fast::hash(&covered).to_le_bytes());
 }
 
 #[test]
-fn every_flipped_bit_of_an_encrypted_record_is_noticed_though_its_checksum_matches() {
+fn authentication_detects_every_flipped_bit_despite_a_forged_checksum() {
     let mut packer = encrypting(true);
     let mut bytes = Vec::new();
-    record::encode(&Record { payload: &[7; 300], ..sample() }, 0, PLACE, &mut packer, &mut bytes);
+    record::encode(&Record { payload: &[7; 300], ..sample() }, 0, ADDRESS, &mut packer, &mut bytes);
     for bit in 4 * 8..bytes.len() * 8 {
         let mut bytes = bytes.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        forge(&mut bytes, PLACE);
-        let opened = record::decode(&bytes, PLACE).map(|frame| frame.open(packer.key()));
+        forge(&mut bytes, ADDRESS);
+        let opened = record::decode(&bytes, ADDRESS).map(|frame| frame.open(packer.key()));
         assert!(!matches!(opened, Ok(Ok(_))), "bit {bit} was flipped");
     }
-    let elsewhere = Place { offset: 8192, ..PLACE };
+    let elsewhere = DiskAddress { offset: 8192, ..ADDRESS };
     forge(&mut bytes, elsewhere);
     let frame = record::decode(&bytes, elsewhere).expect("its checksum matches");
     assert_eq!(frame.open(packer.key()), Err(OpenError::Sealed));
 }
 
-/// Goal: a size that was made up costs no memory. Method: every size, with a checksum that matches.
+/// A forged `plain_size` with a matching checksum must not cause a large allocation.
 #[test]
-fn a_compressed_record_that_claims_too_much_is_refused_before_memory_is_taken() {
+fn an_impossible_uncompressed_size_is_rejected_before_allocation() {
     let mut bytes = Vec::new();
     let record = Record { payload: &[7; 300], ..sample() };
-    record::encode(&record, 0, PLACE, &mut Packer::new(true, None), &mut bytes);
+    record::encode(&record, 0, ADDRESS, &mut Packer::new(true, None), &mut bytes);
     for plain_size in (0..20).flat_map(|bit| [(1_u64 << bit) - 1, 1 << bit, (1 << bit) + 1]) {
         let mut forged = bytes[..13].to_vec();
         varint::write(plain_size, &mut forged);
         forged.extend_from_slice(&bytes[15..]);
-        forge(&mut forged, PLACE);
-        match record::decode(&forged, PLACE) {
+        forge(&mut forged, ADDRESS);
+        match record::decode(&forged, ADDRESS) {
             Ok(frame) => {
                 assert!(plain_size <= 255 * 13);
                 assert_eq!(frame.open(None), Err(OpenError::Compressed), "{plain_size} bytes");
@@ -277,9 +276,9 @@ fn a_compressed_record_that_claims_too_much_is_refused_before_memory_is_taken() 
 }
 
 #[test]
-fn every_flipped_bit_of_a_frame_is_noticed() {
+fn every_flipped_bit_of_a_frame_is_detected() {
     let mut payload = Vec::new();
-    record::encode(&sample(), 0, PLACE, &mut plain(), &mut payload);
+    record::encode(&sample(), 0, ADDRESS, &mut plain(), &mut payload);
     let (chunk, _) = chunk::encode(&header(&payload), &payload, Buffer::zeroed(BLOCK_SIZE));
     let mut bytes = chunk.to_vec();
     assert!(matches!(chunk::examine(&bytes, 3, 4096), Extent::Chunk { .. }));
@@ -294,7 +293,7 @@ fn every_flipped_bit_of_a_frame_is_noticed() {
     }
     for bit in 0..payload.len() * 8 {
         payload[bit / 8] ^= 1 << (bit % 8);
-        record::decode(&payload, PLACE).expect_err("one bit is enough");
+        record::decode(&payload, ADDRESS).expect_err("one flipped bit fails the checksum");
         payload[bit / 8] ^= 1 << (bit % 8);
     }
 }
@@ -316,7 +315,7 @@ fn only_the_shortest_varint_is_read() {
 
 proptest! {
     #[test]
-    fn varints_come_back(value: u64) {
+    fn varints_round_trip(value: u64) {
         let mut bytes = Vec::new();
         varint::write(value, &mut bytes);
         let mut rest = &bytes[..];
@@ -336,9 +335,9 @@ proptest! {
         bytes[11..13].copy_from_slice(&[size, plain_size]);
         let length = 12 + usize::from(size) + usize::from(flags & 1) + 16 * usize::from(flags >> 1);
         bytes.resize(length.max(14), 1);
-        forge(&mut bytes, PLACE);
-        if let Ok(frame) = record::decode(&bytes, PLACE) {
-            prop_assert!(frame.open(encrypting(false).key()).is_err(), "nobody encrypted this");
+        forge(&mut bytes, ADDRESS);
+        if let Ok(frame) = record::decode(&bytes, ADDRESS) {
+            prop_assert!(frame.open(encrypting(false).key()).is_err(), "the record was not encrypted with this key");
             if let Ok(opened) = frame.open(None) {
                 prop_assert!(opened.record().payload.len() <= 120);
             }
@@ -347,7 +346,7 @@ proptest! {
 
     #[test]
     fn hostile_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        prop_assert!(record::decode(&bytes, PLACE).is_err());
+        prop_assert!(record::decode(&bytes, ADDRESS).is_err());
         bytes.resize(4096, 0);
         let extent = chunk::examine(&bytes, 3, 4096);
         let nothing = matches!(extent, Extent::Blank | Extent::BadBlock { .. });

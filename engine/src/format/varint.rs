@@ -1,7 +1,7 @@
-//! LEB128: seven bits a byte, lowest first, the high bit says that more follow. Only the shortest
-//! form is read, so that equal records are equal bytes.
+//! LEB128 varints: seven bits per byte, least significant first, high bit set if more follow. Only
+//! the shortest form is accepted, so equal records have equal encodings.
 
-/// Enough for a `u64`.
+/// Maximum encoded size of a `u64`.
 pub(crate) const VARINT_SIZE_MAX: usize = 10;
 
 pub(crate) fn write(mut value: u64, target: &mut Vec<u8>) {
@@ -12,7 +12,8 @@ pub(crate) fn write(mut value: u64, target: &mut Vec<u8>) {
     target.push(value as u8);
 }
 
-/// Takes one varint off the front of `source`; `None` if it is cut short, too long or too large.
+/// Reads one varint from the front of `source`. Returns `None` if it is truncated, not in its
+/// shortest form, or overflows.
 pub(crate) fn read(source: &mut &[u8]) -> Option<u64> {
     let mut value = 0_u64;
     for (index, &byte) in source.iter().enumerate().take(VARINT_SIZE_MAX) {

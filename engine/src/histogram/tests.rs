@@ -1,12 +1,12 @@
 use super::*;
 
 #[test]
-fn every_value_is_counted_where_it_belongs() {
+fn every_value_falls_within_its_bucket() {
     for value in (0..5000).chain((1..31).flat_map(|bits| [(1 << bits) - 1, 1 << bits])) {
         let index = bucket(value);
-        let before = if index == 0 { 0 } else { last_of(index - 1) + 1 };
-        assert!((before..=last_of(index)).contains(&value), "{value}");
-        assert!(last_of(index) <= value + value / 4, "{value}");
+        let before = if index == 0 { 0 } else { bucket_max(index - 1) + 1 };
+        assert!((before..=bucket_max(index)).contains(&value), "{value}");
+        assert!(bucket_max(index) <= value + value / 4, "{value}");
     }
 }
 

@@ -1,6 +1,6 @@
 use super::*;
 
-const PLACE: Place = Place { incarnation: 2, segment: 3, offset: 4096 };
+const ADDRESS: DiskAddress = DiskAddress { incarnation: 2, segment: 3, offset: 4096 };
 
 fn identity() -> Identity {
     Identity { cluster: 7, node: 3, name: "node-3".to_owned() }
@@ -10,7 +10,7 @@ fn seed(byte: u8) -> Seed {
     Seed::new([byte; KEY_SIZE])
 }
 
-/// RFC 5869, appendix A.1: that HKDF is what it says, over the library's interface as we use it.
+/// Checks our use of the library's HKDF against the test vector in RFC 5869, appendix A.1.
 #[test]
 fn keys_are_derived_as_in_rfc_5869() {
     let secret = [0x0b; 22];
@@ -24,10 +24,10 @@ fn keys_are_derived_as_in_rfc_5869() {
     );
 }
 
-/// For ever: what one release wraps and encrypts, a later one opens. The values were computed by
-/// another implementation, from the description in docs/internals/format.md.
+/// Key derivation is frozen: later releases must decrypt existing data. The expected values come
+/// from an independent implementation of the format documentation (docs/design/formats.md).
 #[test]
-fn keys_follow_from_keys_as_they_always_did() {
+fn key_derivation_matches_the_reference_values() {
     let root = RootKey::new([1; KEY_SIZE]);
     assert_eq!(root.id().to_string(), "113f12006abbb2ab");
     let directory = DirectoryKey::draw(&seed(2));
@@ -40,7 +40,7 @@ fn keys_follow_from_keys_as_they_always_did() {
     );
     assert_eq!(hex(&wrap.tag), "a7a6c49f72d2846c9eb059386ef86bfc");
     let mut body = *b"payload";
-    let tag = directory.data_key(2, &[9; SALT_SIZE]).seal(PLACE, b"fields", &mut body);
+    let tag = directory.data_key(2, &[9; SALT_SIZE]).seal(ADDRESS, b"fields", &mut body);
     assert_eq!(
         (hex(&body), hex(&tag)),
         ("910c91d883face".to_owned(), "1de4d8df638aeda5c5c55b29a70df11e".to_owned())
@@ -48,11 +48,11 @@ fn keys_follow_from_keys_as_they_always_did() {
 }
 
 #[test]
-fn a_wrap_opens_with_its_key_for_its_directory_only() {
+fn unwrapping_needs_the_same_root_key_and_identity() {
     let root = RootKey::new([1; KEY_SIZE]);
     let directory = DirectoryKey::draw(&seed(2));
     let wrap = root.wrap(&directory, &identity(), &seed(3));
-    let opened = root.unwrap(&wrap, &identity()).expect("its own key");
+    let opened = root.unwrap(&wrap, &identity()).expect("the root key matches");
     assert_eq!(*opened.0, *directory.0);
     assert!(RootKey::new([2; KEY_SIZE]).unwrap(&wrap, &identity()).is_none());
     assert!(root.unwrap(&wrap, &Identity { node: 4, ..identity() }).is_none());
@@ -70,28 +70,28 @@ fn a_wrap_opens_with_its_key_for_its_directory_only() {
 }
 
 #[test]
-fn a_payload_opens_with_its_key_at_its_place_with_its_fields_only() {
+fn decryption_needs_the_same_key_address_and_fields() {
     let directory = DirectoryKey::draw(&seed(2));
     let key = directory.data_key(2, &[9; SALT_SIZE]);
     let mut body = *b"payload";
-    let tag = key.seal(PLACE, b"fields", &mut body);
+    let tag = key.seal(ADDRESS, b"fields", &mut body);
     assert_ne!(body, *b"payload");
-    assert_eq!(key.open(PLACE, b"fields", &body, &tag).as_deref(), Some(&b"payload"[..]));
-    assert_eq!(key.open(PLACE, b"fieldS", &body, &tag), None);
+    assert_eq!(key.open(ADDRESS, b"fields", &body, &tag).as_deref(), Some(&b"payload"[..]));
+    assert_eq!(key.open(ADDRESS, b"fieldS", &body, &tag), None);
     for elsewhere in [
-        Place { incarnation: 3, ..PLACE },
-        Place { segment: 4, ..PLACE },
-        Place { offset: 4097, ..PLACE },
+        DiskAddress { incarnation: 3, ..ADDRESS },
+        DiskAddress { segment: 4, ..ADDRESS },
+        DiskAddress { offset: 4097, ..ADDRESS },
     ] {
         assert_eq!(key.open(elsewhere, b"fields", &body, &tag), None);
     }
     for other in [directory.data_key(3, &[9; SALT_SIZE]), directory.data_key(2, &[8; SALT_SIZE])] {
-        assert_eq!(other.open(PLACE, b"fields", &body, &tag), None);
+        assert_eq!(other.open(ADDRESS, b"fields", &body, &tag), None);
     }
 }
 
 #[test]
-fn what_is_drawn_differs_by_purpose_and_by_life() {
+fn derived_bytes_differ_by_purpose_generation_and_incarnation() {
     let draw = |purpose: &str, generation, incarnation| -> [u8; 16] {
         seed(1).draw(purpose, generation, incarnation)
     };

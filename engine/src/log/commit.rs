@@ -1,45 +1,49 @@
-//! Group commit: what has gathered in a lane is written, flushed, and vouched for. The invariant is the log's.
+//! Group commit: writes and flushes a stream's buffered chunks, then reports them durable. The
+//! invariant is stated in `log`.
 
-use super::{Engine, Event, Group, Purpose, Side};
+use super::{Engine, Event, Group, Purpose, StreamKind};
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, BLOCK_SIZE, Operation};
 use crate::record::Sequence;
 
-/// A bug is planted between a group's writes and its flush.
-fn is_planted_between() -> bool {
+/// Returns whether a planted bug needs a group's writes and flush to be separate operations.
+fn bug_needs_separate_flush() -> bool {
     [Bug::FlushErrorIgnored, Bug::CompletionsOutOfOrder, Bug::DurableBeforeFlush]
         .into_iter()
         .any(planted)
 }
 
 impl Engine {
-    pub(super) fn start_group(&mut self, side: Side, segment: u32) {
-        let (durable, hurry) = (self.log.durable, self.checkpoint.is_some() || self.closing);
-        let lane = self.lane(side);
-        let awaited = side == Side::Log || lane.gather.is_ample() || hurry;
-        if !awaited || lane.group.is_some() || !self.segments.exists(segment) {
+    pub(super) fn start_group(&mut self, kind: StreamKind, segment: u32) {
+        let (durable, is_urgent) = (self.log.durable, self.checkpoint.is_some() || self.closing);
+        let stream = self.stream(kind);
+        let is_due =
+            kind == StreamKind::Main || stream.write_buffer.is_worth_writing() || is_urgent;
+        if !is_due || stream.group.is_some() || !self.segments.exists(segment) {
             return;
         }
-        let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(side, segment));
+        let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(kind, segment));
         self.groups += 1;
         let number = self.groups;
         let mut writes = std::mem::take(&mut self.writes);
-        let lane = self.lane(side);
-        lane.gather.start_group(durable, recycled, end_max, &mut writes);
+        let stream = self.stream(kind);
+        stream.write_buffer.start_group(durable, recycled, end_max, &mut writes);
         if writes.is_empty() {
             self.writes = writes;
             return;
         }
-        let one_step = writes.len() == 1 && !is_planted_between();
-        lane.group = Some(Group { number, writes_left: writes.len(), flushing: one_step });
-        if side == Side::Log {
+        let one_step = writes.len() == 1 && !bug_needs_separate_flush();
+        stream.group = Some(Group { number, writes_left: writes.len(), flushing: one_step });
+        if kind == StreamKind::Main {
             self.replay_weight += (writes.len() * BLOCK_SIZE) as u64;
         }
         for write in writes.drain(..) {
             if let Operation::Write { buffer, .. } = &write {
-                let (chunks, bytes) = match side {
-                    Side::Log => (&mut self.status.chunks, &mut self.status.chunk_bytes),
-                    Side::Aside => (&mut self.status.aside_chunks, &mut self.status.aside_bytes),
+                let (chunks, bytes) = match kind {
+                    StreamKind::Main => (&mut self.status.chunks, &mut self.status.chunk_bytes),
+                    StreamKind::Cold => {
+                        (&mut self.status.aside_chunks, &mut self.status.aside_bytes)
+                    }
                 };
                 *chunks += 1;
                 *bytes += buffer.len() as u64;
@@ -47,17 +51,17 @@ impl Engine {
             match write {
                 Operation::Write { area, offset, buffer } if one_step => {
                     let commit = Operation::Commit { area, offset, buffer };
-                    self.submit(commit, Purpose::Commit { side, segment });
+                    self.submit(commit, Purpose::Commit { kind, segment });
                 }
-                write => self.submit(write, Purpose::Write { side, group: number, segment }),
+                write => self.submit(write, Purpose::Write { kind, group: number, segment }),
             }
         }
         self.writes = writes;
     }
 
-    pub(super) fn on_written(&mut self, side: Side, number: u64, segment: u32) {
-        let lane = self.lane(side);
-        let Some(group) = lane.group.as_mut().filter(|group| group.number == number) else {
+    pub(super) fn on_written(&mut self, kind: StreamKind, number: u64, segment: u32) {
+        let stream = self.stream(kind);
+        let Some(group) = stream.group.as_mut().filter(|group| group.number == number) else {
             return;
         };
         group.writes_left -= 1;
@@ -65,23 +69,23 @@ impl Engine {
         if written && !group.flushing {
             group.flushing = true;
             if planted(Bug::DurableBeforeFlush) {
-                self.vouch(side);
+                self.mark_durable(kind);
             }
             let flush = Operation::Flush { area: Area::Segment(segment) };
-            self.submit(flush, Purpose::Flush { side, segment });
+            self.submit(flush, Purpose::Flush { kind, segment });
         }
     }
 
-    pub(super) fn on_flushed(&mut self, side: Side) {
-        let lane = self.lane(side);
-        let group = lane.group.take().expect("a flush belongs to a group");
+    pub(super) fn on_flushed(&mut self, kind: StreamKind) {
+        let stream = self.stream(kind);
+        let group = stream.group.take().expect("a flush belongs to a group");
         assert!(group.flushing, "the writes come before the flush");
-        let before = lane.durable;
-        self.vouch(side);
-        let lane = self.lane(side);
-        lane.gather.end_group();
-        let records = lane.durable - before;
-        if side == Side::Log {
+        let before = stream.durable;
+        self.mark_durable(kind);
+        let stream = self.stream(kind);
+        stream.write_buffer.end_group();
+        let records = stream.durable - before;
+        if kind == StreamKind::Main {
             let bucket = (u64::BITS - records.leading_zeros()) as usize;
             let last = self.status.flush_records.len() - 1;
             self.status.flush_records[bucket.min(last)] += 1;
@@ -89,15 +93,15 @@ impl Engine {
         }
     }
 
-    /// The group's records would survive a power cut.
-    fn vouch(&mut self, side: Side) {
-        let lane = self.lane(side);
-        let (_, last) = lane.gather.group().expect("a group was written");
-        if lane.durable < last {
-            lane.durable = last;
-            self.events.push(match side {
-                Side::Log => Event::Durable(Sequence(last)),
-                Side::Aside => Event::Housekeeping,
+    /// Advances the stream's durable sequence to the end of the current group and emits the event.
+    fn mark_durable(&mut self, kind: StreamKind) {
+        let stream = self.stream(kind);
+        let (_, last) = stream.write_buffer.group().expect("a group was written");
+        if stream.durable < last {
+            stream.durable = last;
+            self.events.push(match kind {
+                StreamKind::Main => Event::Durable(Sequence(last)),
+                StreamKind::Cold => Event::Housekeeping,
             });
         }
     }

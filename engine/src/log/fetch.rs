@@ -1,55 +1,55 @@
-//! Many records at a time, from wherever they lie: a checkpoint's pages are many, and small.
+//! Batched reads of records at arbitrary locations, used for the many small pages of a checkpoint.
 //!
-//! One after the other, each would wait for the device by itself. But pages that were written together lie
-//! side by side: what is close together is one read, and many reads are under way at once.
+//! Reading them one by one would wait for the device each time. Pages written together are
+//! adjacent, so nearby records are coalesced into one read, and many reads run concurrently.
 
 use bytes::Bytes;
 
-use super::conversation::{Conversation, Reads};
+use super::disk_io::{DiskIo, ReadBatch};
 use crate::Location;
 use crate::disk::{Area, BLOCK_SIZE};
 
-/// Records that are no further apart than this are one read, in bytes.
+/// Maximum gap between records that are coalesced into one read, in bytes.
 const GAP_SIZE_MAX: u64 = 16 * 1024;
-/// No read is longer than this, in bytes, unless a single record is.
-const STRETCH_SIZE_MAX: u64 = 1024 * 1024;
-/// Smaller records are copied out of what was read, in bytes.
+/// Maximum size of one read in bytes, unless a single record is larger.
+const READ_SIZE_MAX: u64 = 1024 * 1024;
+/// Records below this size in bytes are copied out of the read buffer.
 const COPIED_SIZE_MAX: u32 = 16 * 1024;
-/// What is fetched at a time, in bytes, unless a single record is larger.
+/// Maximum size of one batch in bytes, unless a single record is larger.
 const BATCH_SIZE_MAX: u64 = 4 * 1024 * 1024;
 
-/// Blocks of one segment that follow each other.
+/// A contiguous range of blocks in one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stretch {
+pub(super) struct BlockRange {
     pub(super) segment: u32,
     pub(super) start: u64,
     pub(super) end: u64,
 }
 
-impl Stretch {
-    /// The blocks that hold a record.
-    pub(super) fn of(location: Location) -> Stretch {
+impl BlockRange {
+    /// Returns the blocks that hold a record.
+    pub(super) fn of(location: Location) -> BlockRange {
         let block = BLOCK_SIZE as u64;
         let (start, size) = (u64::from(location.offset), u64::from(location.size));
         let end = (start + size).next_multiple_of(block);
-        Stretch { segment: location.segment, start: start / block * block, end }
+        BlockRange { segment: location.segment, start: start / block * block, end }
     }
 
-    fn joined(self, next: Stretch) -> Option<Stretch> {
+    fn joined(self, next: BlockRange) -> Option<BlockRange> {
         let is_near = self.segment == next.segment && next.start <= self.end + GAP_SIZE_MAX;
-        let joined = Stretch { end: self.end.max(next.end), ..self };
-        (is_near && joined.end - joined.start <= STRETCH_SIZE_MAX).then_some(joined)
+        let joined = BlockRange { end: self.end.max(next.end), ..self };
+        (is_near && joined.end - joined.start <= READ_SIZE_MAX).then_some(joined)
     }
 }
 
-/// What was read, in order of its place.
-pub(super) struct Fetched(Vec<(Stretch, Bytes)>);
+/// The data of a completed fetch, sorted by address.
+pub(super) struct Fetched(Vec<(BlockRange, Bytes)>);
 
 impl Fetched {
-    /// The bytes of a record, if it was asked for.
+    /// Returns the bytes of a record, if the fetch covered it.
     pub(super) fn bytes(&self, location: Location) -> Option<Bytes> {
-        let wanted = Stretch::of(location);
-        let is_before = |(read, _): &(Stretch, Bytes)| {
+        let wanted = BlockRange::of(location);
+        let is_before = |(read, _): &(BlockRange, Bytes)| {
             (read.segment, read.start) <= (wanted.segment, wanted.start)
         };
         let (read, blocks) = &self.0[self.0.partition_point(is_before).checked_sub(1)?];
@@ -57,7 +57,7 @@ impl Fetched {
         is_in.then(|| {
             let start = (u64::from(location.offset) - read.start) as usize;
             let record = start..start + location.size as usize;
-            // A small one must not keep all that was read with it.
+            // A small record must not keep the whole read buffer alive.
             match location.size < COPIED_SIZE_MAX {
                 true => Bytes::copy_from_slice(&blocks[record]),
                 false => blocks.slice(record),
@@ -66,7 +66,7 @@ impl Fetched {
     }
 }
 
-/// How many of these, from the first one on, are fetched together.
+/// Returns how many of the first locations form one batch.
 pub(super) fn batch_len(wanted: &[Location]) -> usize {
     let mut size = 0;
     let fits = |location: &&Location| {
@@ -76,32 +76,32 @@ pub(super) fn batch_len(wanted: &[Location]) -> usize {
     wanted.iter().take_while(fits).count().max(1).min(wanted.len())
 }
 
-/// What is being read.
-pub(super) struct Fetch(Vec<Stretch>, Reads);
+/// A fetch in progress.
+pub(super) struct Fetch(Vec<BlockRange>, ReadBatch);
 
-/// Begins to read the blocks of all these records; each must be in a segment that has them.
-pub(super) fn begin(conversation: &mut Conversation, wanted: &[Location]) -> Fetch {
-    let mut sorted: Vec<Stretch> = wanted.iter().copied().map(Stretch::of).collect();
-    sorted.sort_unstable_by_key(|stretch| (stretch.segment, stretch.start));
-    let mut stretches: Vec<Stretch> = Vec::new();
+/// Starts reading the blocks of these records. Each location must be within an existing segment.
+pub(super) fn begin(disk_io: &mut DiskIo, wanted: &[Location]) -> Fetch {
+    let mut sorted: Vec<BlockRange> = wanted.iter().copied().map(BlockRange::of).collect();
+    sorted.sort_unstable_by_key(|block_range| (block_range.segment, block_range.start));
+    let mut block_ranges: Vec<BlockRange> = Vec::new();
     for next in sorted {
-        match stretches.last_mut().and_then(|last| Some((last.joined(next)?, last))) {
+        match block_ranges.last_mut().and_then(|last| Some((last.joined(next)?, last))) {
             Some((joined, last)) => *last = joined,
-            None => stretches.push(next),
+            None => block_ranges.push(next),
         }
     }
-    let places = stretches.iter().map(|&Stretch { segment, start, end }| {
+    let ranges = block_ranges.iter().map(|&BlockRange { segment, start, end }| {
         (Area::Segment(segment), start, (end - start) as usize)
     });
-    let reads = conversation.begin_reads(places.collect());
-    Fetch(stretches, reads)
+    let reads = disk_io.begin_reads(ranges.collect());
+    Fetch(block_ranges, reads)
 }
 
-/// Waits for them.
-pub(super) async fn end(conversation: &mut Conversation, fetch: Fetch) -> Fetched {
-    let Fetch(stretches, reads) = fetch;
-    let blocks = conversation.end_reads(reads).await.into_iter().map(Bytes::from_owner);
-    Fetched(stretches.into_iter().zip(blocks).collect())
+/// Waits for a fetch to complete.
+pub(super) async fn end(disk_io: &mut DiskIo, fetch: Fetch) -> Fetched {
+    let Fetch(block_ranges, reads) = fetch;
+    let blocks = disk_io.end_reads(reads).await.into_iter().map(Bytes::from_owner);
+    Fetched(block_ranges.into_iter().zip(blocks).collect())
 }
 
 #[cfg(test)]
@@ -114,10 +114,10 @@ mod tests {
         Location { segment, offset, size }
     }
 
-    /// Goal: every record comes back as it lies there, whatever else was asked for. Method: records side by
-    /// side, across blocks, far apart and twice, in segments where each block is filled with its number.
+    /// Covers adjacent, block-crossing, distant and duplicate locations. Each block is filled with
+    /// its own number.
     #[test]
-    fn records_are_found_in_what_was_read_for_all_of_them() {
+    fn coalesced_reads_return_each_record() {
         let wanted = [
             location(2, 9 * 4096 + 17, 5_000),
             location(1, 40, 10),
@@ -127,18 +127,18 @@ mod tests {
             location(1, 4_000, 200),
         ];
         let disk = MemoryDisk::new();
-        let mut conversation = Conversation::new(Box::new(disk.clone()));
+        let mut disk_io = DiskIo::new(Box::new(disk.clone()));
         let mut blocks = Buffer::zeroed(256 * 4096);
         blocks.chunks_mut(4096).zip(0..=255).for_each(|(block, number)| block.fill(number));
         for segment in [1, 2] {
             disk.put(Area::Segment(segment), blocks.len() as u64);
         }
-        finish(conversation.write(Area::Segment(1), 0, copy(&blocks))).expect("a sound disk");
-        finish(conversation.write(Area::Segment(2), 0, copy(&blocks))).expect("a sound disk");
+        finish(disk_io.write(Area::Segment(1), 0, copy(&blocks))).expect("the disk has no faults");
+        finish(disk_io.write(Area::Segment(2), 0, copy(&blocks))).expect("the disk has no faults");
         let before = disk.completed();
-        let fetch = begin(&mut conversation, &wanted);
-        let fetched = finish(end(&mut conversation, fetch));
-        assert_eq!(disk.completed() - before, 3, "what is far apart is not read as one");
+        let fetch = begin(&mut disk_io, &wanted);
+        let fetched = finish(end(&mut disk_io, fetch));
+        assert_eq!(disk.completed() - before, 3, "distant records are not coalesced");
         for Location { offset, size, .. } in wanted {
             let (start, end) = (offset as usize, (offset + size) as usize);
             for location in wanted.iter().filter(|location| location.offset == offset) {
@@ -149,8 +149,8 @@ mod tests {
                 );
             }
         }
-        assert_eq!(fetched.bytes(location(2, 100 * 4096, 10)), None, "nobody asked for it");
-        assert_eq!(fetched.bytes(location(3, 40, 10)), None, "nobody asked for it");
+        assert_eq!(fetched.bytes(location(2, 100 * 4096, 10)), None, "not requested");
+        assert_eq!(fetched.bytes(location(3, 40, 10)), None, "not requested");
     }
 
     fn copy(buffer: &Buffer) -> Buffer {
@@ -159,7 +159,7 @@ mod tests {
         copy
     }
 
-    /// Goal: what is in memory at a time is bounded, and there is always some of it.
+    /// A batch is bounded in size but never empty.
     #[test]
     fn large_lists_are_fetched_in_batches() {
         let half = location(1, 0, BATCH_SIZE_MAX as u32 / 2);

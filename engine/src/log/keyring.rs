@@ -1,7 +1,7 @@
-//! Which key opens which segment.
+//! Maps segments to their data keys.
 //!
-//! Invariant: a segment is written by one life of a process, so it has one data key; it follows from the
-//! salt in its chunks' headers.
+//! Invariant: an encrypted segment is written by one process run and so has one data key, derived
+//! from the salt in its chunk headers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,20 +11,20 @@ use crate::format::chunk::Header;
 use crate::format::superblock::Superblock;
 use crate::keys::{DataKey, DirectoryKey, Encryption, Salt};
 
-/// All keys of a directory that is open; empty if it is not encrypted.
+/// The keys of an open directory. Empty if the directory is not encrypted.
 #[derive(Debug, Default)]
 pub(super) struct Keyring {
     directory: Option<DirectoryKey>,
-    /// By segment: what earlier lives have written.
+    /// Keys of the segments written by earlier runs.
     segments: BTreeMap<u32, Rc<DataKey>>,
-    /// By incarnation and salt: one key opens many segments.
-    lives: BTreeMap<(u64, Salt), Rc<DataKey>>,
-    /// What this life writes.
+    /// Keys by incarnation and salt, so that the segments of one run share a key.
+    runs: BTreeMap<(u64, Salt), Rc<DataKey>>,
+    /// The incarnation and key of this run.
     own: Option<(u64, Rc<DataKey>)>,
 }
 
 impl Keyring {
-    /// Whether the directory and what the caller says of it fit together.
+    /// Checks that the given encryption settings match the directory, and unwraps its key.
     ///
     /// # Errors
     /// `KeyMissing`, `KeyUnexpected`, `KeyWrong`.
@@ -45,23 +45,23 @@ impl Keyring {
         Ok(Keyring { directory, ..Keyring::default() })
     }
 
-    /// A header of this segment was read.
-    pub(super) fn learn(&mut self, header: &Header) {
+    /// Registers the data key of the segment that `header` was read from.
+    pub(super) fn register(&mut self, header: &Header) {
         let (Some(directory), Some(salt)) = (&self.directory, header.salt) else { return };
-        let incarnation = header.place.incarnation;
-        let life = self.lives.entry((incarnation, salt));
-        let key = life.or_insert_with(|| Rc::new(directory.data_key(incarnation, &salt)));
-        self.segments.insert(header.place.segment, Rc::clone(key));
+        let incarnation = header.address.incarnation;
+        let run = self.runs.entry((incarnation, salt));
+        let key = run.or_insert_with(|| Rc::new(directory.data_key(incarnation, &salt)));
+        self.segments.insert(header.address.segment, Rc::clone(key));
     }
 
-    /// A life begins that writes with this incarnation and salt. `None` if nothing is encrypted.
+    /// Derives the data key of this run. Returns `None` if the directory is not encrypted.
     pub(super) fn begin(&mut self, incarnation: u64, salt: &Salt) -> Option<Rc<DataKey>> {
         let key = Rc::new(self.directory.as_ref()?.data_key(incarnation, salt));
         self.own = Some((incarnation, Rc::clone(&key)));
         Some(key)
     }
 
-    /// What opens the records of a segment, which this incarnation has written.
+    /// Returns the data key of a segment written by `incarnation`.
     pub(super) fn key(&self, segment: u32, incarnation: Option<u64>) -> Option<&Rc<DataKey>> {
         match &self.own {
             Some((own, key)) if Some(*own) == incarnation => Some(key),
@@ -69,12 +69,12 @@ impl Keyring {
         }
     }
 
-    /// Nobody will read this segment any more. The last one of a life takes its key along.
+    /// Forgets a released segment, and its run's key if no other segment uses it.
     pub(super) fn forget(&mut self, segment: u32) {
         if let Some(key) = self.segments.remove(&segment)
             && Rc::strong_count(&key) <= 2
         {
-            self.lives.retain(|_, life| !Rc::ptr_eq(life, &key));
+            self.runs.retain(|_, run| !Rc::ptr_eq(run, &key));
         }
     }
 }

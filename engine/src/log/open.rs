@@ -1,13 +1,13 @@
-//! The beginning: an empty directory becomes a log, a log becomes an engine.
+//! Creates a new log, or recovers an existing one and prepares it for writing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::conversation::Conversation;
-use super::gather::{Author, Cursor, Gather};
+use super::disk_io::DiskIo;
+use super::high_water::mark_ahead_of;
 use super::keyring::Keyring;
-use super::reach::reach;
 use super::recovery::{Recovered, Recovery};
 use super::segments::{Segments, is_full};
+use super::write_buffer::{Cursor, WriteBuffer, WriterInfo};
 use super::{Engine, Opened, Options};
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Disk, Operation};
@@ -20,7 +20,8 @@ use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_MAX, SEGMENT_SIZE_MIN};
 use crate::record::{Record, Replay, Sequence};
 use crate::{Identity, Location};
 
-/// More than a log has records behind its last proof: no number that a lost record had is given out again.
+/// Sequences skipped after corruption. This exceeds the number of records that can follow the last
+/// one proved durable, so the sequence of a lost record is never reused.
 const SEQUENCES_SKIPPED: u64 = 1 << 32;
 
 pub(super) async fn create(
@@ -30,17 +31,17 @@ pub(super) async fn create(
 ) -> Result<Engine, EngineError> {
     check(&options)?;
     identity.check()?;
-    let mut conversation = Conversation::new(disk);
-    match areas(&mut conversation)?.as_slice() {
+    let mut disk_io = DiskIo::new(disk);
+    match areas(&mut disk_io)?.as_slice() {
         [] => {
-            let made = conversation.create(Area::Super, SUPER_SIZE as u64).await;
-            made.map_err(|error| match is_full(&error) {
+            let created = disk_io.create(Area::Super, SUPER_SIZE as u64).await;
+            created.map_err(|error| match is_full(&error) {
                 true => EngineError::Full { used: 0, max: 0 },
                 false => EngineError::disk("make", Area::Super, error),
             })?;
         }
-        // A process ended between making the file and writing it.
-        [(Area::Super, size)] => match read_superblock(&mut conversation, *size, false).await {
+        // An earlier process may have exited between creating the file and writing it.
+        [(Area::Super, size)] => match read_superblock(&mut disk_io, *size, false).await {
             Err(EngineError::Empty) => (),
             Ok(_) | Err(_) => return Err(EngineError::NotEmpty),
         },
@@ -59,11 +60,11 @@ pub(super) async fn create(
         tail: Some(Tail { segment: 1, offset: 0, number: 0, checksum: 0 }),
         start: None,
         wrap,
-        reach: None,
+        high_water: None,
     };
-    write_superblock(&mut conversation, &mut superblock).await?;
-    write_superblock(&mut conversation, &mut superblock).await?;
-    let (engine, _) = open_with(conversation, options, &mut Nothing).await?;
+    write_superblock(&mut disk_io, &mut superblock).await?;
+    write_superblock(&mut disk_io, &mut superblock).await?;
+    let (engine, _) = open_with(disk_io, options, &mut NoReplay).await?;
     Ok(engine)
 }
 
@@ -73,43 +74,43 @@ pub(super) async fn open(
     replay: &mut dyn Replay,
 ) -> Result<(Engine, Opened), EngineError> {
     check(&options)?;
-    open_with(Conversation::new(disk), options, replay).await
+    open_with(DiskIo::new(disk), options, replay).await
 }
 
-/// Writes the next generation and flushes it.
+/// Writes and flushes the next generation of the superblock.
 pub(super) async fn write_superblock(
-    conversation: &mut Conversation,
+    disk_io: &mut DiskIo,
     superblock: &mut Superblock,
 ) -> Result<(), EngineError> {
     superblock.generation += 1;
     let (offset, buffer) = (superblock.offset(), superblock.encode());
-    conversation.write(Area::Super, offset, buffer).await?;
-    conversation.flush(Area::Super).await
+    disk_io.write(Area::Super, offset, buffer).await?;
+    disk_io.flush(Area::Super).await
 }
 
 async fn open_with(
-    mut conversation: Conversation,
+    mut disk_io: DiskIo,
     options: Options,
     replay: &mut dyn Replay,
 ) -> Result<(Engine, Opened), EngineError> {
     let mut segments = Vec::new();
     let mut super_size = None;
-    for (area, size) in areas(&mut conversation)? {
+    for (area, size) in areas(&mut disk_io)? {
         match area {
             Area::Super => super_size = Some(size),
             Area::Segment(number) => segments.push((number, size)),
-            Area::Notes(_) => (), // The log has none.
+            Area::Notes(_) => (), // Only the disk tier has tombstone files.
         }
     }
     let superblock = match super_size {
-        Some(size) => read_superblock(&mut conversation, size, !segments.is_empty()).await?,
+        Some(size) => read_superblock(&mut disk_io, size, !segments.is_empty()).await?,
         None if segments.is_empty() => return Err(EngineError::Empty),
         None => return Err(EngineError::Superblock { area: AreaName(Area::Super) }),
     };
     check_owner(&options, &superblock.identity)?;
     let keyring = Keyring::open(&superblock, options.encryption.as_ref())?;
-    let readable = whole(&segments).filter(|&(_, size)| size != 0).collect();
-    let recovery = Recovery::new(&mut conversation, &superblock, readable, keyring, replay);
+    let readable = block_aligned(&segments).filter(|&(_, size)| size != 0).collect();
+    let recovery = Recovery::new(&mut disk_io, &superblock, readable, keyring, replay);
     let mut recovered = recovery.run().await?;
     if let Some(&first) = recovered.damaged.first() {
         if replay.has_copies() {
@@ -118,12 +119,13 @@ async fn open_with(
             return Err(EngineError::Damaged { first, count: recovered.damaged.len() });
         }
     }
-    wipe_spares(&mut conversation, &recovered).await?;
-    let sizes = whole(&segments).collect();
-    establish(conversation, &options, superblock, sizes, recovered).await
+    wipe_spares(&mut disk_io, &recovered).await?;
+    let sizes = block_aligned(&segments).collect();
+    start_writing(disk_io, &options, superblock, sizes, recovered).await
 }
 
-/// Before anything else is looked at: of another node's folder nothing is to be read, written or said.
+/// Checks the owner. This comes first, so that another node's log is never read, written or
+/// reported on.
 fn check_owner(options: &Options, found: &Identity) -> Result<(), EngineError> {
     let is_owner =
         |(cluster, name): &(u64, String)| *cluster == found.cluster && *name == found.name;
@@ -133,31 +135,29 @@ fn check_owner(options: &Options, found: &Identity) -> Result<(), EngineError> {
     }
 }
 
-/// Segments as far as they consist of blocks: somebody may have cut a file short.
-fn whole(segments: &[(u32, u64)]) -> impl Iterator<Item = (u32, u64)> {
+/// Rounds segment sizes down to whole blocks, in case a file was truncated.
+fn block_aligned(segments: &[(u32, u64)]) -> impl Iterator<Item = (u32, u64)> {
     segments.iter().map(|&(number, size)| (number, size - size % BLOCK_SIZE as u64))
 }
 
-/// A process may end between giving a file a new number and clearing its first block. Once that is within the reach,
-/// what it held would be taken for damage.
-async fn wipe_spares(
-    conversation: &mut Conversation,
-    recovered: &Recovered,
-) -> Result<(), EngineError> {
+/// Zeroes the first block of spare segments that still need it. A process may exit between renaming
+/// a recycled file and clearing that block, and once the high-water mark covers the file, its old
+/// content would look like corruption.
+async fn wipe_spares(disk_io: &mut DiskIo, recovered: &Recovered) -> Result<(), EngineError> {
     for &segment in recovered.unwiped.iter().filter(|segment| recovered.used < **segment) {
         let (area, buffer) = (Area::Segment(segment), Buffer::zeroed(BLOCK_SIZE));
-        match conversation.ask(Operation::Commit { area, offset: 0, buffer }).await.result {
+        match disk_io.run(Operation::Commit { area, offset: 0, buffer }).await.result {
             Err(error) if !is_full(&error) => return Err(EngineError::disk("write", area, error)),
-            Ok(()) | Err(_) => (), // Without room the engine opens nevertheless: it reads.
+            Ok(()) | Err(_) => (), // On a full disk the engine still opens, to serve reads.
         }
     }
     Ok(())
 }
 
-/// Begins to write: a new incarnation in a new segment, unless the last stop was clean and nothing is
-/// encrypted. (Why a key does not go on: `keys`.)
-async fn establish(
-    mut conversation: Conversation,
+/// Prepares the log for writing. Starts a new incarnation in a new segment, unless the last stop
+/// was clean and the log is not encrypted (`keys` explains that exception).
+async fn start_writing(
+    mut disk_io: DiskIo,
     options: &Options,
     mut superblock: Superblock,
     sizes: BTreeMap<u32, u64>,
@@ -174,99 +174,109 @@ async fn establish(
     };
     let mut segments =
         Segments::new(sizes, recovered.incarnations, options.segment_size, options.log_size_max);
-    segments.pass(recovered.used);
+    segments.skip_to(recovered.used);
     segments.reclaim(&recovered.blank);
-    segments.give_up_odd();
+    segments.release_wrong_size();
     recovered.recycled.iter().for_each(|&segment| segments.mark_recycled(segment));
-    // The last one's number may be given out again by this very process: it is as if it were in order.
-    let asides = recovered.asides.iter().filter(|segment| **segment != recovered.used);
-    asides.for_each(|&segment| segments.set_aside(segment));
+    // This process may reuse the number of the last segment, so that segment counts as part of the
+    // main stream.
+    let cold_segments =
+        recovered.cold_segments.iter().filter(|segment| **segment != recovered.used);
+    cold_segments.for_each(|&segment| segments.mark_cold(segment));
     segments.exceed_limit(0);
     let mut cursor = recovered.cursor;
-    // The last process may have stopped behind a segment that it took for written, and that is spare.
-    let has_place = cursor.segment <= recovered.used || cursor.offset == 0;
-    // Writes are refused some segments before the end: one that is larger than those would never be left, nor emptied.
-    let has_place = has_place && segments.size(cursor.segment) <= options.segment_size;
-    let goes_on =
-        recovered.clean && has_place && (options.encryption.is_none() || recovered.used == 0);
-    if !goes_on && !planted(Bug::IncarnationReusedAfterCrash) {
-        // What was read may still be in a cache only; from here on it counts as durable.
-        // The log's last segment need not be among the newest: what is written aside claims some too.
+    // The previous process may have stopped after a segment that it considered written but that is
+    // spare.
+    let can_resume = cursor.segment <= recovered.used || cursor.offset == 0;
+    // Do not continue in a segment larger than the configured size. Writes are refused a few
+    // segments before the limit, so such a segment might never be filled or compacted.
+    let can_resume = can_resume && segments.size(cursor.segment) <= options.segment_size;
+    let resumes =
+        recovered.clean && can_resume && (options.encryption.is_none() || recovered.used == 0);
+    if !resumes && !planted(Bug::IncarnationReusedAfterCrash) {
+        // The replayed data may exist only in a cache, but counts as durable from now on, so flush
+        // it. The main stream's last segment need not be among the newest, because the cold stream
+        // allocates too.
         let last = Some(cursor.segment).filter(|&segment| segments.exists(segment));
-        let doubtful: BTreeSet<u32> = segments.newest().chain(last).collect();
-        for segment in doubtful {
-            conversation.flush(Area::Segment(segment)).await?;
+        let unflushed: BTreeSet<u32> = segments.newest().chain(last).collect();
+        for segment in unflushed {
+            disk_io.flush(Area::Segment(segment)).await?;
         }
         superblock.incarnation = recovered.incarnation + 1;
         superblock.incarnation_start = cursor.sequence + 1;
-        // Behind everything: the next record claims a segment that holds nothing.
+        // Put the cursor at the end of the last used segment, so that the next record allocates an
+        // empty one.
         let (segment, offset) = (recovered.used, segments.size(recovered.used));
         cursor = Cursor { segment, offset, ..cursor };
     }
     superblock.durable_upto = superblock.durable_upto.max(cursor.sequence);
     superblock.tail = None;
-    // Until they have other numbers, these may hold remains of a write.
+    // Blank segments may hold remains of a write until they are renumbered, so the mark must cover
+    // them.
     let blank_last = recovered.blank.last().copied().unwrap_or(0);
-    superblock.reach = Some(reach(cursor, 0, blank_last, &segments));
-    write_superblock(&mut conversation, &mut superblock).await?;
-    write_superblock(&mut conversation, &mut superblock).await?;
-    make_room(&mut conversation, options, &mut segments, cursor).await?;
+    superblock.high_water = Some(mark_ahead_of(cursor, 0, blank_last, &segments));
+    write_superblock(&mut disk_io, &mut superblock).await?;
+    write_superblock(&mut disk_io, &mut superblock).await?;
+    ensure_segment(&mut disk_io, options, &mut segments, cursor).await?;
     let mut keyring = recovered.keyring;
     let salt: Option<Salt> = options.encryption.as_ref().map(|Encryption { seed, .. }| {
         seed.draw("salt", superblock.generation, superblock.incarnation)
     });
     let key = salt.and_then(|salt| keyring.begin(superblock.incarnation, &salt));
-    let author = Author {
+    let writer = WriterInfo {
         cluster: superblock.identity.cluster,
         node: superblock.identity.node,
         incarnation: superblock.incarnation,
         incarnation_start: superblock.incarnation_start,
-        aside: false,
+        cold: false,
         salt,
     };
     let opened = Opened { incarnation: superblock.incarnation, ..opened };
     let packer = || Packer::new(options.compress, key.clone());
-    let gather = Gather::new(author, packer(), options.chunk_size, cursor);
-    let nowhere = Cursor { segment: 0, offset: 0, number: 0, checksum: 0, sequence: 0 };
-    let aside = Author { aside: true, ..author };
-    let aside = Gather::new(aside, packer(), options.chunk_size, nowhere);
-    let engine = Engine::new(conversation, superblock, segments, keyring, gather, aside);
+    let write_buffer = WriteBuffer::new(writer, packer(), options.chunk_size, cursor);
+    let unallocated = Cursor { segment: 0, offset: 0, number: 0, checksum: 0, sequence: 0 };
+    let cold = WriterInfo { cold: true, ..writer };
+    let cold = WriteBuffer::new(cold, packer(), options.chunk_size, unallocated);
+    let engine = Engine::new(disk_io, superblock, segments, keyring, write_buffer, cold);
     Ok((Engine { replay_weight: recovered.weight, ..engine }, opened))
 }
 
-/// Makes the first segment to write into. Without room for it the engine opens nevertheless: it reads.
-async fn make_room(
-    conversation: &mut Conversation,
+/// Creates the first segment to write to. If there is no space for it, the engine still opens, to
+/// serve reads.
+async fn ensure_segment(
+    disk_io: &mut DiskIo,
     options: &Options,
     segments: &mut Segments,
     cursor: Cursor,
 ) -> Result<(), EngineError> {
-    let in_place = segments.exists(cursor.segment) && cursor.offset < segments.size(cursor.segment);
-    if in_place || segments.has_spare() {
+    let has_current =
+        segments.exists(cursor.segment) && cursor.offset < segments.size(cursor.segment);
+    if has_current || segments.has_spare() {
         return Ok(());
     }
     let segment = segments.next_number();
     let size = options.segment_size;
     if !segments.may_grow() {
-        segments.refuse(false);
+        segments.mark_exhausted(false);
         return Ok(());
     }
-    match conversation.create(Area::Segment(segment), size).await {
+    match disk_io.create(Area::Segment(segment), size).await {
         Ok(()) => segments.add(segment),
-        Err(error) if is_full(&error) => segments.refuse(true),
+        Err(error) if is_full(&error) => segments.mark_exhausted(true),
         Err(error) => return Err(EngineError::disk("make", Area::Segment(segment), error)),
     }
     Ok(())
 }
 
-pub(super) fn areas(conversation: &mut Conversation) -> Result<Vec<(Area, u64)>, EngineError> {
-    let areas = conversation.disk.areas();
+pub(super) fn areas(disk_io: &mut DiskIo) -> Result<Vec<(Area, u64)>, EngineError> {
+    let areas = disk_io.disk.areas();
     areas.map_err(|error| EngineError::disk("list the files beside", Area::Super, error))
 }
 
-/// `Empty` if it was never written, unless there are segments already.
+/// Reads the current superblock. Fails with `Empty` if it was never written and there are no
+/// segments.
 pub(super) async fn read_superblock(
-    conversation: &mut Conversation,
+    disk_io: &mut DiskIo,
     size: u64,
     segments: bool,
 ) -> Result<Superblock, EngineError> {
@@ -274,7 +284,7 @@ pub(super) async fn read_superblock(
     if size < SUPER_SIZE as u64 {
         return Err(EngineError::Superblock { area });
     }
-    let file = conversation.read(Area::Super, 0, SUPER_SIZE).await;
+    let file = disk_io.read(Area::Super, 0, SUPER_SIZE).await;
     match superblock::choose(&file) {
         Ok((superblock, copies)) => {
             if copies < 2 {
@@ -294,27 +304,27 @@ pub(super) async fn read_superblock(
 
 fn check(options: &Options) -> Result<(), EngineError> {
     let Options { segment_size, log_size_max, chunk_size, .. } = *options;
-    let wrong = |what, value, rule| Err(EngineError::Option { what, value, rule });
+    let invalid = |what, value, rule| Err(EngineError::Option { what, value, rule });
     if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&segment_size) {
-        return wrong("segment_size", segment_size, "8 KiB to 1 GiB");
+        return invalid("segment_size", segment_size, "8 KiB to 1 GiB");
     }
     if !segment_size.is_multiple_of(BLOCK_SIZE as u64) {
-        return wrong("segment_size", segment_size, "a multiple of 4096");
+        return invalid("segment_size", segment_size, "a multiple of 4096");
     }
     if log_size_max != 0 && log_size_max < segment_size {
-        return wrong("log_size_max", log_size_max, "0, or at least `segment_size`");
+        return invalid("log_size_max", log_size_max, "0, or at least `segment_size`");
     }
     if !(BLOCK_SIZE..=CHUNK_SIZE_MAX).contains(&chunk_size) {
-        return wrong("chunk_size", chunk_size as u64, "4 KiB to 2 MiB");
+        return invalid("chunk_size", chunk_size as u64, "4 KiB to 2 MiB");
     }
     Ok(())
 }
 
-/// There is nothing to replay.
-struct Nothing;
+/// The `Replay` of a newly created log, which has no records.
+struct NoReplay;
 
-impl Replay for Nothing {
+impl Replay for NoReplay {
     fn record(&mut self, _: &Record<'_>, _: Location) {
-        unreachable!("a log that was made just now has no records")
+        unreachable!("a new log has no records")
     }
 }

@@ -1,29 +1,29 @@
-//! From bytes back to records: what is the log, what is a torn tail, what is damage.
+//! Recovery: replays the log and distinguishes a torn tail from corruption.
 //!
-//! The log is read in order, and what can be said for certain decides:
+//! The log is read in order and judged by three rules:
 //!
-//! 1. A record is *proved durable* if its sequence is not above some `durable_upto` that was read, or
-//!    below the `incarnation_start` of some incarnation: that one began behind it.
-//! 2. A chunk whose sequences a later incarnation numbers anew is dead: the remains of writes that
+//! 1. A record is *proved durable* if its sequence is at most some `durable_upto` that was read, or
+//!    below the `incarnation_start` of some incarnation, which started after it.
+//! 2. A chunk is *obsolete* if a later incarnation reuses its sequences. It holds only writes that
 //!    were never acknowledged.
-//! 3. Bytes that are neither what was written nor zeros cannot come from a power cut, unless the
-//!    segment's file had another life: then they may be what it held before.
+//! 3. A power loss leaves either the written bytes or zeros, except in a recycled file, where it
+//!    may also leave old content.
 //!
-//! Missing records that are proved durable, and bytes that no power cut explains, are damage: the
-//! range is reported, and what follows it is kept. Anything else that is missing is the torn tail, and
-//! the log ends before it.
+//! Missing records that are proved durable, and bytes that a power loss cannot explain, are
+//! corruption: the range is reported and later records are kept. Any other missing record starts
+//! the torn tail, and the log ends before it.
 //!
-//! Once a checkpoint is in effect the log is read from its start on only, and without the segments
-//! written aside: what lies elsewhere is found by its place. Nothing is looked for beyond the superblock's reach,
-//! unless something is found there.
+//! With a checkpoint, replay starts at the checkpoint. Cold segments are skipped, and records
+//! outside the replayed range are found by location. Recovery does not search beyond the
+//! superblock's high-water mark unless it finds data there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::conversation::Conversation;
-use super::gather::Cursor;
+use super::disk_io::DiskIo;
 use super::keyring::Keyring;
-use super::records::{Found, Taken};
+use super::records::{NextRecord, RecordReader};
 use super::window::Window;
+use super::write_buffer::Cursor;
 use super::{DamagedRange, Replay};
 use crate::Location;
 use crate::bugs::{Bug, planted};
@@ -35,14 +35,14 @@ use crate::format::superblock::{Start, Superblock, Tail};
 use crate::limits::RECORD_WEIGHT;
 use crate::record::Sequence;
 
+mod checkpoint_pages;
 #[cfg(test)]
 mod tests;
-mod wanted;
 
-/// What was found.
+/// The result of recovery.
 #[derive(Debug)]
 pub(super) struct Recovered {
-    /// Behind the last chunk that counts.
+    /// The position after the last valid chunk.
     pub(super) cursor: Cursor,
     /// The last process stopped cleanly, and nothing was written after that.
     pub(super) clean: bool,
@@ -51,24 +51,24 @@ pub(super) struct Recovered {
     pub(super) records: u64,
     /// See `Engine::replay_weight`.
     pub(super) weight: u64,
-    /// The highest incarnation that is known of.
+    /// The highest known incarnation.
     pub(super) incarnation: u64,
     pub(super) incarnations: BTreeMap<u32, u64>,
-    /// Those whose files had another life.
+    /// Segments whose files were recycled.
     pub(super) recycled: BTreeSet<u32>,
-    /// Those that were written aside.
-    pub(super) asides: BTreeSet<u32>,
-    /// The last segment that holds anything, or that lies before the start of replay; 0 if none does.
+    /// Segments of the cold stream.
+    pub(super) cold_segments: BTreeSet<u32>,
+    /// The last segment that holds data or precedes the start of replay, or 0 if there is none.
     pub(super) used: u32,
-    /// Those that hold nothing and will not be used under their numbers.
+    /// Empty segments that will not be used under their current numbers.
     pub(super) blank: Vec<u32>,
-    /// Those that hold nothing, and do not begin with zeros yet.
+    /// Empty segments whose first block is not yet zeroed.
     pub(super) unwiped: Vec<u32>,
-    /// Opens what was found.
+    /// The data keys of the recovered segments.
     pub(super) keyring: Keyring,
 }
 
-/// A byte of the log.
+/// A byte position in the log.
 #[derive(Debug, Clone, Copy)]
 struct Position {
     segment: u32,
@@ -80,44 +80,44 @@ pub(super) struct Recovery<'a> {
     superblock: &'a Superblock,
     replay: &'a mut dyn Replay,
     keyring: Keyring,
-    /// Those that hold anything.
+    /// The segments to replay, with their sizes.
     segments: Vec<(u32, u64)>,
-    /// Sizes of all.
+    /// The sizes of all segments.
     sizes: BTreeMap<u32, u64>,
-    /// First sequence of every incarnation that is known of.
+    /// The first sequence of every known incarnation.
     starts: BTreeMap<u64, u64>,
     incarnations: BTreeMap<u32, u64>,
     recycled: BTreeSet<u32>,
-    asides: BTreeSet<u32>,
+    cold_segments: BTreeSet<u32>,
     blank: Vec<u32>,
     unwiped: Vec<u32>,
     /// Where replay begins.
     start: Position,
     cursor: Cursor,
-    /// The incarnation of the chunk before, unless something is missing since.
+    /// The incarnation of the previous chunk, unless records are missing since then.
     chain: Option<u64>,
     durable_seen: u64,
-    /// Where the first bytes lie that are no chunk, since the last chunk.
+    /// The first invalid bytes since the last chunk.
     bad: Option<Position>,
-    /// The same, if no power cut explains them.
+    /// The first such bytes that a power loss cannot explain.
     unexplained: Option<Position>,
     torn: bool,
     clean: bool,
     damaged: Vec<DamagedRange>,
-    /// Records that were wanted and are damaged.
+    /// Requested records that turned out to be corrupt.
     lost: Vec<Location>,
     records: u64,
     weight: u64,
-    /// Memory for the chunk that is looked at.
+    /// Reused buffer for the current chunk.
     chunk: Vec<u8>,
 }
 
-/// What to do after a chunk.
+/// How to continue after examining a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// Look on, behind this many bytes; a chunk may start there.
+    /// Skip this many bytes, to a chunk boundary.
     Chunk(u64),
-    /// Look on in the next block, which may be in the middle of something.
+    /// Continue at the next block, which may not be a chunk boundary.
     Block,
     /// The log ends here.
     End,
@@ -125,7 +125,7 @@ enum Next {
 
 impl<'a> Recovery<'a> {
     pub(super) fn new(
-        conversation: &'a mut Conversation,
+        disk_io: &'a mut DiskIo,
         superblock: &'a Superblock,
         segments: Vec<(u32, u64)>,
         keyring: Keyring,
@@ -138,7 +138,7 @@ impl<'a> Recovery<'a> {
         let cursor = Cursor { segment, offset, number: 0, checksum: 0, sequence };
         let start = Position { segment, offset };
         Recovery {
-            window: Window::new(conversation),
+            window: Window::new(disk_io),
             superblock,
             replay,
             keyring,
@@ -147,7 +147,7 @@ impl<'a> Recovery<'a> {
             starts,
             incarnations: BTreeMap::new(),
             recycled: BTreeSet::new(),
-            asides: BTreeSet::new(),
+            cold_segments: BTreeSet::new(),
             blank: Vec::new(),
             unwiped: Vec::new(),
             start,
@@ -166,12 +166,12 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Reads the whole log.
+    /// Reads and replays the log.
     ///
     /// # Errors
-    /// `Format`: a newer release was here.
+    /// `Format` if a newer release has written to the log.
     pub(super) async fn run(mut self) -> Result<Recovered, EngineError> {
-        let used = self.survey().await;
+        let used = self.probe_segments().await;
         if self.superblock.start.is_some() {
             self.replay.checkpoint();
         }
@@ -189,7 +189,8 @@ impl<'a> Recovery<'a> {
         let used = used.max(self.keep_lost());
         self.report_lost();
         let clean = self.clean && self.damaged.is_empty();
-        let incarnation = *self.starts.keys().next_back().expect("the superblock has one");
+        let incarnation =
+            *self.starts.keys().next_back().expect("the superblock has an incarnation");
         Ok(Recovered {
             cursor: self.cursor,
             clean,
@@ -200,7 +201,7 @@ impl<'a> Recovery<'a> {
             incarnation,
             incarnations: self.incarnations,
             recycled: self.recycled,
-            asides: self.asides,
+            cold_segments: self.cold_segments,
             used,
             blank: self.blank,
             unwiped: self.unwiped,
@@ -208,16 +209,18 @@ impl<'a> Recovery<'a> {
         })
     }
 
-    /// Learns from the first header of each segment who wrote it. Returns `Recovered::used`.
-    async fn survey(&mut self) -> u32 {
-        let start = self.start.segment.min(u32::MAX / 2); // Whatever a superblock says, numbers are left.
+    /// Reads the first header of each segment to learn its writer. Returns `Recovered::used`.
+    async fn probe_segments(&mut self) -> u32 {
+        // Leave segment numbers available even if the superblock holds an absurd one.
+        let start = self.start.segment.min(u32::MAX / 2);
         let mut used = start - u32::from(self.start.offset == 0);
         let (mut segments, mut blank) = (Vec::new(), Vec::new());
         for (segment, size) in std::mem::take(&mut self.segments) {
-            let beyond = self.superblock.reach.filter(|reach| reach.frontier < segment);
+            let beyond =
+                self.superblock.high_water.filter(|high_water| high_water.frontier < segment);
             let first = self.window.first_header(segment, size, beyond.is_none()).await;
-            // Of a spare file only the first block was looked at: behind it there may be anything.
-            let is_unknown = beyond.is_some_and(|reach| !reach.is_fresh(segment));
+            // Only the first block of a spare file was read; the rest may hold anything.
+            let is_unknown = beyond.is_some_and(|high_water| !high_water.is_fresh(segment));
             let is_written = if is_unknown { first.header.is_some() } else { first.written };
             if first.recycled || is_unknown && !is_written {
                 self.recycled.insert(segment);
@@ -230,22 +233,23 @@ impl<'a> Recovery<'a> {
             used = used.max(segment);
             let header = first.header.filter(|header| self.is_ours(header));
             if let Some(header) = header {
-                self.incarnations.insert(segment, header.place.incarnation);
-                self.keyring.learn(&header);
-                self.starts.insert(header.place.incarnation, header.incarnation_start);
+                self.incarnations.insert(segment, header.address.incarnation);
+                self.keyring.register(&header);
+                self.starts.insert(header.address.incarnation, header.incarnation_start);
             }
-            if header.is_some_and(|header| header.aside) {
-                self.asides.insert(segment);
+            if header.is_some_and(|header| header.cold) {
+                self.cold_segments.insert(segment);
             }
-            if self.start.segment <= segment && header.is_none_or(|header| !header.aside) {
+            if self.start.segment <= segment && header.is_none_or(|header| !header.cold) {
                 segments.push((segment, size));
             }
         }
         self.segments = segments;
-        // A header may be lost of a write whose other sectors are there: such a file gets another
-        // number, so that no offset is written twice.
+        // A write may have lost its header and kept other sectors. Such a file is renumbered, so
+        // that no offset is written twice.
         blank.retain(|&(segment, recycled)| segment < used || recycled);
-        // Before the start the index says what is needed: a header that cannot be read today may be there tomorrow.
+        // Before the start of replay, the index decides which segments are needed: a header that is
+        // unreadable now may be readable later.
         blank.retain(|&(segment, _)| (self.start.segment, self.start.offset) <= (segment, 0));
         self.blank = blank.into_iter().map(|(segment, _)| segment).collect();
         used
@@ -256,7 +260,7 @@ impl<'a> Recovery<'a> {
         header.cluster == identity.cluster && header.node == identity.node
     }
 
-    /// `false` if the log ends in here.
+    /// Replays one segment. Returns `false` if the log ends in it.
     async fn read_segment(&mut self, segment: u32, size: u64) -> Result<bool, EngineError> {
         let mut offset = if segment == self.start.segment { self.start.offset } else { 0 };
         let mut boundary = true;
@@ -264,19 +268,21 @@ impl<'a> Recovery<'a> {
             if boundary && self.is_clean_tail().await {
                 return Ok(false);
             }
-            if self.is_over(segment) {
+            if self.is_superseded(segment) {
                 return Ok(true);
             }
             let here = Position { segment, offset };
             let next = match self.examine(segment, size, offset).await {
-                Extent::Blank | Extent::BadBlock { torn: true } if self.is_beyond_reach(here) => {
+                Extent::Blank | Extent::BadBlock { torn: true }
+                    if self.is_beyond_high_water(here) =>
+                {
                     return Ok(true);
                 }
                 Extent::Blank => Next::Block,
                 Extent::Stale => self.on_bad_block(here, false),
-                Extent::OtherFormat(found) => return Err(newer(segment, found)),
+                Extent::OtherFormat(found) => return Err(format_error(segment, found)),
                 Extent::BadBlock { torn } => self.on_bad_block(here, torn || !boundary),
-                // A chunk that does not fit into what is left of its segment.
+                // The chunk would extend past the end of its segment.
                 Extent::More(_) => self.on_bad_block(here, !boundary),
                 Extent::Chunk { header, checksum } => {
                     self.on_chunk(here, size, &header, checksum, None).await
@@ -295,8 +301,8 @@ impl<'a> Recovery<'a> {
         Ok(true)
     }
 
-    /// Whether the chunk before is the one at which the last process stopped cleanly, and nothing was
-    /// written since. The log then goes on where that process would have gone on.
+    /// Returns whether the previous process stopped cleanly after the last chunk read and nothing
+    /// was written since. If so, moves the cursor to where that process would have continued.
     async fn is_clean_tail(&mut self) -> bool {
         let Some(tail) = self.superblock.tail.filter(|_| !self.clean) else { return self.clean };
         let last = (self.cursor.number, self.cursor.checksum, self.cursor.sequence);
@@ -307,12 +313,12 @@ impl<'a> Recovery<'a> {
         let size = self.sizes.get(&tail.segment).copied().unwrap_or(0);
         if offset < size {
             let found = self.examine(tail.segment, size, offset).await;
-            let nothing = match found {
+            let is_unwritten = match found {
                 Extent::Blank => true,
                 Extent::BadBlock { .. } => self.recycled.contains(&tail.segment),
                 _ => false,
             };
-            if !nothing {
+            if !is_unwritten {
                 return false;
             }
         }
@@ -321,8 +327,8 @@ impl<'a> Recovery<'a> {
         true
     }
 
-    /// What is at a block boundary. In a file that had another life, what was not written in this one
-    /// may be anything; but no power cut explains that it cannot be read.
+    /// Classifies the content at a block boundary. In a recycled file, unwritten blocks may hold
+    /// anything, but a power loss still cannot explain a read error.
     async fn examine(&mut self, segment: u32, size: u64, offset: u64) -> Extent {
         let window = self.window.at(segment, size, offset, BLOCK_SIZE).await;
         let mut found = chunk::examine(window, segment, offset as u32);
@@ -336,7 +342,8 @@ impl<'a> Recovery<'a> {
         let is_read = |size| !self.window.has_failed(segment, offset, size);
         match found {
             Extent::Stale => Extent::Blank,
-            // A value may look like the header of any format; a newer release says so in the superblock.
+            // Old values can imitate a header of any format. A newer release would be detected in
+            // the superblock.
             Extent::BadBlock { .. } | Extent::OtherFormat(_) => {
                 Extent::BadBlock { torn: is_read(BLOCK_SIZE) }
             }
@@ -347,21 +354,22 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Whether a later incarnation began without the rest of a segment, whatever that is. Each crash leaves one
-    /// that is hardly used, and reading them all is most of what a restart would take.
-    fn is_over(&self, segment: u32) -> bool {
+    /// Returns whether a later incarnation superseded the rest of this segment. Each crash leaves a
+    /// nearly empty segment, and reading them all would dominate the restart time.
+    fn is_superseded(&self, segment: u32) -> bool {
         let incarnation = self.incarnations.get(&segment);
         let end = incarnation.and_then(|&incarnation| self.start_after(incarnation));
         end.is_some_and(|end| end <= self.cursor.sequence + 1)
     }
 
-    /// Whether nothing was written from here on. Not if the superblock is older than the log, as after a write of it
-    /// that was lost, or if records are known to be missing.
-    fn is_beyond_reach(&self, here: Position) -> bool {
-        let Some(reach) = self.superblock.reach else { return false };
-        here.segment == reach.segment
-            && u64::from(reach.offset) <= here.offset
-            && reach.covers(self.cursor.segment, self.cursor.offset)
+    /// Returns whether the high-water mark proves that nothing was written from `here` on. It does
+    /// not if the superblock is older than the log, as after a lost superblock write, or if records
+    /// are known to be missing.
+    fn is_beyond_high_water(&self, here: Position) -> bool {
+        let Some(high_water) = self.superblock.high_water else { return false };
+        here.segment == high_water.segment
+            && u64::from(high_water.offset) <= here.offset
+            && high_water.covers(self.cursor.segment, self.cursor.offset)
             && !self.is_proved(self.cursor.sequence + 1)
     }
 
@@ -373,7 +381,8 @@ impl<'a> Recovery<'a> {
         Next::Block
     }
 
-    /// A header that holds; `damage` is there if its payload does not: may a power cut explain it?
+    /// Processes a chunk with a valid header. `damage` is `Some` if its payload is corrupt, and
+    /// tells whether a power loss could explain that.
     async fn on_chunk(
         &mut self,
         here: Position,
@@ -387,7 +396,7 @@ impl<'a> Recovery<'a> {
         }
         self.durable_seen = self.durable_seen.max(header.durable_upto);
         let size = header.chunk_size() as u64;
-        if self.is_dead(header) {
+        if self.is_obsolete(header) {
             return Next::Chunk(size);
         }
         if damage == Some(false) {
@@ -405,11 +414,11 @@ impl<'a> Recovery<'a> {
                 return Next::End;
             }
             if expected < header.first_sequence {
-                self.miss(since, here, expected, last);
+                self.report_missing(since, here, expected, last);
             }
         }
         self.replay_chunk(here, segment_size, header).await;
-        self.chain = Some(header.place.incarnation);
+        self.chain = Some(header.address.incarnation);
         (self.bad, self.unexplained) = (None, None);
         let (sequence, number) = (header.last_sequence, header.number);
         let offset = here.offset + size;
@@ -417,28 +426,30 @@ impl<'a> Recovery<'a> {
         Next::Chunk(size)
     }
 
-    /// Whether this chunk was written by us, here, and behind the one before.
+    /// Returns whether this node wrote the chunk, in this segment's incarnation and after the
+    /// previous chunk.
     fn belongs(&self, here: Position, header: &Header) -> bool {
         if planted(Bug::StaleBlockAccepted) {
             return self.cursor.sequence < header.first_sequence;
         }
-        let incarnation = header.place.incarnation;
+        let incarnation = header.address.incarnation;
         let contiguous = self.cursor.sequence + 1 == header.first_sequence;
         let chained = !(contiguous && self.chain == Some(incarnation))
             || header.previous_checksum == self.cursor.checksum;
         self.is_ours(header)
             && self.incarnations.get(&here.segment) == Some(&incarnation)
-            && (self.cursor.sequence < header.first_sequence || self.is_dead(header))
-            && (chained || self.is_dead(header))
+            && (self.cursor.sequence < header.first_sequence || self.is_obsolete(header))
+            && (chained || self.is_obsolete(header))
     }
 
-    /// A later incarnation numbers these records anew; or some of them, if it could not read how many they are.
-    fn is_dead(&self, header: &Header) -> bool {
-        let end = self.start_after(header.place.incarnation);
+    /// Returns whether a later incarnation reuses this chunk's sequences. It may reuse only some,
+    /// if it could not read how many records the chunk has.
+    fn is_obsolete(&self, header: &Header) -> bool {
+        let end = self.start_after(header.address.incarnation);
         !planted(Bug::StaleBlockAccepted) && end.is_some_and(|end| end <= header.last_sequence)
     }
 
-    /// First sequence of the incarnations behind this one.
+    /// Returns the lowest first sequence of the incarnations after this one.
     fn start_after(&self, incarnation: u64) -> Option<u64> {
         self.starts.range(incarnation + 1..).map(|(_, &start)| start).min()
     }
@@ -447,13 +458,14 @@ impl<'a> Recovery<'a> {
         self.unexplained.or(self.bad).unwrap_or(here)
     }
 
-    /// Whether the log says that `sequence` was durable.
+    /// Returns whether the log proves that `sequence` was durable.
     fn is_proved(&self, sequence: u64) -> bool {
         let start_last = self.starts.values().max().copied().unwrap_or(0);
         sequence <= self.durable_seen || sequence < start_last
     }
 
-    /// Torn tail or damage? `sequence` is missing, and there is a chunk `here` or behind it.
+    /// Decides whether the missing `sequence` is corruption (`true`) or a torn tail, by searching
+    /// the chunks from `here` on for proof of durability.
     async fn is_damage(&mut self, here: Position, segment_size: u64, sequence: u64) -> bool {
         if planted(Bug::WrongTailDecision) {
             return false;
@@ -475,7 +487,7 @@ impl<'a> Recovery<'a> {
                     continue;
                 };
                 from += header.chunk_size() as u64;
-                if self.is_ours(&header) && !self.is_dead(&header) {
+                if self.is_ours(&header) && !self.is_obsolete(&header) {
                     self.durable_seen = self.durable_seen.max(header.durable_upto);
                 }
                 if self.is_proved(sequence) {
@@ -487,9 +499,9 @@ impl<'a> Recovery<'a> {
         false
     }
 
-    /// Records are missing, from `since` up to what lies `upto`.
-    fn miss(&mut self, since: Position, upto: Position, first: u64, last: u64) {
-        assert!(first <= last, "something is missing");
+    /// Reports records `first..=last` as missing between `since` and `upto`.
+    fn report_missing(&mut self, since: Position, upto: Position, first: u64, last: u64) {
+        assert!(first <= last, "the missing range is not empty");
         self.replay.hole();
         let same = since.segment == upto.segment;
         let size = if same { upto.offset - since.offset } else { 0 };
@@ -503,20 +515,21 @@ impl<'a> Recovery<'a> {
         });
     }
 
-    /// Hands out the records that are as they were written: all of them, unless the chunk is damaged.
+    /// Replays the intact records of a chunk and reports the others as missing.
     async fn replay_chunk(&mut self, here: Position, segment_size: u64, header: &Header) {
         let Position { segment, offset } = here;
         let size = header.chunk_size();
         let window = self.window.at(segment, segment_size, offset, size).await;
-        // The pieces of a checkpoint are fetched between records, through the same window.
+        // Copy the chunk, because checkpoint pages are fetched through the same window between
+        // records.
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.clear();
         chunk.extend_from_slice(&window[..size]);
         let mut start = 0;
         let key = self.keyring.key(segment, None).cloned();
-        let mut found = Found::new(header, key.as_deref());
+        let mut found = RecordReader::new(header, key.as_deref());
         while let Some(next) = found.next(&chunk, header, start) {
-            let Taken { decoded, location, end } = next;
+            let NextRecord { decoded, location, end } = next;
             if found.missing.is_some() {
                 self.replay.hole();
             }
@@ -534,7 +547,7 @@ impl<'a> Recovery<'a> {
         self.records += found.count;
         self.weight += BLOCK_SIZE as u64;
         if let Some((first, last)) = found.missing {
-            self.miss(
+            self.report_missing(
                 here,
                 Position { offset: offset + header.chunk_size() as u64, ..here },
                 first,
@@ -543,7 +556,7 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Nothing follows. Is that all there was?
+    /// At the end of the log, checks whether records are missing.
     fn end_of_log(&mut self) {
         let expected = self.cursor.sequence + 1;
         let start_last = self.starts.values().max().copied().unwrap_or(0);
@@ -553,10 +566,10 @@ impl<'a> Recovery<'a> {
         if planted(Bug::WrongTailDecision) {
             self.torn = true;
         } else if expected <= proved {
-            self.miss(since, since, expected, proved);
+            self.report_missing(since, since, expected, proved);
             self.cursor.sequence = proved;
         } else if self.unexplained.is_some() {
-            self.miss(since, since, expected, expected);
+            self.report_missing(since, since, expected, expected);
             self.cursor.sequence = expected;
         } else {
             self.torn = self.bad.is_some();
@@ -564,17 +577,17 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Where a clean stop at this point would leave the log.
+/// Returns the `Tail` that a clean stop at `cursor` records.
 pub(super) fn tail_of(cursor: Cursor) -> Tail {
     Tail {
         segment: cursor.segment,
-        offset: u32::try_from(cursor.offset).expect("a segment has a bound"),
+        offset: u32::try_from(cursor.offset).expect("segment offsets fit into 32 bits"),
         number: cursor.number,
         checksum: cursor.checksum,
     }
 }
 
-fn newer(segment: u32, found: u16) -> EngineError {
+fn format_error(segment: u32, found: u16) -> EngineError {
     let area = AreaName(Area::Segment(segment));
     EngineError::Format { area, found, supported: FORMAT }
 }

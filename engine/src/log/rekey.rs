@@ -1,19 +1,19 @@
-//! Another root key for a directory: its key is wrapped anew, and nothing else is written.
+//! Root key rotation: rewraps the directory key in the superblock and writes nothing else.
 //!
 //! ```text
 //!            copy A        copy B      opens with
 //! before     old, gen 6    old, gen 7  old
-//! 1st write  new, gen 8    old, gen 7  old, until the write is whole; then new
+//! 1st write  new, gen 8    old, gen 7  old, until the write completes; then new
 //! 2nd write  new, gen 8    new, gen 9  new
 //! ```
 //!
-//! Invariant: the second copy is written when the first one is durable. So at every moment one copy is
-//! whole, and whatever is left opens with the old key or with the new one; never with neither. When this
-//! has ended well, no copy is left that opens with the old one. Interrupted, it can be done again with
-//! the same two keys.
+//! Invariant: the second copy is written only after the first is durable. One copy is therefore
+//! always intact, and the directory always opens with the old or the new key. After a successful
+//! rotation, no copy opens with the old key. An interrupted rotation can be repeated with the same
+//! two keys.
 
 use super::Engine;
-use super::conversation::Conversation;
+use super::disk_io::DiskIo;
 use super::open::{areas, read_superblock, write_superblock};
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, Disk};
@@ -22,13 +22,12 @@ use crate::format::superblock::Superblock;
 use crate::keys::{DirectoryKey, Encryption, RootKey};
 
 impl Engine {
-    /// Has a directory that is encrypted open with another root key from now on: `new` instead of `old`.
-    /// No data is written again. Done again after it was interrupted, it goes on; until it has ended
-    /// well, either key may be the one that opens the directory.
+    /// Replaces the root key `old` of an encrypted directory with `new`, without rewriting data.
+    /// After an interruption, either key may be the valid one; call this again to finish.
     ///
     /// # Errors
-    /// `Empty`, `Format`, `Superblock`, `KeyUnexpected` (it is not encrypted), `KeyWrong` (neither key
-    /// opens it), `Disk`.
+    /// `Empty`, `Format`, `Superblock`, `KeyUnexpected` (the directory is not encrypted),
+    /// `KeyWrong` (neither key is valid), `Disk`.
     pub async fn rotate_key(
         disk: Box<dyn Disk>,
         old: &RootKey,
@@ -39,25 +38,26 @@ impl Engine {
 }
 
 async fn rotate(disk: Box<dyn Disk>, old: &RootKey, new: &Encryption) -> Result<(), EngineError> {
-    let mut conversation = Conversation::new(disk);
-    let areas = areas(&mut conversation)?;
+    let mut disk_io = DiskIo::new(disk);
+    let areas = areas(&mut disk_io)?;
     let Some(&(_, size)) = areas.iter().find(|(area, _)| *area == Area::Super) else {
         return Err(match areas.is_empty() {
             true => EngineError::Empty,
             false => EngineError::Superblock { area: AreaName(Area::Super) },
         });
     };
-    let mut superblock = read_superblock(&mut conversation, size, areas.len() > 1).await?;
+    let mut superblock = read_superblock(&mut disk_io, size, areas.len() > 1).await?;
     let key = unwrap(&superblock, old, &new.root)?;
     superblock.wrap = Some(new.root.wrap(&key, &superblock.identity, &new.seed));
     if planted(Bug::KeyRotationLosesOldWrap) {
-        return write_both_at_once(&mut conversation, &mut superblock).await;
+        return write_both_at_once(&mut disk_io, &mut superblock).await;
     }
-    write_superblock(&mut conversation, &mut superblock).await?;
-    write_superblock(&mut conversation, &mut superblock).await
+    write_superblock(&mut disk_io, &mut superblock).await?;
+    write_superblock(&mut disk_io, &mut superblock).await
 }
 
-/// With the old key, or with the new one if this is done again.
+/// Unwraps the directory key with the old root key, or with the new one if the rotation is being
+/// repeated.
 fn unwrap(
     superblock: &Superblock,
     old: &RootKey,
@@ -70,13 +70,13 @@ fn unwrap(
 }
 
 async fn write_both_at_once(
-    conversation: &mut Conversation,
+    disk_io: &mut DiskIo,
     superblock: &mut Superblock,
 ) -> Result<(), EngineError> {
     for _ in 0..2 {
         superblock.generation += 1;
         let (offset, buffer) = (superblock.offset(), superblock.encode());
-        conversation.write(Area::Super, offset, buffer).await?;
+        disk_io.write(Area::Super, offset, buffer).await?;
     }
-    conversation.flush(Area::Super).await
+    disk_io.flush(Area::Super).await
 }

@@ -1,4 +1,4 @@
-//! What the log is told when it opens, and what it tells.
+//! The log's options, events and status.
 
 use bytes::Bytes;
 
@@ -11,24 +11,24 @@ use crate::keys::{Encryption, KeyId};
 use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_DEFAULT};
 use crate::record::Sequence;
 
-/// How a log is kept.
+/// Configuration of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
     /// Size of new segments in bytes, a multiple of 4096.
     pub segment_size: u64,
-    /// Open although acknowledged data is damaged; `Opened::damaged` says where.
+    /// Open the log even if acknowledged data is corrupt. `Opened::damaged` lists the ranges.
     pub serve_with_holes: bool,
-    /// Most bytes in segments, free ones included; 0 for as many as the device has.
+    /// Maximum total size of all segments in bytes, including free ones. 0 means no limit.
     pub log_size_max: u64,
-    /// A chunk is closed at this size in bytes, at most `CHUNK_SIZE_MAX`; a record that is larger has
-    /// a chunk to itself.
+    /// Size in bytes at which a chunk is closed, at most `CHUNK_SIZE_MAX`. A larger record gets its
+    /// own chunk.
     pub chunk_size: usize,
-    /// Payloads are stored compressed where that saves an eighth or more.
+    /// Compress payloads where that saves at least an eighth.
     pub compress: bool,
-    /// Payloads are encrypted. A directory is encrypted from its first record on or not at all: it opens
-    /// only with this as it was when it was made.
+    /// Encrypt payloads. Encryption is fixed when the directory is created, and every open must
+    /// match.
     pub encryption: Option<Encryption>,
-    /// Open only what belongs to this node of this cluster: their number and its name.
+    /// The cluster ID and node name that the directory must belong to.
     pub owner: Option<(u64, String)>,
 }
 
@@ -46,21 +46,21 @@ impl Default for Options {
     }
 }
 
-/// A stretch of the log that cannot be read as it was written.
+/// A corrupt range of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// Where it starts.
+    /// The segment in which the range starts.
     pub segment: u32,
-    /// First damaged byte in that segment, at chunk granularity.
+    /// Offset of the range in that segment, at chunk granularity.
     pub offset: u64,
-    /// How many bytes; 0 if unknown.
+    /// Size in bytes, or 0 if unknown.
     pub size: u64,
-    /// The first record that may be missing; 0 if it is one of the index's, whose order is unknown.
+    /// The first record that may be missing, or 0 for an index page, which has no sequence.
     pub first: Sequence,
     /// The last record that may be missing.
     pub last: Sequence,
-    /// The log proves that these records were durable. If not, the bytes are merely such that no
-    /// power cut explains them.
+    /// The log proves that these records were durable. If false, the range is reported only because
+    /// a power loss cannot explain its content.
     pub acknowledged: bool,
 }
 
@@ -75,165 +75,167 @@ impl std::fmt::Display for DamagedRange {
     }
 }
 
-/// What `Engine::open` found.
+/// The result of recovery by `Engine::open`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// Whose directory it is.
+    /// The owner of the directory.
     pub identity: Identity,
-    /// Grows with every open that was not preceded by a clean stop, and, in a directory that is
-    /// encrypted, with every one that was preceded by any record.
+    /// Increases on every open after an unclean stop. In an encrypted directory it increases on
+    /// every open once a record has been written.
     pub incarnation: u64,
     /// The last process stopped cleanly.
     pub clean: bool,
-    /// A torn tail was cut off: writes that were never reported durable.
+    /// A torn tail was truncated. It held only writes that were never reported durable.
     pub torn: bool,
-    /// Where acknowledged data is missing; empty unless `Options::serve_with_holes` or `Replay::has_copies`.
+    /// Ranges in which acknowledged data is missing. Empty unless `Options::serve_with_holes` is
+    /// set or `Replay::has_copies` returned true.
     pub damaged: Vec<DamagedRange>,
-    /// Records replayed.
+    /// Number of records replayed.
     pub records: u64,
     /// The last record's sequence.
     pub sequence: Sequence,
 }
 
-/// Names a read from `Engine::read` to `Event::Read`.
+/// Identifies a read from `Engine::read` to `Event::Read`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadTicket(pub u64);
 
-/// Names a scan from `Engine::scan` to `Event::Scanned`.
+/// Identifies a scan from `Engine::scan` to `Event::Scanned`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ScanTicket(pub u64);
 
-/// What `Engine::poll` reports.
+/// An event reported by `Engine::poll`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Everything up to here would survive a power cut.
+    /// All records up to this sequence are durable.
     Durable(Sequence),
-    /// A read has ended.
+    /// A read has completed.
     Read {
-        /// As given by `Engine::read`.
+        /// The ticket returned by `Engine::read`.
         ticket: ReadTicket,
         /// The record's payload.
         result: Result<Bytes, ReadError>,
     },
-    /// The same of a record whose place was not known to the byte.
+    /// A read by approximate location has completed.
     Located {
-        /// As given by `Engine::locate`.
+        /// The ticket returned by `Engine::locate`.
         ticket: ReadTicket,
         /// The record.
         result: Result<Located, ReadError>,
     },
-    /// A scan has ended.
+    /// A scan has completed.
     Scanned {
-        /// As given by `Engine::scan`.
+        /// The ticket returned by `Engine::scan`.
         ticket: ScanTicket,
-        /// What lies there.
+        /// The data that was read.
         piece: Piece,
     },
-    /// Something became durable aside, a checkpoint took effect, or there is more room than before.
+    /// Cold records became durable, a checkpoint took effect, or space was freed.
     Housekeeping,
-    /// The clean stop that was asked for is noted: the engine does nothing more.
+    /// The clean stop is recorded. The engine accepts no more work.
     Closed,
 }
 
-/// A record that was read back.
+/// A record read by approximate location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located {
-    /// Where it lies.
+    /// The record's exact location.
     pub location: Location,
-    /// As in `Record`.
+    /// See `Record::position`.
     pub position: u64,
-    /// As in `Record`.
+    /// See `Record::payload`.
     pub payload: Bytes,
 }
 
-/// For people and metrics. Counted since the engine was opened.
+/// Engine metrics. Counters start at zero when the engine opens.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EngineStatus {
-    /// Which disk backend this is.
+    /// Name of the disk backend.
     pub disk: &'static str,
     /// This run's incarnation.
     pub incarnation: u64,
-    /// Segments, spare and free ones included.
+    /// Number of segments, including spare and free ones.
     pub segments: u64,
-    /// Files of segments that nobody needs, waiting to be written again.
+    /// Number of released segment files waiting to be recycled.
     pub segments_free: u64,
-    /// Segments that were given up because compaction had moved what was needed.
+    /// Number of segments released after compaction.
     pub segments_released: u64,
-    /// Of these, those written again so far.
+    /// Number of released segments that were recycled.
     pub segments_recycled: u64,
-    /// Bytes in segments.
+    /// Total size of all segments in bytes.
     pub segment_bytes: u64,
     /// Bytes appended and not yet durable.
     pub pending_bytes: u64,
-    /// The last record appended.
+    /// Sequence of the last appended record.
     pub appended: Sequence,
-    /// The last record durable.
+    /// Sequence of the last durable record.
     pub durable: Sequence,
-    /// Chunks written.
+    /// Number of chunks written to the main stream.
     pub chunks: u64,
-    /// Bytes written in chunks, headers and padding included.
+    /// Bytes written to the main stream, including headers and padding.
     pub chunk_bytes: u64,
-    /// Chunks written aside, by compaction and checkpoints.
+    /// Number of chunks written to the cold stream, by compaction and checkpoints.
     pub aside_chunks: u64,
-    /// Bytes in these.
+    /// Bytes written to the cold stream.
     pub aside_bytes: u64,
-    /// Checkpoints that took effect.
+    /// Number of checkpoints that took effect.
     pub checkpoints: u64,
     /// The segment in which replay would begin.
     pub start_segment: u32,
-    /// Bytes that can still be appended; `u64::MAX` if nothing is known to limit them.
+    /// Free space in bytes, or `u64::MAX` if no limit is known.
     pub room_bytes: u64,
     /// Bytes read by scans.
     pub scan_bytes: u64,
-    /// Flushes of the log.
+    /// Number of flushes of the main stream.
     pub flushes: u64,
-    /// Flushes by how many records they made durable: element i counts those with less than 2^i
-    /// (and not less than 2^(i-1)); the last one also those with more.
+    /// Histogram of records per flush. Element i counts flushes of 2^(i-1) to 2^i - 1 records; the
+    /// last element also counts all larger ones.
     pub flush_records: [u64; 16],
-    /// Reads answered by the device.
+    /// Number of reads submitted to the device.
     pub device_reads: u64,
-    /// Reads answered from chunks not yet durable.
+    /// Number of reads served from chunks that were not yet durable.
     pub memory_reads: u64,
-    /// Reads repeated because the first answer was wrong.
+    /// Number of reads retried after a failed first attempt.
     pub read_retries: u64,
-    /// Reads that ended in `ReadError`.
+    /// Number of reads that ended in a `ReadError`.
     pub read_errors: u64,
-    /// Times that `durable_upto` was noted in the superblock.
+    /// Number of superblock updates that recorded `durable_upto`.
     pub watermarks: u64,
-    /// No room for another segment.
+    /// There is no space for another segment.
     pub full: bool,
-    /// Bytes of payloads appended, as they were given.
+    /// Payload bytes appended, before compression.
     pub payload_bytes: u64,
-    /// The same as they are stored.
+    /// Payload bytes appended, as stored.
     pub stored_bytes: u64,
-    /// Payloads that are stored compressed.
+    /// Number of payloads stored compressed.
     pub compressed: u64,
-    /// Payloads that were compressed in vain: stored as they were given.
+    /// Number of payloads that proved incompressible and were stored uncompressed.
     pub compressed_in_vain: u64,
-    /// The root key that opens the directory, if it is encrypted.
+    /// ID of the root key, if the directory is encrypted.
     pub key: Option<KeyId>,
 }
 
 impl Engine {
-    /// See `EngineStatus`.
+    /// Returns the current metrics.
     pub fn status(&self) -> EngineStatus {
-        let (log, aside) = (self.log.gather.counts(), self.aside.gather.counts());
+        let (log, cold) = (self.log.write_buffer.counts(), self.cold.write_buffer.counts());
         EngineStatus {
-            incarnation: self.log.gather.author().incarnation,
+            incarnation: self.log.write_buffer.writer().incarnation,
             segments: self.segments.count(),
             segments_free: self.segments.free_count(),
             segment_bytes: self.segments.bytes(),
-            pending_bytes: (self.log.gather.pending() + self.aside.gather.pending()) as u64,
-            appended: Sequence(self.log.gather.cursor().sequence),
+            pending_bytes: (self.log.write_buffer.pending() + self.cold.write_buffer.pending())
+                as u64,
+            appended: Sequence(self.log.write_buffer.cursor().sequence),
             durable: Sequence(self.log.durable),
             start_segment: self.start_segment(),
-            room_bytes: self.room(),
+            room_bytes: self.free_space(),
             read_retries: self.reads.retries,
             full: self.segments.is_full(),
-            payload_bytes: log.given + aside.given,
-            stored_bytes: log.stored + aside.stored,
-            compressed: log.compressed + aside.compressed,
-            compressed_in_vain: log.futile + aside.futile,
+            payload_bytes: log.given + cold.given,
+            stored_bytes: log.stored + cold.stored,
+            compressed: log.compressed + cold.compressed,
+            compressed_in_vain: log.incompressible + cold.incompressible,
             key: self.superblock.wrap.map(|wrap| wrap.root),
             ..self.status.clone()
         }

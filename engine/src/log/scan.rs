@@ -1,4 +1,4 @@
-//! Going through a segment in pieces, behind everybody who waits: for compaction and scrubbing.
+//! Low-priority sequential reads of a segment, for compaction and scrubbing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -12,21 +12,21 @@ use crate::keys::DataKey;
 use crate::limits::SCAN_SIZE;
 use crate::record::Record;
 
-/// Some blocks of a segment. `next` says where to go on; `None` at the end.
+/// A range of blocks read by `Engine::scan`.
 #[derive(Debug)]
 pub struct Piece {
-    /// The segment.
+    /// Segment number.
     pub segment: u32,
-    /// First byte.
+    /// Offset of the piece in the segment.
     pub offset: u64,
-    /// Where the next piece begins, if there is one.
+    /// Offset of the next piece, or `None` at the end of the segment.
     pub next: Option<u64>,
-    /// Chunks in here whose checksum does not hold, and blocks that cannot be read: how many.
+    /// Number of corrupt chunks and unreadable blocks in the piece.
     pub damaged: u64,
-    /// The sequences of the first and the last record in here that is part of the log's order.
+    /// The sequences of the first and last main-stream record in the piece.
     pub sequences: Option<(u64, u64)>,
     bytes: Buffer,
-    /// Where the chunks are, and how large.
+    /// Offset in `bytes` and size of each chunk.
     chunks: Vec<(usize, usize)>,
     key: Option<Rc<DataKey>>,
 }
@@ -41,30 +41,32 @@ impl PartialEq for Piece {
 impl Eq for Piece {}
 
 impl Piece {
-    /// How much was read, in bytes.
+    /// Returns the number of bytes read.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Hands out every record whose checksum holds, and that was encrypted here if anything is.
+    /// Calls `each` for every record that passes its checksum and, if encrypted, its
+    /// authentication.
     pub fn records(&self, mut each: impl FnMut(&Record<'_>, Location)) {
         for &(start, _) in &self.chunks {
             let window = &self.bytes[start..];
-            if let Ok((header, _)) = chunk::header(window, self.segment, self.place(start)) {
+            if let Ok((header, _)) = chunk::header(window, self.segment, self.segment_offset(start))
+            {
                 records_of(window, &header, self.key.as_deref(), &mut each);
             }
         }
     }
 
-    /// Where the chunks in here are: (first byte, end) in the segment, in order.
+    /// Returns the start and end offset in the segment of each chunk, in order.
     pub fn chunks(&self) -> impl Iterator<Item = (u64, u64)> {
         let chunks = self.chunks.iter();
         chunks
             .map(|&(start, size)| (self.offset + start as u64, self.offset + (start + size) as u64))
     }
 
-    fn place(&self, start: usize) -> u32 {
-        u32::try_from(self.offset + start as u64).expect("a segment has a bound")
+    fn segment_offset(&self, start: usize) -> u32 {
+        u32::try_from(self.offset + start as u64).expect("segment offsets fit into 32 bits")
     }
 }
 
@@ -75,37 +77,40 @@ pub(super) struct Scan {
     end: u64,
     offset: u64,
     size: usize,
-    /// What is no chunk is what the file held before.
+    /// Blocks outside of chunks are old content of a recycled file, not corruption.
     recycled: bool,
-    /// What opens the records, in a folder that is encrypted.
+    /// The data key, if the directory is encrypted.
     key: Option<Rc<DataKey>>,
     retried: bool,
 }
 
-/// Where the device is always busy with reads, a scan follows so many bytes of them.
-const PASSED_MAX: usize = 8 * SCAN_SIZE;
+/// Under constant read load, one scan runs after this many bytes of reads.
+const OVERTAKEN_SIZE_MAX: usize = 8 * SCAN_SIZE;
 
-/// Invariant: one scan is in flight at a time. Reads go first.
+/// The queue of scans. Invariant: at most one is in flight. Reads have priority.
 #[derive(Debug, Default)]
 pub(super) struct Scans {
     waiting: VecDeque<Scan>,
-    flying: BTreeMap<Ticket, Scan>,
+    in_flight: BTreeMap<Ticket, Scan>,
     tickets: u64,
-    /// Bytes of reads that went before the first one that waits.
-    passed: usize,
+    /// Bytes of reads that have overtaken the first queued scan.
+    overtaken: usize,
 }
 
 impl Engine {
-    /// Asks for a piece of a segment, from `offset` on: a multiple of 4096 at which a chunk may begin.
-    /// `Event::Scanned` answers; others' reads go first, as long as they come to an end. What is not durable yet is left
-    /// out.
+    /// Starts reading a piece of a segment at `offset`, a multiple of 4096 at which a chunk may
+    /// start. Completes with `Event::Scanned`. Reads have priority but cannot starve the scan. Data
+    /// that is not yet durable is excluded.
     ///
     /// # Panics
-    /// There is no such segment, or it ends before `offset`.
+    /// If the segment does not exist or ends at or before `offset`.
     pub fn scan(&mut self, segment: u32, offset: u64) -> ScanTicket {
         let end = self.durable_end(segment);
-        assert!(self.segments.exists(segment) && offset < end, "there is such a place");
-        // Behind the last chunk of a segment that is full may be whatever its file held before.
+        assert!(
+            self.segments.exists(segment) && offset < end,
+            "the offset is within an existing segment"
+        );
+        // After the last chunk of a closed recycled segment there may be old content.
         let recycled = self.segments.is_recycled(segment) && !self.is_open(segment);
         let key = self.keyring.key(segment, self.segments.incarnation(segment)).cloned();
         let ticket = self.scans.add(segment, end, offset, recycled, key);
@@ -113,24 +118,26 @@ impl Engine {
         ticket
     }
 
-    /// How far what lies in a segment would survive a power cut, in bytes: all of it, but in those that
-    /// are being written. 0 if there is no such segment, or only an earlier life of its file is known.
+    /// Returns the length of the durable part of a segment in bytes, which is all of it unless it
+    /// is being written. Returns 0 if the segment does not exist or is a recycled file with only
+    /// old content.
     pub fn durable_end(&self, segment: u32) -> u64 {
         let segments = &self.segments;
         let is_blank = segments.is_recycled(segment) && segments.incarnation(segment).is_none();
         let size = if segments.exists(segment) && !is_blank { segments.size(segment) } else { 0 };
-        let open = [&self.log, &self.aside].map(|lane| lane.gather.open_from(segment));
+        let open = [&self.log, &self.cold].map(|stream| stream.write_buffer.open_from(segment));
         open.into_iter().flatten().fold(size, u64::min)
     }
 
-    /// Whether a segment is one of those that are being written: it holds chunks one after another, up to
-    /// its `durable_end`, and behind that nothing yet.
+    /// Returns whether the segment is being written. Such a segment holds contiguous chunks up to
+    /// its `durable_end` and nothing after that.
     pub fn is_open(&self, segment: u32) -> bool {
-        let lanes = [&self.log, &self.aside].map(|lane| &lane.gather);
-        lanes.into_iter().any(|gather| {
-            // After a crash the log is said to be at the end of a segment of the life before.
-            let is_own = self.segments.incarnation(segment) == Some(gather.author().incarnation);
-            is_own && gather.open_from(segment).is_some()
+        let streams = [&self.log, &self.cold].map(|stream| &stream.write_buffer);
+        streams.into_iter().any(|write_buffer| {
+            // After a crash, the cursor is at the end of a segment of the previous incarnation.
+            let is_own =
+                self.segments.incarnation(segment) == Some(write_buffer.writer().incarnation);
+            is_own && write_buffer.open_from(segment).is_some()
         })
     }
 }
@@ -152,39 +159,40 @@ impl Scans {
         ticket
     }
 
-    /// A read of so many bytes goes before whatever waits here.
-    pub(super) fn give_way(&mut self, size: usize) {
+    /// Records that a read of `size` bytes overtook the queued scans.
+    pub(super) fn count_overtaking_read(&mut self, size: usize) {
         if !self.waiting.is_empty() {
-            self.passed += size + SCAN_SIZE / 16; // Small ones cost the device something, too.
+            self.overtaken += size + SCAN_SIZE / 16; // Small reads also have a fixed cost.
         }
     }
 
-    /// What to submit next. Reads go first; but where the device is always busy with them, one scan follows so many:
-    /// else a log would fill up for as long as somebody reads.
+    /// Returns the next scan to submit. Reads go first, but under constant read load a scan runs
+    /// periodically; otherwise reads could starve compaction and the log would fill up.
     pub(super) fn next(&mut self, quiet: bool) -> Option<(Scan, Operation)> {
-        let is_due = quiet || PASSED_MAX <= self.passed;
-        if !is_due || !self.flying.is_empty() {
+        let is_due = quiet || OVERTAKEN_SIZE_MAX <= self.overtaken;
+        if !is_due || !self.in_flight.is_empty() {
             return None;
         }
         let scan = self.waiting.pop_front()?;
-        self.passed = 0;
+        self.overtaken = 0;
         let (area, offset) = (Area::Segment(scan.segment), scan.offset);
         let buffer = Buffer::zeroed(scan.size);
         Some((scan, Operation::Read { area, offset, buffer }))
     }
 
     pub(super) fn submitted(&mut self, ticket: Ticket, scan: Scan) {
-        self.flying.insert(ticket, scan);
+        self.in_flight.insert(ticket, scan);
     }
 
     pub(super) fn touches(&self, segment: u32) -> bool {
-        let mut all = self.waiting.iter().chain(self.flying.values());
+        let mut all = self.waiting.iter().chain(self.in_flight.values());
         all.any(|scan| scan.segment == segment)
     }
 
-    /// The answer to a scan, unless more has to be read for it. `None` too if it is not a scan.
+    /// Processes a completion and returns the scan's result. Returns `None` if more must be read or
+    /// the completion is not for a scan.
     pub(super) fn complete(&mut self, completion: &mut Completion) -> Option<(ScanTicket, Piece)> {
-        let scan = self.flying.remove(&completion.ticket)?;
+        let scan = self.in_flight.remove(&completion.ticket)?;
         let bytes = match (&completion.result, completion.buffer.take()) {
             (Ok(()), Some(read)) => read,
             (Ok(()) | Err(_), _) if !scan.retried => {
@@ -212,17 +220,18 @@ impl Scans {
     }
 }
 
-/// `Err`: the first chunk has that many bytes.
+/// Finds the chunks in `bytes`. Fails with the size of the first chunk if `bytes` holds only part
+/// of it.
 fn examine(scan: &Scan, bytes: Buffer) -> Result<Piece, usize> {
     let &Scan { segment, end, offset, recycled, ref key, .. } = scan;
     let (mut chunks, mut damaged, mut at) = (Vec::new(), 0, 0);
     let mut sequences: Option<(u64, u64)> = None;
     while at < bytes.len() {
-        let here = u32::try_from(offset + at as u64).expect("a segment has a bound");
+        let here = u32::try_from(offset + at as u64).expect("segment offsets fit into 32 bits");
         at += match chunk::examine(&bytes[at..], segment, here) {
             Extent::Chunk { header, .. } => {
                 chunks.push((at, header.chunk_size()));
-                if !header.aside {
+                if !header.cold {
                     let first = sequences.map_or(header.first_sequence, |(first, _)| first);
                     sequences = Some((first, header.last_sequence));
                 }

@@ -1,90 +1,93 @@
-//! Which segments there are, who wrote them, when the next one must be had, and from where.
+//! The segment table: which segments exist, which incarnation wrote them, and when to create,
+//! recycle or remove a file.
 //!
 //! ```text
-//! made anew ─┐
-//!            ├─► spare ─► claimed: written, then only read ─► free: its file waits for a new number
-//! renamed  ──┘                                                  │
+//! created ──┐
+//!           ├─► spare ─► allocated: written, then read-only ─► free: waits to be recycled
+//! renamed ──┘                                                   │
 //!    ▲──────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Invariant: numbers only grow, and a number is claimed once. So a place in the log never means two
-//! things, and what is written into a file's next life has another number in its checksums. Before that
-//! it begins with a block of zeros: what the file held before may have rotted, and would not be told from
-//! a first chunk that has.
+//! Invariant: segment numbers only grow and each is allocated once. A location is therefore never
+//! ambiguous, and data in a recycled file has a different segment number in its checksums than the
+//! old content. The first block of a recycled file is zeroed before use, because corrupt old
+//! content would be indistinguishable from a corrupt first chunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use crate::buggify::{BuggifyPoint, buggify};
 use crate::bugs::{Bug, planted};
-use crate::compaction::{ROOM_DELETE_SEGMENTS, ROOM_LOW_SEGMENTS, SEGMENT_COUNT_MIN};
+use crate::compaction::{HEADROOM_DELETE_SEGMENTS, HEADROOM_LOW_SEGMENTS, SEGMENT_COUNT_MIN};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
 use crate::error::EngineError;
-use crate::whims::{Whim, whim};
 
 #[cfg(test)]
 mod tests;
 
-/// Files kept for reuse where nothing limits the log, beyond the eighth part of it; more are removed.
+/// Without a size limit, the log keeps this many free files or an eighth of its segment count,
+/// whichever is larger. Further free files are removed.
 const FREE_COUNT_MIN: usize = 4;
-/// The disk may fill up without notice, and before the log's limit: segments kept in reserve, one for two that are in
-/// use, until there are so many. It is with these that space is given back then.
-const RESERVE_COUNT_MAX: u64 = ROOM_LOW_SEGMENTS;
-/// A disk that was full is tried again at every so many calls of `look_again`: making a file on a disk
-/// that is almost full is dear.
-const LOOK_AGAIN_CALLS: u32 = 64;
-/// The same while somebody waits for room.
-const LOOK_AGAIN_CALLS_AWAITED: u32 = 8;
+/// Maximum number of preallocated reserve segments; the log keeps one per two in use. The disk can
+/// fill up before the log reaches its limit, and compaction then needs the reserve to reclaim
+/// space.
+const RESERVE_COUNT_MAX: u64 = HEADROOM_LOW_SEGMENTS;
+/// Number of `tick` calls between retries on a full disk. Creating a file on a nearly full disk is
+/// expensive.
+const RETRY_TICKS: u32 = 64;
+/// The shorter retry interval while an append waits for space.
+const RETRY_TICKS_AWAITED: u32 = 8;
 
-/// See the module's text.
+/// The segment table of a log.
 #[derive(Debug)]
 pub(super) struct Segments {
-    /// Sizes in bytes, of those that exist and are not free.
+    /// Sizes in bytes of the segments that exist and are not free.
     sizes: BTreeMap<u32, u64>,
-    /// Whose records are in a segment: each one is written by a single incarnation.
+    /// The incarnation that wrote each allocated segment.
     incarnations: BTreeMap<u32, u64>,
-    /// Those whose files had another life.
+    /// Segments whose files were recycled.
     recycled: BTreeSet<u32>,
-    /// Those with what lies aside.
-    asides: BTreeSet<u32>,
-    /// Files that nobody needs, with their sizes.
+    /// Segments of the cold stream.
+    cold_segments: BTreeSet<u32>,
+    /// Released files with their sizes.
     free: BTreeMap<u32, u64>,
-    /// Bytes of all files, free ones included.
+    /// Total size of all files in bytes, including free ones.
     bytes: u64,
-    /// The sum of `claimed`.
-    claimed_bytes: u64,
-    /// Those that are claimed and do not exist yet.
-    unmade: BTreeSet<u32>,
-    /// The highest number claimed.
+    /// Total size of the segments returned by `allocated`.
+    allocated_bytes: u64,
+    /// Allocated segments whose files do not exist yet.
+    missing_files: BTreeSet<u32>,
+    /// The highest allocated segment number.
     frontier: u32,
     size_new: u64,
-    /// 0: no limit.
+    /// The configured size limit in bytes, or 0 for none.
     size_max: u64,
-    /// The limit as it is now: above `size_max` while what crashes left behind is being given back.
+    /// The effective limit. It exceeds `size_max` while extra space is granted for compaction.
     size_limit: u64,
-    /// Of the room, what was spoken for when the log was opened.
-    owed: u64,
-    making: Option<Making>,
+    /// Bytes of free space reserved for the next checkpoint.
+    reserved: u64,
+    preparing: Option<Preparation>,
     removing: Option<u32>,
-    /// The last attempt failed for want of room.
-    refused: bool,
-    /// It was the disk that had none, not the limit.
+    /// The last attempt to get a segment failed for lack of space.
+    is_exhausted: bool,
+    /// That failure was caused by the disk, not by the size limit.
     is_disk_full: bool,
-    /// Try once more.
+    /// The next call of `work` should retry.
     retry: bool,
-    /// The disk had not even room for another name, or for a block of zeros in a file that is there.
-    is_crammed: bool,
-    /// Someone found no room since it was last tried.
+    /// The disk is too full even to rename a file or zero its first block.
+    rename_failed: bool,
+    /// An allocation has failed since the last retry.
     awaited: bool,
-    /// Calls of `look_again` since then.
-    looks: u32,
-    /// There is no `work` while the log is in this segment and has used no more of it. Whatever changes anything else
-    /// forgets that.
+    /// Number of `tick` calls since the last retry.
+    ticks: u32,
+    /// Cached result: `work` has nothing to do while the log is in this segment and at or below
+    /// this offset. Every other state change resets it.
     idle: Option<(u32, u64)>,
 }
 
-/// A segment on its way: made, or out of a free file.
+/// A segment file that is being created, or recycled from a free file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Making {
+struct Preparation {
     segment: u32,
     size: u64,
     from: Option<u32>,
@@ -93,14 +96,15 @@ struct Making {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// The file gets its name.
-    Named,
-    /// It has it, and is to begin with zeros.
+    /// The create or rename is in flight.
+    Naming,
+    /// The file is renamed and its first block still has to be zeroed.
     Renamed,
-    /// The zeros are being written.
-    Blanked,
-    /// There was no room for them, as may be where files are copied on write.
-    Refused,
+    /// The write of the zero block is in flight.
+    Zeroing,
+    /// The write of the zero block failed for lack of space, which is possible on copy-on-write
+    /// file systems.
+    ZeroingFailed,
 }
 
 impl Segments {
@@ -111,13 +115,14 @@ impl Segments {
         size_max: u64,
     ) -> Segments {
         let bytes = sizes.values().sum();
-        // A free file counts as room. One of another size is removed and made anew: the limit must allow for that.
-        let has_odd = size_max != 0 && sizes.values().any(|size| *size != size_new);
+        // A free file counts as free space. A file of another size must be removed and recreated,
+        // so the limit must allow for that.
+        let has_other_size = size_max != 0 && sizes.values().any(|size| *size != size_new);
         Segments {
             frontier: incarnations.keys().next_back().copied().unwrap_or(0),
             bytes,
-            claimed_bytes: incarnations.keys().filter_map(|segment| sizes.get(segment)).sum(),
-            unmade: incarnations
+            allocated_bytes: incarnations.keys().filter_map(|segment| sizes.get(segment)).sum(),
+            missing_files: incarnations
                 .keys()
                 .filter(|segment| !sizes.contains_key(segment))
                 .copied()
@@ -125,20 +130,20 @@ impl Segments {
             sizes,
             incarnations,
             recycled: BTreeSet::new(),
-            asides: BTreeSet::new(),
+            cold_segments: BTreeSet::new(),
             free: BTreeMap::new(),
             size_new,
             size_max,
-            size_limit: if has_odd { size_max.max(bytes) } else { size_max },
-            owed: 0,
-            making: None,
+            size_limit: if has_other_size { size_max.max(bytes) } else { size_max },
+            reserved: 0,
+            preparing: None,
             removing: None,
-            refused: false,
+            is_exhausted: false,
             is_disk_full: false,
             retry: false,
-            is_crammed: false,
+            rename_failed: false,
             awaited: false,
-            looks: 0,
+            ticks: 0,
             idle: None,
         }
     }
@@ -147,54 +152,58 @@ impl Segments {
         self.sizes.contains_key(&segment)
     }
 
-    /// The size of a segment, or the size that it will have.
+    /// Returns the size of a segment, or the size that it will be created with.
     pub(super) fn size(&self, segment: u32) -> u64 {
         self.sizes.get(&segment).copied().unwrap_or(self.size_new)
     }
 
-    /// The least that the current segment or a new one can hold, in bytes.
+    /// Returns the size of new segments in bytes, a lower bound for any segment that is written to.
     pub(super) fn size_min(&self) -> u64 {
         self.size_new
     }
 
-    /// Whose records are in it.
+    /// Returns the incarnation that wrote the segment.
     pub(super) fn incarnation(&self, segment: u32) -> Option<u64> {
         self.incarnations.get(&segment).copied()
     }
 
-    /// Whether its file may hold remains of an earlier life.
+    /// Returns whether the segment's file was recycled and may hold old content.
     pub(super) fn is_recycled(&self, segment: u32) -> bool {
         self.recycled.contains(&segment)
     }
 
-    /// What was claimed is for what lies aside.
-    pub(super) fn set_aside(&mut self, segment: u32) {
-        self.asides.insert(segment);
+    /// Assigns an allocated segment to the cold stream.
+    pub(super) fn mark_cold(&mut self, segment: u32) {
+        self.cold_segments.insert(segment);
     }
 
-    pub(super) fn is_aside(&self, segment: u32) -> bool {
-        self.asides.contains(&segment)
+    pub(super) fn is_cold(&self, segment: u32) -> bool {
+        self.cold_segments.contains(&segment)
     }
 
-    /// Those with records in them that exist, in order from `first` on, with their sizes in bytes.
-    pub(super) fn claimed(&self, first: u32) -> impl Iterator<Item = (u32, u64)> {
+    /// Returns the existing allocated segments from `first` on, in order, with their sizes in
+    /// bytes.
+    pub(super) fn allocated(&self, first: u32) -> impl Iterator<Item = (u32, u64)> {
         let sizes = self.sizes.range(first..).map(|(&segment, &size)| (segment, size));
         sizes.filter(|(segment, _)| self.incarnations.contains_key(segment))
     }
 
-    /// What all of them take, in bytes.
-    pub(super) fn claimed_bytes(&self) -> u64 {
-        debug_assert_eq!(self.claimed_bytes, self.claimed(0).map(|(_, size)| size).sum::<u64>());
-        self.claimed_bytes
+    /// Returns the total size of the existing allocated segments, in bytes.
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        debug_assert_eq!(
+            self.allocated_bytes,
+            self.allocated(0).map(|(_, size)| size).sum::<u64>()
+        );
+        self.allocated_bytes
     }
 
-    /// What one of them takes; 0 of any other.
-    pub(super) fn claimed_size(&self, segment: u32) -> u64 {
+    /// Returns the size of an existing allocated segment, or 0 for any other.
+    pub(super) fn allocated_size(&self, segment: u32) -> u64 {
         let size = self.sizes.get(&segment).filter(|_| self.incarnations.contains_key(&segment));
         size.copied().unwrap_or(0)
     }
 
-    /// Those that exist and may have been written to, whatever is known of them.
+    /// Returns the existing segments that may have been written, even if their writer is unknown.
     pub(super) fn used(&self) -> impl Iterator<Item = u32> {
         self.sizes.range(..=self.frontier).map(|(&segment, _)| segment)
     }
@@ -207,54 +216,57 @@ impl Segments {
         self.free.len() as u64
     }
 
-    /// Free files included.
+    /// Returns the total size of all files in bytes, including free ones.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.refused
+        self.is_exhausted
     }
 
-    /// Bytes in segments that nobody has claimed and in those that could still be had; `u64::MAX` if
-    /// nothing is known to limit them.
-    pub(super) fn room(&self) -> u64 {
-        if self.size_max == 0 && !self.refused {
+    /// Returns the bytes in unallocated segments and in segments that can still be created, or
+    /// `u64::MAX` if no limit is known.
+    pub(super) fn free_space(&self) -> u64 {
+        if self.size_max == 0 && !self.is_exhausted {
             return u64::MAX;
         }
-        self.room_within(self.size_limit)
+        self.free_space_within(self.size_limit)
     }
 
-    fn room_within(&self, limit: u64) -> u64 {
+    fn free_space_within(&self, limit: u64) -> u64 {
         let spare: u64 = self.spares().map(|(_, size)| size).sum();
         let free = self.free.len() as u64 * self.size_new;
-        let new = if self.refused { 0 } else { limit.saturating_sub(self.bytes()) };
-        let owed = self.unmade.len() as u64 * self.size_new;
-        (spare + free + new / self.size_new * self.size_new).saturating_sub(owed)
+        let new = if self.is_exhausted { 0 } else { limit.saturating_sub(self.bytes()) };
+        let missing = self.missing_files.len() as u64 * self.size_new;
+        (spare + free + new / self.size_new * self.size_new).saturating_sub(missing)
     }
 
-    /// How far the limit is exceeded for now, in bytes.
+    /// Returns the number of bytes by which the configured limit is currently raised.
     pub(super) fn excess(&self) -> u64 {
         self.size_limit - self.size_max
     }
 
-    /// To be called when the log has been opened, and when nothing but more room gives room back. Each crash
-    /// leaves a segment behind that is hardly used: without a little more than the limit, some of them in a
-    /// row would leave nothing to give space back with. `owed` bytes of that are spoken for.
-    pub(super) fn exceed_limit(&mut self, owed: u64) {
+    /// Raises the limit if that is needed to leave compaction enough space, plus `reserved` bytes
+    /// for the next checkpoint. Call it after opening the log and when compaction cannot proceed
+    /// otherwise. Each crash leaves a nearly empty segment, so without this a series of crashes
+    /// could leave no space to compact with.
+    pub(super) fn exceed_limit(&mut self, reserved: u64) {
         self.idle = None;
-        self.owed = owed;
-        let least = ROOM_DELETE_SEGMENTS * self.size_new + owed;
+        self.reserved = reserved;
+        let least = HEADROOM_DELETE_SEGMENTS * self.size_new + reserved;
         let works = self.works_with_limit();
-        let mut refused = std::mem::take(&mut self.refused); // Room is what the limit allows for, here.
-        let room = self.room_within(self.size_limit);
-        if works && room < least {
-            let short = (least - room).next_multiple_of(self.size_new);
-            self.size_limit = self.size_limit.max(self.bytes()) + short;
-            refused &= self.is_disk_full; // Else it was the limit, and the next append must find the room.
-            self.retry |= refused;
+        // Count the space that the limit allows, ignoring earlier failures.
+        let mut is_exhausted = std::mem::take(&mut self.is_exhausted);
+        let free_space = self.free_space_within(self.size_limit);
+        if works && free_space < least {
+            let shortfall = (least - free_space).next_multiple_of(self.size_new);
+            self.size_limit = self.size_limit.max(self.bytes()) + shortfall;
+            // If only the limit was reached, the next append must see the new space.
+            is_exhausted &= self.is_disk_full;
+            self.retry |= is_exhausted;
         }
-        self.refused = refused;
+        self.is_exhausted = is_exhausted;
     }
 
     pub(super) fn is_disk_full(&self) -> bool {
@@ -269,62 +281,66 @@ impl Segments {
         SEGMENT_COUNT_MIN * self.size_new <= self.size_max
     }
 
-    /// What was spoken for has been written.
-    pub(super) fn settle(&mut self) {
+    /// Releases the reservation once the checkpoint is written.
+    pub(super) fn release_reservation(&mut self) {
         self.idle = None;
-        self.owed = 0;
+        self.reserved = 0;
     }
 
-    /// The limit holds again as far as there is room without exceeding it.
+    /// Lowers a raised limit as far as enough free space remains.
     fn lower_limit(&mut self) {
         if self.size_limit <= self.size_max {
             return;
         }
         let lower = self.size_max.max(self.bytes());
-        let enough = ROOM_LOW_SEGMENTS * self.size_new + self.owed;
-        if lower < self.size_limit && enough <= self.room_within(lower) {
+        let enough = HEADROOM_LOW_SEGMENTS * self.size_new + self.reserved;
+        if lower < self.size_limit && enough <= self.free_space_within(lower) {
             self.size_limit = lower;
-            // Nothing is made any more that could show that the disk has room again.
+            // If no file may be created, nothing could show that the disk has space again, so clear
+            // the flag.
             self.is_disk_full &= self.may_grow();
         }
     }
 
-    /// A segment for `incarnation` to write into, which exists or will be had.
+    /// Allocates a segment for `incarnation`. Its file exists or will be provided by `work`.
     ///
     /// # Errors
-    /// `Full`: there is no room for it.
-    pub(super) fn claim(&mut self, incarnation: u64) -> Result<u32, EngineError> {
+    /// `Full` if there is no space for it.
+    pub(super) fn allocate(&mut self, incarnation: u64) -> Result<u32, EngineError> {
         self.idle = None;
         let spare = self.spares().next();
         let segment = match spare {
             Some((segment, _)) => segment,
-            None if self.room() < self.size_new => {
+            None if self.free_space() < self.size_new => {
                 let limited = !self.may_grow();
                 self.awaited = true;
-                self.refused |= limited;
+                self.is_exhausted |= limited;
                 let max = if limited { self.size_max } else { 0 };
                 return Err(EngineError::Full { used: self.bytes(), max });
             }
             None => self.next_number(),
         };
-        assert!(self.frontier < segment, "a number is claimed once");
+        assert!(self.frontier < segment, "a segment number is allocated once");
         self.frontier = segment;
         self.incarnations.insert(segment, incarnation);
-        self.claimed_bytes += self.claimed_size(segment);
+        self.allocated_bytes += self.allocated_size(segment);
         if !self.exists(segment) {
-            self.unmade.insert(segment);
+            self.missing_files.insert(segment);
         }
         Ok(segment)
     }
 
-    /// What to do next to have segments in time, if anything: make or rename one when it is owed, or
-    /// when none is spare and `used` bytes of `current` are more than half of it.
+    /// Returns the next file operation, if any. A file is created or recycled when an allocated
+    /// segment lacks one, or when there is no spare and `used` exceeds half the size of `current`.
     ///
-    /// This is asked several times for each commit.
+    /// This is called several times per commit.
     #[inline]
     pub(super) fn work(&mut self, current: u32, used: u64) -> Option<(u32, Operation)> {
         if self.idle.is_some_and(|(segment, used_max)| segment == current && used <= used_max) {
-            debug_assert!(self.find_work(current, used).is_none(), "a change was not noted");
+            debug_assert!(
+                self.find_work(current, used).is_none(),
+                "a state change did not reset `idle`"
+            );
             return None;
         }
         let work = self.find_work(current, used);
@@ -334,15 +350,15 @@ impl Segments {
     }
 
     fn find_work(&mut self, current: u32, used: u64) -> Option<(u32, Operation)> {
-        if self.making.is_none()
-            && let Some(making) = self.next_making(current, used)
+        if self.preparing.is_none()
+            && let Some(preparing) = self.next_preparation(current, used)
         {
-            self.making = Some(making);
-            let Making { segment, size, from, .. } = making;
+            self.preparing = Some(preparing);
+            let Preparation { segment, size, from, .. } = preparing;
             let area = Area::Segment(segment);
             return Some(match from {
                 Some(free) => {
-                    self.retry &= !self.is_crammed;
+                    self.retry &= !self.rename_failed;
                     (segment, Operation::Rename { area: Area::Segment(free), to: area })
                 }
                 None => {
@@ -351,15 +367,15 @@ impl Segments {
                 }
             });
         }
-        if let Some(making) = &mut self.making
-            && (making.step == Step::Renamed
-                || making.step == Step::Refused
-                    && (std::mem::take(&mut self.retry) || !self.refused))
+        if let Some(preparing) = &mut self.preparing
+            && (preparing.step == Step::Renamed
+                || preparing.step == Step::ZeroingFailed
+                    && (std::mem::take(&mut self.retry) || !self.is_exhausted))
         {
-            making.step = Step::Blanked;
-            let (area, offset) = (Area::Segment(making.segment), 0);
+            preparing.step = Step::Zeroing;
+            let (area, offset) = (Area::Segment(preparing.segment), 0);
             let buffer = Buffer::zeroed(BLOCK_SIZE);
-            return Some((making.segment, Operation::Commit { area, offset, buffer }));
+            return Some((preparing.segment, Operation::Commit { area, offset, buffer }));
         }
         self.lower_limit();
         if self.removing.is_none()
@@ -371,7 +387,8 @@ impl Segments {
         None
     }
 
-    /// What `work` asked for was done, or not. Gives back errors that more room would not cure.
+    /// Processes the result of an operation from `work`. Returns any error other than lack of
+    /// space.
     pub(super) fn done(&mut self, segment: u32, result: io::Result<()>) -> io::Result<()> {
         self.idle = None;
         if self.removing == Some(segment) {
@@ -380,31 +397,32 @@ impl Segments {
             self.forget_free(segment);
             return Ok(());
         }
-        let making = self.making.take().expect("one segment is made at a time");
-        assert!(making.segment == segment, "one segment is made at a time");
-        if making.from.is_some() && making.step == Step::Named && result.is_ok() {
-            self.making = Some(Making { step: Step::Renamed, ..making });
+        let preparing = self.preparing.take().expect("one segment is prepared at a time");
+        assert!(preparing.segment == segment, "one segment is prepared at a time");
+        if preparing.from.is_some() && preparing.step == Step::Naming && result.is_ok() {
+            self.preparing = Some(Preparation { step: Step::Renamed, ..preparing });
             return Ok(());
         }
         match result {
             Ok(()) => {
-                self.has_come(segment, making.size);
-                self.is_crammed = false;
-                // That a file has another name says nothing about the room on the disk.
-                if making.from.is_none() || !self.is_disk_full {
-                    (self.refused, self.is_disk_full) = (false, false);
+                self.add_file(segment, preparing.size);
+                self.rename_failed = false;
+                // A successful rename does not show that the disk has space.
+                if preparing.from.is_none() || !self.is_disk_full {
+                    (self.is_exhausted, self.is_disk_full) = (false, false);
                 }
-                if let Some(free) = making.from {
+                if let Some(free) = preparing.from {
                     self.forget_free(free);
                     self.recycled.insert(segment);
                 }
                 Ok(())
             }
             Err(error) if is_full(&error) => {
-                (self.refused, self.is_disk_full) = (true, true);
-                self.is_crammed = making.from.is_some();
-                if making.step == Step::Blanked {
-                    self.making = Some(Making { step: Step::Refused, ..making }); // Its old name is gone.
+                (self.is_exhausted, self.is_disk_full) = (true, true);
+                self.rename_failed = preparing.from.is_some();
+                if preparing.step == Step::Zeroing {
+                    // The rename has happened, so keep the file.
+                    self.preparing = Some(Preparation { step: Step::ZeroingFailed, ..preparing });
                 }
                 Ok(())
             }
@@ -412,64 +430,65 @@ impl Segments {
         }
     }
 
-    fn has_come(&mut self, segment: u32, size: u64) {
+    fn add_file(&mut self, segment: u32, size: u64) {
         self.bytes += size;
-        self.unmade.remove(&segment);
+        self.missing_files.remove(&segment);
         self.sizes.insert(segment, size);
-        self.claimed_bytes += self.claimed_size(segment);
+        self.allocated_bytes += self.allocated_size(segment);
     }
 
     fn forget_free(&mut self, free: u32) {
         self.bytes -= self.free.remove(&free).unwrap_or(0);
     }
 
-    /// Nobody needs what is in it any more.
+    /// Moves an unreferenced segment to the free list.
     pub(super) fn release(&mut self, segment: u32) {
         self.idle = None;
-        self.claimed_bytes -= self.claimed_size(segment);
+        self.allocated_bytes -= self.allocated_size(segment);
         let size = self.sizes.remove(&segment).expect("a segment is released once");
         self.incarnations.remove(&segment);
         self.recycled.remove(&segment);
-        self.asides.remove(&segment);
+        self.cold_segments.remove(&segment);
         self.free.insert(segment, size);
     }
 
-    /// There may be room again.
-    pub(super) fn look_again(&mut self) {
-        self.looks += 1;
-        let is_awaited = self.awaited || !self.unmade.is_empty();
-        let pause = if is_awaited { LOOK_AGAIN_CALLS_AWAITED } else { LOOK_AGAIN_CALLS };
-        if self.refused && pause <= self.looks {
-            (self.retry, self.awaited, self.looks) = (true, false, 0);
+    /// Counts one tick, and periodically schedules a retry while the log is full.
+    pub(super) fn tick(&mut self) {
+        self.ticks += 1;
+        let is_awaited = self.awaited || !self.missing_files.is_empty();
+        let pause = if is_awaited { RETRY_TICKS_AWAITED } else { RETRY_TICKS };
+        if self.is_exhausted && pause <= self.ticks {
+            (self.retry, self.awaited, self.ticks) = (true, false, 0);
             self.idle = None;
         }
     }
 
-    /// Those that hold nothing, though later ones do, can be had again.
+    /// Releases blank segments that precede written ones.
     pub(super) fn reclaim(&mut self, blank: &[u32]) {
         blank.iter().for_each(|&segment| self.release(segment));
     }
 
-    /// Files that hold nothing yet and are not as large as a segment should be now, because a power cut came while they
-    /// were made or another size was configured: what is appended must fit into any, and room is counted in segments.
-    pub(super) fn give_up_odd(&mut self) {
-        let odd = self.spares().filter(|(_, size)| *size != self.size_new);
-        let odd: Vec<u32> = odd.map(|(segment, _)| segment).collect();
-        odd.into_iter().for_each(|segment| self.release(segment));
+    /// Releases spare files that do not have the configured size, after a power loss during
+    /// creation or a configuration change. Any record must fit into any segment, and free space is
+    /// counted in segments.
+    pub(super) fn release_wrong_size(&mut self) {
+        let wrong_size = self.spares().filter(|(_, size)| *size != self.size_new);
+        let wrong_size: Vec<u32> = wrong_size.map(|(segment, _)| segment).collect();
+        wrong_size.into_iter().for_each(|segment| self.release(segment));
     }
 
-    /// Numbers up to this one may have been claimed in an earlier life.
-    pub(super) fn pass(&mut self, segment: u32) {
+    /// Marks all numbers up to `segment` as allocated, because an earlier run may have used them.
+    pub(super) fn skip_to(&mut self, segment: u32) {
         self.idle = None;
         self.frontier = self.frontier.max(segment);
     }
 
-    /// The highest number claimed.
+    /// Returns the highest allocated segment number.
     pub(super) fn frontier(&self) -> u32 {
         self.frontier
     }
 
-    /// Those that are spare, and zeros throughout.
+    /// Returns the spare segments that are all zeros.
     pub(super) fn fresh(&self) -> impl Iterator<Item = u32> {
         self.spares().map(|(segment, _)| segment).filter(|segment| !self.is_recycled(*segment))
     }
@@ -478,52 +497,54 @@ impl Segments {
         self.sizes.last_key_value().is_some_and(|(&last, _)| self.frontier < last)
     }
 
-    /// Whether the limit allows for another file.
+    /// Returns whether the limit allows another file.
     pub(super) fn may_grow(&self) -> bool {
         self.size_max == 0 || self.bytes() + self.size_new <= self.size_limit
     }
 
-    /// There was no room when the engine opened: on the disk itself, or by the limit.
-    pub(super) fn refuse(&mut self, is_disk_full: bool) {
+    /// Records that there was no space when the engine opened, because of the disk or the limit.
+    pub(super) fn mark_exhausted(&mut self, is_disk_full: bool) {
         self.idle = None;
-        (self.refused, self.is_disk_full) = (true, is_disk_full);
+        (self.is_exhausted, self.is_disk_full) = (true, is_disk_full);
     }
 
     pub(super) fn add(&mut self, segment: u32) {
         self.idle = None;
-        self.has_come(segment, self.size_new);
+        self.add_file(segment, self.size_new);
     }
 
-    /// Read when the engine opened: its file had another life.
+    /// Records that recovery found the segment's file to be recycled.
     pub(super) fn mark_recycled(&mut self, segment: u32) {
         self.recycled.insert(segment);
     }
 
-    /// The segments in which a crash may have left writes that were not flushed.
+    /// Returns the segments in which a crash may have left unflushed writes.
     pub(super) fn newest(&self) -> impl Iterator<Item = u32> {
         self.sizes.range(..=self.frontier).rev().take(4).map(|(&segment, _)| segment)
     }
 
-    /// The number that comes next.
+    /// Returns the next unused segment number.
     pub(super) fn next_number(&self) -> u32 {
-        let made = self.sizes.keys().next_back().copied().unwrap_or(0);
+        let created = self.sizes.keys().next_back().copied().unwrap_or(0);
         let freed = self.free.keys().next_back().copied().unwrap_or(0);
-        made.max(freed).max(self.frontier) + 1
+        created.max(freed).max(self.frontier) + 1
     }
 
     fn spares(&self) -> impl Iterator<Item = (u32, u64)> {
         self.sizes.range(self.frontier + 1..).map(|(&segment, &size)| (segment, size))
     }
 
-    fn next_making(&self, current: u32, used: u64) -> Option<Making> {
+    fn next_preparation(&self, current: u32, used: u64) -> Option<Preparation> {
         let half = !self.has_spare() && self.size(current) < 2 * used;
-        let half = half && !whim(Whim::LateSegments);
-        let segment = match self.unmade.first() {
-            Some(owed) => *owed,
+        let half = half && !buggify(BuggifyPoint::LateSegments);
+        let segment = match self.missing_files.first() {
+            Some(missing) => *missing,
             None if half => self.next_number(),
-            // The only way to learn that a disk is full no more is to make something on it.
-            None if self.wants_reserve() || self.refused && !planted(Bug::FullForGood) => {
-                return self.making_anew(self.next_number());
+            // Creating a file is the only way to learn that the disk is no longer full.
+            None if self.wants_reserve()
+                || self.is_exhausted && !planted(Bug::DiskFullNeverCleared) =>
+            {
+                return self.new_file(self.next_number());
             }
             None => return None,
         };
@@ -531,19 +552,20 @@ impl Segments {
             .free
             .iter()
             .find(|(free, size)| self.size_new == **size && self.removing != Some(**free));
-        if let Some((&free, &size)) = free.filter(|_| !self.is_crammed || self.retry) {
-            return Some(Making { segment, size, from: Some(free), step: Step::Named });
+        if let Some((&free, &size)) = free.filter(|_| !self.rename_failed || self.retry) {
+            return Some(Preparation { segment, size, from: Some(free), step: Step::Naming });
         }
-        self.making_anew(segment)
+        self.new_file(segment)
     }
 
-    fn making_anew(&self, segment: u32) -> Option<Making> {
-        let again = !self.refused || self.retry;
-        let (size, step) = (self.size_new, Step::Named);
-        (self.may_grow() && again).then_some(Making { segment, size, from: None, step })
+    fn new_file(&self, segment: u32) -> Option<Preparation> {
+        let may_try = !self.is_exhausted || self.retry;
+        let (size, step) = (self.size_new, Step::Naming);
+        (self.may_grow() && may_try).then_some(Preparation { segment, size, from: None, step })
     }
 
-    /// Whether there should be more files that nobody needs yet. What is granted beyond the limit is for others.
+    /// Returns whether another reserve file should be created. Space granted beyond the limit is
+    /// not used for the reserve.
     fn wants_reserve(&self) -> bool {
         let wanted = (self.incarnations.len() / 2).min(RESERVE_COUNT_MAX as usize);
         let is_allowed = self.size_max == 0 || self.bytes() + self.size_new <= self.size_max;
@@ -551,24 +573,24 @@ impl Segments {
         is_allowed && self.free.len() < wanted && spares().count() + self.free.len() < wanted
     }
 
-    /// A free file that is of no use: of another size, or one too many.
+    /// Returns a free file to remove, because it has the wrong size or there are too many.
     fn surplus(&self) -> Option<u32> {
         if self.free.is_empty() {
             return None;
         }
-        let taken = self.making.and_then(|making| making.from);
+        let taken = self.preparing.and_then(|preparing| preparing.from);
         let mut free = self.free.iter().filter(|(free, _)| Some(**free) != taken);
         let count_max = FREE_COUNT_MIN.max(self.sizes.len() / 8);
-        let enough = (ROOM_LOW_SEGMENTS + 1) * self.size_new;
+        let enough = (HEADROOM_LOW_SEGMENTS + 1) * self.size_new;
         let too_many = match self.size_max {
             0 => count_max < self.free.len(),
-            max => max < self.bytes() && enough <= self.room_within(self.bytes()),
+            max => max < self.bytes() && enough <= self.free_space_within(self.bytes()),
         };
         free.find(|(_, size)| too_many || **size != self.size_new).map(|(&free, _)| free)
     }
 }
 
-/// Whether more room would cure it.
+/// Returns whether the error means that the disk or a quota is full.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

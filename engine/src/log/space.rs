@@ -1,75 +1,77 @@
-//! Room in the log: what there is, who keeps it, and how it is given back.
+//! Space management: free space, segment allocation, pins, and the release of compacted segments.
 
 use std::collections::BTreeSet;
 
-use super::{Engine, Event, Side};
+use super::{Engine, Event, StreamKind};
 use crate::disk::BLOCK_SIZE;
 use crate::error::EngineError;
-use crate::limits::{ASIDE_PENDING_SIZE_MAX, CHUNK_HEADER_SIZE};
+use crate::limits::{CHUNK_HEADER_SIZE, COLD_PENDING_SIZE_MAX};
 use crate::record::Sequence;
 
-/// A place in the log's order between two records.
+/// A position between two records of the main stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
-    /// The segment.
+    /// Segment number.
     pub segment: u32,
-    /// A multiple of 4096: the records behind the mark begin here, or in a later segment.
+    /// A multiple of 4096. The records after the mark start here or in a later segment.
     pub offset: u32,
-    /// Of the first record behind it.
+    /// Sequence of the first record after the mark.
     pub sequence: Sequence,
-    /// What a checkpoint from here takes off `Engine::replay_weight`. Whoever writes one adds what its own records
-    /// weigh: they are no reason for another one.
+    /// The amount that a checkpoint at this mark subtracts from `Engine::replay_weight`. The
+    /// checkpoint's writer adds the weight of its own records, so that they do not trigger another
+    /// checkpoint.
     pub weight: u64,
 }
 
-/// As long as it is held, nothing leaves that was there when it was taken.
+/// While a pin is held, no segment that was in use when it was taken is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pin(u64);
 
-/// A segment that nobody refers to, but for pins and reads that began earlier.
+/// An unreferenced segment that is kept only for earlier pins and reads.
 #[derive(Debug)]
-pub(super) struct Leaving {
+pub(super) struct Retired {
     segment: u32,
-    /// Pins below this one came before.
+    /// Pins with a lower number hold this segment.
     pin: u64,
 }
 
 impl Engine {
-    /// Between what was appended so far and what will be; behind every segment that is to be passed by, if
-    /// there is room.
+    /// Closes the open chunk and returns the position after it. If space allows, the position is
+    /// after every segment passed to `exclude_from_replay`.
     pub fn mark(&mut self) -> Mark {
-        if self.log.gather.cursor().segment <= self.passed_by
-            && let Ok(segment) = self.claim(Side::Log)
+        if self.log.write_buffer.cursor().segment <= self.skip_segment
+            && let Ok(segment) = self.allocate(StreamKind::Main)
         {
-            self.log.gather.begin_segment(segment);
-            self.passed_by = 0;
+            self.log.write_buffer.begin_segment(segment);
+            self.skip_segment = 0;
         }
-        let gather = &mut self.log.gather;
-        gather.close_chunk();
-        let cursor = gather.cursor();
-        let offset = u32::try_from(cursor.offset).expect("a segment has a bound");
+        let write_buffer = &mut self.log.write_buffer;
+        write_buffer.close_chunk();
+        let cursor = write_buffer.cursor();
+        let offset = u32::try_from(cursor.offset).expect("segment offsets fit into 32 bits");
         assert!((offset as usize).is_multiple_of(BLOCK_SIZE), "chunks end at blocks");
         let (sequence, weight) = (Sequence(cursor.sequence + 1), self.replay_weight);
         Mark { segment: cursor.segment, offset, sequence, weight }
     }
 
-    /// Replay should not come to this segment any more: something in it is not as it was written, and one
-    /// that lacks its headers cannot be told from a part of the log. The next `mark` is behind it.
-    pub fn pass_by(&mut self, segment: u32) {
-        self.passed_by = self.passed_by.max(segment);
+    /// Makes the next `mark` start after this corrupt segment, so that replay no longer reads it. A
+    /// segment that lost its headers cannot be distinguished from a part of the main stream.
+    pub fn exclude_from_replay(&mut self, segment: u32) {
+        self.skip_segment = self.skip_segment.max(segment);
     }
 
-    /// Bytes that can still be appended, padding and headers included; `u64::MAX` if nothing is known
-    /// to limit them.
-    pub fn room(&self) -> u64 {
-        let cursor = self.log.gather.cursor();
+    /// Returns the number of bytes that can still be appended, including headers and padding, or
+    /// `u64::MAX` if no limit is known.
+    pub fn free_space(&self) -> u64 {
+        let cursor = self.log.write_buffer.cursor();
         let rest = self.segments.size(cursor.segment).saturating_sub(cursor.offset);
-        self.segments.room().saturating_add(rest)
+        self.segments.free_space().saturating_add(rest)
     }
 
-    /// What is left of the segment being written aside, in bytes. It is not among `room`: only moves and pages go there.
-    pub fn room_aside(&self) -> u64 {
-        let cursor = self.aside.gather.cursor();
+    /// Returns the unused bytes of the cold stream's current segment. `free_space` excludes them,
+    /// because only copied values and index pages go there.
+    pub fn cold_free_space(&self) -> u64 {
+        let cursor = self.cold.write_buffer.cursor();
         if cursor.segment == 0 {
             0
         } else {
@@ -77,132 +79,137 @@ impl Engine {
         }
     }
 
-    /// Whether the device is known to be full, and what is left in the log's files may not hold records of these
-    /// sizes, in bytes, one behind the other. (What a limit lacks can be granted.)
-    pub fn device_lacks_room_for(&self, mut sizes: impl Iterator<Item = u32>) -> bool {
+    /// Returns whether the device is known to be full and the existing files may be too small for
+    /// consecutive records of these sizes in bytes. The configured limit is ignored, because it can
+    /// be raised.
+    pub fn device_lacks_space_for(&self, mut sizes: impl Iterator<Item = u32>) -> bool {
         if !self.segments.is_disk_full() {
             return false;
         }
         let segment = self.segment_size();
-        let take = |room: u64, size: u32| {
-            // Its share of what chunks add; and it lies in one segment.
+        let take = |free_space: u64, size: u32| {
+            // Add the record's share of the chunk overhead. A record cannot span segments.
             let added = (size as usize).min(BLOCK_SIZE + CHUNK_HEADER_SIZE) as u64;
-            let (size, rest) = ((u64::from(size) + added).min(segment), room % segment);
-            room.checked_sub(if size <= rest { size } else { rest + size })
+            let (size, rest) = ((u64::from(size) + added).min(segment), free_space % segment);
+            free_space.checked_sub(if size <= rest { size } else { rest + size })
         };
-        sizes.try_fold(self.room(), take).is_none()
+        sizes.try_fold(self.free_space(), take).is_none()
     }
 
-    /// The next checkpoint will append so many bytes. If there is no room for them they are granted beyond the
-    /// limit, until it is in effect and has given others back. To be called when the log has been replayed,
-    /// and when a plan of `compaction` asks for it.
-    pub fn grant_room(&mut self, owed: u64) {
-        self.segments.exceed_limit(owed);
+    /// Reserves `reserved` bytes for the next checkpoint, raising the size limit if necessary until
+    /// the checkpoint takes effect and frees space. Call it after replay, and when a `compaction`
+    /// plan asks for it.
+    pub fn grant_space(&mut self, reserved: u64) {
+        self.segments.exceed_limit(reserved);
     }
 
-    /// Whether more room can be granted than the log's limit allows for: not on a disk that is itself full.
+    /// Returns whether space can be granted beyond the size limit, which is not the case on a full
+    /// disk.
     pub fn may_exceed_limit(&self) -> bool {
         self.segments.may_exceed_limit()
     }
 
-    /// So much of the room is beyond the log's limit, in bytes: granted to give space back with.
-    pub fn room_granted(&self) -> u64 {
+    /// Returns the bytes of free space that are granted beyond the size limit for compaction.
+    pub fn granted_space(&self) -> u64 {
         self.segments.excess()
     }
 
-    /// Segments with records, in order, with their sizes in bytes; the last ones of both lanes are
-    /// still being written.
+    /// Returns the segments that hold records, in order, with their sizes in bytes. This includes
+    /// the segments that both streams are still writing.
     pub fn segments(&self) -> impl Iterator<Item = (u32, u64)> {
         self.segments_from(0)
     }
 
     fn segments_from(&self, first: u32) -> impl Iterator<Item = (u32, u64)> {
-        let leaving: BTreeSet<u32> = self.leaving.iter().map(|leaving| leaving.segment).collect();
-        self.segments.claimed(first).filter(move |(segment, _)| !leaving.contains(segment))
+        let retired: BTreeSet<u32> = self.retired.iter().map(|retired| retired.segment).collect();
+        self.segments.allocated(first).filter(move |(segment, _)| !retired.contains(segment))
     }
 
-    /// What `segments` take but for these, in bytes. Cost: none that grows with the log.
+    /// Returns the total size of `segments()` without the given ones, in bytes. The cost is
+    /// independent of the size of the log.
     pub(crate) fn bytes_without(&self, segments: &BTreeSet<u32>) -> u64 {
-        let leaving = self.leaving.iter().map(|leaving| leaving.segment);
-        let others = leaving.filter(|segment| !segments.contains(segment));
+        let retired = self.retired.iter().map(|retired| retired.segment);
+        let others = retired.filter(|segment| !segments.contains(segment));
         let left_out = others.chain(segments.iter().copied());
-        self.segments.claimed_bytes()
-            - left_out.map(|segment| self.segments.claimed_size(segment)).sum::<u64>()
+        self.segments.allocated_bytes()
+            - left_out.map(|segment| self.segments.allocated_size(segment)).sum::<u64>()
     }
 
-    /// What those of them take that a restart would replay, in bytes.
+    /// Returns the total size of the segments that a restart would replay, in bytes.
     pub(crate) fn replay_bytes(&self) -> u64 {
-        let behind = self.segments_from(self.start_segment());
-        behind.filter(|(segment, _)| !self.is_aside(*segment)).map(|(_, size)| size).sum()
+        let replayed = self.segments_from(self.start_segment());
+        replayed.filter(|(segment, _)| !self.is_cold(*segment)).map(|(_, size)| size).sum()
     }
 
-    /// Replay would begin in here: what lies before is found by its place only.
+    /// Returns the segment in which replay would start. Earlier records are found only by location.
     pub fn start_segment(&self) -> u32 {
         self.superblock.start.map_or(1, |start| start.segment)
     }
 
-    /// The sequence of the first record that replay would come to.
+    /// Returns the sequence of the first record that a restart would replay.
     pub fn start_sequence(&self) -> Sequence {
         Sequence(self.superblock.start.map_or(1, |start| start.sequence))
     }
 
-    /// What a restart would have to go through behind the last checkpoint, in bytes: payloads as they were given,
-    /// `RECORD_WEIGHT` for each, and a block for each chunk. What is written aside is not among it.
+    /// Returns the cost of replay since the last checkpoint, in bytes: uncompressed payloads, plus
+    /// `RECORD_WEIGHT` per record and one block per chunk. The cold stream is not counted.
     pub fn replay_weight(&self) -> u64 {
         self.replay_weight
     }
 
-    /// Appended and not yet durable, in bytes. `append` refuses what would exceed `PENDING_SIZE_MAX`.
+    /// Returns the bytes appended but not yet durable. `append` fails rather than exceed
+    /// `PENDING_SIZE_MAX`.
     pub fn pending_bytes(&self) -> usize {
-        self.log.gather.pending()
+        self.log.write_buffer.pending()
     }
 
-    /// Whether what was written to a segment can still be read.
+    /// Returns whether the segment exists and has not been released.
     pub fn has_segment(&self, segment: u32) -> bool {
         self.segments.exists(segment)
     }
 
-    /// The segment that the log is at.
+    /// Returns the current segment of the main stream.
     pub fn log_segment(&self) -> u32 {
-        self.log.gather.cursor().segment
+        self.log.write_buffer.cursor().segment
     }
 
-    /// The segment being written aside, 0 if there is none.
-    pub fn aside_segment(&self) -> u32 {
-        self.aside.gather.cursor().segment
+    /// Returns the current segment of the cold stream, or 0 if there is none.
+    pub fn cold_segment(&self) -> u32 {
+        self.cold.write_buffer.cursor().segment
     }
 
-    /// Whether the segment was written aside: a restart does not replay it.
-    pub fn is_aside(&self, segment: u32) -> bool {
-        self.segments.is_aside(segment)
+    /// Returns whether the segment belongs to the cold stream, which a restart does not replay.
+    pub fn is_cold(&self, segment: u32) -> bool {
+        self.segments.is_cold(segment)
     }
 
-    /// Whether no more pages should be written aside before some of what was appended is durable.
-    pub fn is_busy_aside(&self) -> bool {
-        ASIDE_PENDING_SIZE_MAX < self.aside.gather.pending()
+    /// Returns whether writing index pages should pause until more of the cold stream is durable.
+    pub fn is_cold_stream_busy(&self) -> bool {
+        COLD_PENDING_SIZE_MAX < self.cold.write_buffer.pending()
     }
 
-    /// The size of a new segment, in bytes.
+    /// Returns the size of a new segment, in bytes.
     pub fn segment_size(&self) -> u64 {
         self.segments.size_min()
     }
 
-    /// To be called once, when the log has been opened and replayed: gives up what lies before the
-    /// start of replay and is not `needed`: neither by what replay came to nor by what it fetched on the
-    /// way, since the next replay fetches that again.
-    pub fn give_up_unneeded(&mut self, needed: impl Fn(u32) -> bool) {
+    /// Releases the segments before the start of replay that are not `needed`. Call it once, after
+    /// replay. `needed` must cover the recovered index and also the pages that replay fetched,
+    /// because the next replay fetches them again.
+    pub fn release_unneeded(&mut self, needed: impl Fn(u32) -> bool) {
         let start = self.start_segment();
         let before = self.segments.used();
-        self.give_up(before.filter(|&segment| segment < start && !needed(segment)).collect());
-        self.release_leaving();
+        self.retire(before.filter(|&segment| segment < start && !needed(segment)).collect());
+        self.release_retired();
     }
 
-    /// Segments that nothing refers to, and that would be free if it were not for pins and reads.
-    pub fn leaving_count(&self) -> usize {
-        self.leaving.len()
+    /// Returns the number of unreferenced segments that only pins and reads keep from being
+    /// released.
+    pub fn retired_count(&self) -> usize {
+        self.retired.len()
     }
 
-    /// See `Pin`.
+    /// Takes a `Pin`.
     pub fn pin(&mut self) -> Pin {
         let pin = Pin(self.next_pin);
         self.next_pin += 1;
@@ -210,54 +217,57 @@ impl Engine {
         pin
     }
 
-    /// Gives a pin back.
+    /// Releases a pin.
     pub fn unpin(&mut self, pin: Pin) {
-        self.pins.remove(&pin).expect("a pin is given back once");
+        self.pins.remove(&pin).expect("a pin is released once");
         self.wake();
     }
 
-    /// A segment for one of the lanes, and never the same for both.
-    pub(super) fn claim(&mut self, side: Side) -> Result<u32, EngineError> {
-        let incarnation = self.log.gather.author().incarnation;
-        let begun = self.log.gather.cursor().segment;
-        let mut claimed = self.segments.claim(incarnation);
-        if side == Side::Aside && claimed.as_ref().is_ok_and(|segment| *segment == begun) {
-            // A log without a record begins there.
-            claimed = self.segments.claim(incarnation);
-        }
-        if side == Side::Aside
-            && let Ok(segment) = claimed
+    /// Allocates a segment for one stream. The two streams never share a segment.
+    pub(super) fn allocate(&mut self, kind: StreamKind) -> Result<u32, EngineError> {
+        let incarnation = self.log.write_buffer.writer().incarnation;
+        let main_segment = self.log.write_buffer.cursor().segment;
+        let mut allocated = self.segments.allocate(incarnation);
+        if kind == StreamKind::Cold
+            && allocated.as_ref().is_ok_and(|segment| *segment == main_segment)
         {
-            self.segments.set_aside(segment);
+            // The main stream of an empty log starts in that segment.
+            allocated = self.segments.allocate(incarnation);
         }
-        if claimed.is_err() {
-            self.wake(); // Even a refusal may have to look for room.
+        if kind == StreamKind::Cold
+            && let Ok(segment) = allocated
+        {
+            self.segments.mark_cold(segment);
         }
-        claimed
+        if allocated.is_err() {
+            self.wake(); // A failed allocation may need to trigger the search for space.
+        }
+        allocated
     }
 
-    /// These are referred to by nothing that a restart would read, and by nobody who asks now.
-    pub(super) fn give_up(&mut self, victims: Vec<u32>) {
+    /// Schedules segments for release. Neither recovery nor any new read may refer to them.
+    pub(super) fn retire(&mut self, victims: Vec<u32>) {
         let pin = self.next_pin;
         let known = victims.into_iter().filter(|&victim| self.segments.exists(victim));
-        self.leaving.extend(known.map(|segment| Leaving { segment, pin }));
+        self.retired.extend(known.map(|segment| Retired { segment, pin }));
     }
 
-    pub(super) fn release_leaving(&mut self) {
-        if self.leaving.is_empty() {
+    pub(super) fn release_retired(&mut self) {
+        if self.retired.is_empty() {
             return;
         }
         let oldest = self.pins.keys().next().map_or(u64::MAX, |pin| pin.0);
         let mut index = 0;
-        // They are in order of their pins: thousands may wait for one, and this is called at every turn.
-        while let Some(&Leaving { segment, pin }) = self.leaving.get(index)
+        // The list is sorted by pin, so stop at the first pinned segment. This runs on every poll,
+        // and thousands of segments may wait for one pin.
+        while let Some(&Retired { segment, pin }) = self.retired.get(index)
             && pin <= oldest
         {
             if self.reads.touches(segment) || self.scans.touches(segment) {
                 index += 1;
                 continue;
             }
-            self.leaving.remove(index);
+            self.retired.remove(index);
             self.segments.release(segment);
             self.keyring.forget(segment);
             self.status.segments_released += 1;

@@ -1,39 +1,39 @@
-//! Reads the log in large pieces, for whoever goes through it in order: the next one while this one is looked at.
+//! Sequential reading of the log in large pieces with read-ahead, for recovery.
 
-use super::conversation::Conversation;
+use super::disk_io::DiskIo;
 use super::fetch::{self, Fetch, Fetched};
 use crate::Location;
 use crate::disk::{Area, BLOCK_SIZE, Buffer};
 use crate::format::chunk::{self, Extent, Header};
 use crate::limits::{GROUP_SIZE_MAX, WINDOW_SIZE};
 
-/// Holds one piece of one segment.
+/// A buffered range of one segment.
 pub(super) struct Window<'a> {
-    conversation: &'a mut Conversation,
+    disk_io: &'a mut DiskIo,
     segment: u32,
     start: u64,
     bytes: Option<Buffer>,
-    /// Memory for the next piece, and for two that are put together.
+    /// `spare` is reused for read-ahead, `joint` for concatenating two pieces.
     spare: Option<Buffer>,
     joint: Option<Buffer>,
 }
 
-/// What the beginning of a segment tells about it.
-pub(super) struct First {
-    /// The first header that holds.
+/// The result of probing the start of a segment.
+pub(super) struct SegmentProbe {
+    /// The first valid header.
     pub(super) header: Option<Header>,
-    /// Something was written in this life of the file.
+    /// The file was written under its current segment number.
     pub(super) written: bool,
-    /// The file had another life.
+    /// The file was recycled.
     pub(super) recycled: bool,
 }
 
 impl<'a> Window<'a> {
-    pub(super) fn new(conversation: &'a mut Conversation) -> Window<'a> {
-        Window { conversation, segment: 0, start: 0, bytes: None, spare: None, joint: None }
+    pub(super) fn new(disk_io: &'a mut DiskIo) -> Window<'a> {
+        Window { disk_io, segment: 0, start: 0, bytes: None, spare: None, joint: None }
     }
 
-    /// The bytes from `offset` on: at least so many, or as many as the segment has.
+    /// Returns the bytes from `offset` on: at least `wanted` bytes, or the rest of the segment.
     pub(super) async fn at(
         &mut self,
         segment: u32,
@@ -41,34 +41,40 @@ impl<'a> Window<'a> {
         offset: u64,
         wanted: usize,
     ) -> &[u8] {
-        assert!(offset < size, "there is something to read");
+        assert!(offset < size, "the offset is within the segment");
         let wanted = (size - offset).min(wanted as u64);
-        let there = self.bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        let loaded = self.bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         let inside = self.segment == segment
             && self.start <= offset
-            && offset + wanted <= self.start + there;
+            && offset + wanted <= self.start + loaded;
         if !inside {
-            self.go_on(segment, size, offset).await;
+            self.advance(segment, size, offset).await;
         }
-        let bytes = self.bytes.as_ref().expect("loaded just now or before");
+        let bytes = self.bytes.as_ref().expect("the window is loaded");
         &bytes[(offset - self.start) as usize..]
     }
 
-    /// Looks for the first header: only in the first block, or, if that is `thorough`, wherever one may be whose
-    /// predecessors a power cut took. That is not far: behind the first flush of a segment there is a header.
-    pub(super) async fn first_header(&mut self, segment: u32, size: u64, thorough: bool) -> First {
-        let mut first = First { header: None, written: false, recycled: false };
-        let far = if thorough { GROUP_SIZE_MAX as u64 } else { 0 };
+    /// Finds the first valid header of a segment. Checks only the first block unless `thorough` is
+    /// set. A thorough search covers one group, because a power loss can drop earlier chunks only
+    /// within the segment's first group.
+    pub(super) async fn first_header(
+        &mut self,
+        segment: u32,
+        size: u64,
+        thorough: bool,
+    ) -> SegmentProbe {
+        let mut first = SegmentProbe { header: None, written: false, recycled: false };
+        let search_end = if thorough { GROUP_SIZE_MAX as u64 } else { 0 };
         let mut offset = 0;
         while offset < size && first.header.is_none() {
             if offset == 0 {
                 self.load(segment, 0, BLOCK_SIZE).await;
             } else {
-                // Nothing is read ahead that need not be looked at.
-                let reach = if offset < far { far.min(size) } else { size };
-                self.at(segment, reach, offset, BLOCK_SIZE).await;
+                // Do not read ahead past the end of the search.
+                let end = if offset < search_end { search_end.min(size) } else { size };
+                self.at(segment, end, offset, BLOCK_SIZE).await;
             }
-            let bytes = self.bytes.as_ref().expect("loaded just now");
+            let bytes = self.bytes.as_ref().expect("the window is loaded");
             let block = &bytes[(offset - self.start) as usize..][..BLOCK_SIZE];
             match chunk::header(block, segment, offset as u32) {
                 Ok((header, _)) => {
@@ -79,56 +85,58 @@ impl<'a> Window<'a> {
                 Err(extent) => first.written |= extent != Extent::Blank,
             }
             offset += BLOCK_SIZE as u64;
-            // In a file that had another life, what is no header may be as old.
+            // In a recycled file, blocks without a header may be old content.
             let holds_nothing = !first.written || thorough && first.recycled;
-            if far <= offset && holds_nothing {
+            if search_end <= offset && holds_nothing {
                 break;
             }
         }
-        // Of a file that had another life nothing but a header says that it was written again.
-        let is_in_doubt = thorough && self.has_failed(segment, 0, BLOCK_SIZE);
-        first.written = first.header.is_some() || first.written && (!first.recycled || is_in_doubt);
+        // Only a valid header proves that a recycled file was written again.
+        let is_unreadable = thorough && self.has_failed(segment, 0, BLOCK_SIZE);
+        first.written =
+            first.header.is_some() || first.written && (!first.recycled || is_unreadable);
         first
     }
 
-    /// Whether the disk could not read a part of these bytes.
+    /// Returns whether the disk failed to read part of this range.
     pub(super) fn has_failed(&self, segment: u32, offset: u64, size: usize) -> bool {
-        self.conversation.has_failed(Area::Segment(segment), offset..offset + size as u64)
+        self.disk_io.has_failed(Area::Segment(segment), offset..offset + size as u64)
     }
 
-    /// Begins to read records from wherever they are, past the window, which must not be moved until then.
+    /// Starts reading records at arbitrary locations, bypassing the window. The window must not
+    /// move until `end_fetch`.
     pub(super) fn begin_fetch(&mut self, wanted: &[Location]) -> Fetch {
-        fetch::begin(self.conversation, wanted)
+        fetch::begin(self.disk_io, wanted)
     }
 
-    /// Waits for them.
+    /// Waits for a fetch to complete.
     pub(super) async fn end_fetch(&mut self, fetch: Fetch) -> Fetched {
-        fetch::end(self.conversation, fetch).await
+        fetch::end(self.disk_io, fetch).await
     }
 
-    /// Puts what is from `offset` on into the window. Whoever asks for what comes next does so again: then the piece
-    /// behind that is read ahead.
-    async fn go_on(&mut self, segment: u32, size: u64, offset: u64) {
+    /// Moves the window to `offset`. If the access is sequential, also starts reading the next
+    /// piece.
+    async fn advance(&mut self, segment: u32, size: u64, offset: u64) {
         let piece = |from: u64| (size - from).min(WINDOW_SIZE as u64) as usize;
         let end = self.start + self.bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         let is_next = self.segment == segment && self.start < offset && offset <= end;
-        let ahead = self.conversation.place_ahead();
-        let is_there =
+        let ahead = self.disk_io.read_ahead_range();
+        let is_prefetched =
             ahead.is_some_and(|(area, from, _)| (area, from) == (Area::Segment(segment), end));
-        if !is_next || !is_there {
+        if !is_next || !is_prefetched {
             self.load(segment, offset, piece(offset)).await;
         } else {
-            let next = self.conversation.end_read_ahead().await.expect("it was begun");
-            let last = self.bytes.take().expect("it ends somewhere");
+            let next = self.disk_io.end_read_ahead().await.expect("a read-ahead is pending");
+            let last = self.bytes.take().expect("the window is loaded");
             let left = &last[(offset - self.start) as usize..];
             let whole = match left.len() {
                 0 => next,
-                // Something that begins in one piece and ends in the other.
+                // The requested range spans both pieces.
                 more => {
                     let joint =
                         self.joint.take().unwrap_or_else(|| Buffer::zeroed(2 * WINDOW_SIZE));
                     let whole = joint.resized(more + next.len());
-                    let mut whole = whole.expect("neither is larger than a window");
+                    let mut whole = whole.expect("each piece is at most one window");
                     whole[..more].copy_from_slice(left);
                     whole[more..].copy_from_slice(&next);
                     self.keep(next);
@@ -141,13 +149,13 @@ impl<'a> Window<'a> {
         let end = self.start + self.bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         if is_next && end < size {
             let area = Area::Segment(segment);
-            self.conversation.read_ahead(self.spare.take(), area, end, piece(end));
+            self.disk_io.read_ahead(self.spare.take(), area, end, piece(end));
         }
     }
 
-    /// Waits for what is read ahead, if anything is: from now on the disk is somebody else's.
+    /// Waits for any pending read-ahead, so that the disk can be used for other operations.
     pub(super) async fn close(&mut self) {
-        if let Some(memory) = self.conversation.drop_read_ahead().await {
+        if let Some(memory) = self.disk_io.drop_read_ahead().await {
             self.keep(memory);
         }
     }
@@ -160,7 +168,7 @@ impl<'a> Window<'a> {
     async fn load(&mut self, segment: u32, offset: u64, size: usize) {
         self.close().await;
         let memory = self.bytes.take();
-        let bytes = self.conversation.read_into(memory, Area::Segment(segment), offset, size).await;
+        let bytes = self.disk_io.read_into(memory, Area::Segment(segment), offset, size).await;
         (self.segment, self.start, self.bytes) = (segment, offset, Some(bytes));
     }
 }
@@ -172,25 +180,25 @@ mod tests {
 
     use super::*;
     use crate::disk::memory::{MemoryDisk, finish};
-    use crate::format::Place;
+    use crate::format::DiskAddress;
 
     const SIZE: u64 = 8 * GROUP_SIZE_MAX as u64;
 
-    /// What `first_header` says of a segment, and how many reads that took.
-    fn look(disk: &MemoryDisk) -> (First, u64) {
-        let mut conversation = Conversation::new(Box::new(disk.clone()));
-        let (mut window, before) = (Window::new(&mut conversation), disk.completed());
-        let looking = pin!(window.first_header(1, SIZE, true));
-        match looking.poll(&mut Context::from_waker(Waker::noop())) {
+    /// Returns the result of `first_header` and the number of reads that it took.
+    fn probe(disk: &MemoryDisk) -> (SegmentProbe, u64) {
+        let mut disk_io = DiskIo::new(Box::new(disk.clone()));
+        let (mut window, before) = (Window::new(&mut disk_io), disk.completed());
+        let future = pin!(window.first_header(1, SIZE, true));
+        match future.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(first) => (first, disk.completed() - before),
-            Poll::Pending => panic!("a disk in memory answers at once"),
+            Poll::Pending => panic!("a memory disk completes at once"),
         }
     }
 
-    /// Goal: what is in the window is what the segment has there, however it is walked through. Method: a segment of
-    /// several windows, each of its blocks with its number, in steps that end at a window's edge, and beyond it.
+    /// The window returns the segment's bytes for steps that end at a window boundary and for steps
+    /// that cross it. Each block holds its own number.
     #[test]
-    fn pieces_that_are_read_ahead_are_put_together() {
+    fn read_ahead_pieces_are_concatenated() {
         let block_count = 4 * WINDOW_SIZE / BLOCK_SIZE + 3;
         let mut blocks = Buffer::zeroed(block_count * BLOCK_SIZE);
         for (number, block) in (0u32..).zip(blocks.chunks_mut(BLOCK_SIZE)) {
@@ -200,12 +208,12 @@ mod tests {
             let disk = MemoryDisk::new();
             disk.put(Area::Segment(1), blocks.len() as u64);
             disk.overwrite(Area::Segment(1), 0, &blocks);
-            let mut conversation = Conversation::new(Box::new(disk.clone()));
-            let mut window = Window::new(&mut conversation);
+            let mut disk_io = DiskIo::new(Box::new(disk.clone()));
+            let mut window = Window::new(&mut disk_io);
             for offset in (0..blocks.len()).step_by(step * BLOCK_SIZE) {
                 let wanted = (step * BLOCK_SIZE).min(blocks.len() - offset);
-                let looking = window.at(1, blocks.len() as u64, offset as u64, wanted);
-                let found = finish(looking);
+                let future = window.at(1, blocks.len() as u64, offset as u64, wanted);
+                let found = finish(future);
                 assert!(found[..wanted] == blocks[offset..offset + wanted], "{step}: at {offset}");
             }
             finish(window.close());
@@ -213,22 +221,22 @@ mod tests {
         }
     }
 
-    /// Goal: a segment that was made in advance is not read to its end, and a header is found wherever a power cut
-    /// may have left the first one. Method: nothing, then the last chunk that a first group may have.
+    /// A preallocated segment is not read to its end, but a header in the last block of the first
+    /// group is found.
     #[test]
-    fn a_segment_is_looked_through_as_far_as_a_first_write_gets() {
+    fn the_header_search_covers_exactly_the_first_group() {
         let disk = MemoryDisk::new();
         disk.put(Area::Segment(1), SIZE);
-        let (first, reads) = look(&disk);
+        let (first, reads) = probe(&disk);
         assert!(!first.written && first.header.is_none());
-        // A window reaches as far as whole chunks may begin in it.
+        // One read for the first block, and one per window of the first group.
         let reads_max = 1 + GROUP_SIZE_MAX.div_ceil(WINDOW_SIZE);
         assert!(reads <= reads_max as u64, "{reads} reads");
         let offset = GROUP_SIZE_MAX - BLOCK_SIZE;
         let header = Header {
-            place: Place { incarnation: 1, segment: 1, offset: offset as u32 },
+            address: DiskAddress { incarnation: 1, segment: 1, offset: offset as u32 },
             recycled: false,
-            aside: false,
+            cold: false,
             incarnation_start: 1,
             number: 9,
             first_sequence: 9,
@@ -242,6 +250,6 @@ mod tests {
         };
         let (chunk, _) = chunk::encode(&header, b"x", Buffer::zeroed(BLOCK_SIZE));
         disk.overwrite(Area::Segment(1), offset, &chunk);
-        assert_eq!(look(&disk).0.header, Some(header));
+        assert_eq!(probe(&disk).0.header, Some(header));
     }
 }

@@ -17,14 +17,14 @@ fn store() -> Store {
     store
 }
 
-/// At all of segment 3, in which so many bytes were found.
-fn look(live: u64) -> Look {
-    Look {
+/// Returns a finished check of segment 3 that found `live` keys and pages.
+fn check(live: u64) -> SegmentCheck {
+    SegmentCheck {
         segment: 3,
         is_open: false,
         next: None,
         end: 4_096,
-        sound: Vec::new(),
+        intact: Vec::new(),
         live,
         damaged: 0,
         chunks_end: 4_096,
@@ -32,33 +32,34 @@ fn look(live: u64) -> Look {
     }
 }
 
-/// Goal: the first pages of a base are looked for like those of a whole one: sound ones are not taken for lost when it
-/// is whole, and missing ones are noticed before. Method: a look between its first slice and the others.
+/// The pages of a partly written base are checked like any others: missing ones are noticed at
+/// once, and intact ones do not count as lost when the base is complete.
 #[test]
-fn a_base_in_the_making_is_looked_for() {
+fn pages_of_a_partly_written_base_are_checked() {
     let mut store = store();
-    let place = |segment| Location { segment, offset: 0, size: 64 };
-    (0..3).for_each(|key| store.put_away(0, &[key], 0, 1, 0, (place(1), 0)));
-    store.write_pages(&SLOTS, 0, &mut |_| Ok(place(2))).unwrap();
+    let location = |segment| Location { segment, offset: 0, size: 64 };
+    (0..3).for_each(|key| store.put_pointer(0, &[key], 0, 1, 0, (location(1), 0)));
+    store.write_pages(&SLOTS, 0, &mut |_| Ok(location(2))).unwrap();
     store.replace_pages(2, |_| false);
     store.choose_bases(Allowance { room: u64::MAX, usual: 0, is_short: false });
-    store.write_slice(&SLOTS, 0, &mut |_| Ok(place(3))).unwrap();
+    store.write_slice(&SLOTS, 0, &mut |_| Ok(location(3))).unwrap();
     let kind = RecordKind::Page;
     let page = Record { kind, stream: 0, position: 0, stamp: [0, 0], commit: 0, payload: b"" };
-    let found = live_in(&store, &page, place(3), &SLOTS, |_| 0);
-    assert!(look(0).is_short(&store) && !look(found).is_short(&store));
-    while store.write_slice(&SLOTS, 0, &mut |_| Ok(place(4))).unwrap().is_some() {}
-    assert!(!look(found).is_short(&store));
+    let found = live_in(&store, &page, location(3), &SLOTS, |_| 0);
+    assert!(check(0).has_missing_records(&store) && !check(found).has_missing_records(&store));
+    while store.write_slice(&SLOTS, 0, &mut |_| Ok(location(4))).unwrap().is_some() {}
+    assert!(!check(found).has_missing_records(&store));
 }
 
-/// Goal: a large hash slot is gone through in steps, and no key is passed over or met twice. Method: all are lost.
+/// A large hash slot is examined in steps without skipping or repeating a key. Here all keys are
+/// lost.
 #[test]
-fn what_is_lost_is_found_a_few_keys_at_a_time() {
-    let (mut store, home) = (store(), Location { segment: 3, offset: 0, size: 64 });
-    (0..10).for_each(|key| store.put_away(0, &[key], 0, 1, 0, (home, 0)));
+fn lost_keys_are_listed_in_batches() {
+    let (mut store, pointer) = (store(), Location { segment: 3, offset: 0, size: 64 });
+    (0..10).for_each(|key| store.put_pointer(0, &[key], 0, 1, 0, (pointer, 0)));
     let (mut next, mut steps, mut keys) = (Some(Rank::default()), Vec::new(), BTreeSet::new());
     while let Some(first) = next {
-        let (lost, rest) = look(0).lost_in(&store, (0, first), 4).unwrap();
+        let (lost, rest) = check(0).lost_in(&store, (0, first), 4).unwrap();
         steps.push(lost.len());
         keys.extend(lost.into_iter().map(|lost| lost.key));
         next = rest;
@@ -66,7 +67,7 @@ fn what_is_lost_is_found_a_few_keys_at_a_time() {
     assert_eq!((steps, keys.len()), (vec![4, 4, 2], 10));
 }
 
-/// Three segments of several pieces each, and the beginning of a fourth.
+/// Creates a log of three segments of several pieces each, plus the start of a fourth.
 fn log() -> (MemoryDisk, Engine) {
     let disk = MemoryDisk::new();
     let options =
@@ -91,7 +92,7 @@ fn settle(engine: &mut Engine) -> Vec<Event> {
     events
 }
 
-/// A restart begins behind all that there is so far.
+/// Commits a checkpoint after all existing records.
 fn checkpoint(engine: &mut Engine, victims: Vec<u32>) {
     let start = engine.mark();
     commit(engine);
@@ -99,29 +100,28 @@ fn checkpoint(engine: &mut Engine, victims: Vec<u32>) {
     settle(engine);
 }
 
-/// The next segment, read to its end.
-fn next(pass: &mut Pass, engine: &mut Engine) -> Option<Look> {
-    let mut look = pass.next(engine, &store())?;
-    while let Some(offset) = look.next() {
-        engine.scan(look.segment(), offset);
+/// Checks the next segment completely.
+fn next(pass: &mut Pass, engine: &mut Engine) -> Option<SegmentCheck> {
+    let mut check = pass.next(engine, &store())?;
+    while let Some(offset) = check.next() {
+        engine.scan(check.segment(), offset);
         let Some(Event::Scanned { piece, .. }) = settle(engine).pop() else { panic!("no piece") };
-        look.take(&piece, &store(), |_| SLOTS, |_| 0);
+        check.add_piece(&piece, &store(), |_| SLOTS, |_| 0);
     }
-    Some(look)
+    Some(check)
 }
 
-/// The segments that are broken, those before which something is missing, and whether something is at the end.
+/// Returns the corrupt segments, the segments preceded by a gap, and whether the tail is missing.
 fn findings(engine: &mut Engine) -> (Vec<u32>, Vec<u32>, bool) {
     let (mut pass, mut broken, mut gaps) = (Pass::begin(engine, &store()), Vec::new(), Vec::new());
-    while let Some(look) = next(&mut pass, engine) {
-        broken.extend(look.is_broken(engine).then_some(look.segment()));
-        gaps.extend(pass.took(engine, &look).then_some(look.segment()));
+    while let Some(check) = next(&mut pass, engine) {
+        broken.extend(check.breaks_replay(engine).then_some(check.segment()));
+        gaps.extend(pass.finish_segment(engine, &check).then_some(check.segment()));
     }
-    (broken, gaps, pass.is_short(engine))
+    (broken, gaps, pass.is_tail_missing(engine))
 }
 
-/// Goal: whatever a restart would miss is found, and nothing else. Method: a sound log; one with a bit turned over in a
-/// later piece; one that lacks a segment; one that lacks its end.
+/// Covers an intact log, a flipped bit in a later piece, a missing segment and a missing tail.
 #[test]
 fn a_pass_finds_what_a_restart_would_miss() {
     let after = |segment, offset, bytes: &[u8]| {
@@ -135,10 +135,10 @@ fn a_pass_finds_what_a_restart_would_miss() {
     assert_eq!(after(4, 0, &vec![0; SCAN_SIZE]), (vec![4], vec![], true));
 }
 
-/// Goal: a restart misses nothing that a checkpoint has passed, and what was given up is not read. Method: one in the
-/// middle of a pass through a damaged log.
+/// A checkpoint in the middle of a pass makes earlier corruption irrelevant for replay, and
+/// released segments are not read.
 #[test]
-fn what_a_checkpoint_has_passed_is_not_missed() {
+fn corruption_before_a_checkpoint_does_not_affect_replay() {
     let (disk, mut engine) = log();
     disk.overwrite(Area::Segment(2), 9_000, &[8]);
     let mut pass = Pass::begin(&engine, &store());
@@ -147,5 +147,9 @@ fn what_a_checkpoint_has_passed_is_not_missed() {
     checkpoint(&mut engine, vec![1]);
     let [second, third] = [(); 2].map(|()| next(&mut pass, &mut engine).unwrap());
     assert_eq!((second.segment(), second.damaged(), third.damaged()), (2, 1, 0));
-    assert!(!second.is_broken(&engine) && !pass.took(&engine, &third) && !pass.is_short(&engine));
+    assert!(
+        !second.breaks_replay(&engine)
+            && !pass.finish_segment(&engine, &third)
+            && !pass.is_tail_missing(&engine)
+    );
 }

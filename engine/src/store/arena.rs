@@ -1,71 +1,73 @@
-//! Where items lie: segments of 64 KiB, filled from the front, in four chains by age.
+//! The arena that holds items: 64 KiB segments, filled from the front and linked into four chains
+//! by age.
 //!
 //! ```text
 //! chain   oldest ─► segment ─► segment ─► … ─► newest
-//!         [consumed|item|item|dead|item…]      [item|item|… room]
-//!                  ▲ tail: what the policy judges next       ▲ where new items go
+//!         [consumed|item|item|dead|item…]      [item|item|… unused]
+//!                  ▲ tail: next eviction candidate           ▲ new items go here
 //! ```
 //!
-//! An allocation an item would cost 24 bytes and leave holes that only other items of that size fit.
-//! Here items lie side by side, the order of age costs nothing, and what dies in the middle is squeezed
-//! out (`squeeze`) segment by segment, keeping the order. A large item has a segment of its own.
+//! One allocation per item would cost 24 bytes and leave gaps that only items of the same size
+//! could fill. Here items are contiguous and their age order is implicit. `compact` removes dead
+//! items one segment at a time and preserves that order. A large item gets its own segment.
 //!
-//! Invariant: `bytes` of a chain counts every byte between its tail and its end, dead ones included;
-//! what is allocated beyond that is at most `SLACK_BYTES`.
+//! Invariant: a chain's `bytes` counts every byte from its tail to its end, including dead ones. At
+//! most `SLACK_BYTES` more is allocated.
 
 use super::item::{self, Header};
-use super::{Tier, shelves};
+use super::{Tier, spill_table};
 use crate::bugs::{Bug, planted};
-use crate::index::Place;
+use crate::index::ItemAddress;
 
-/// What a segment holds, in bytes, unless it holds one large item.
+/// Capacity of a segment in bytes, unless it holds one large item.
 const SEGMENT_BYTES: usize = 64 * 1024;
 /// An item larger than this gets a segment of its own.
 const SHARED_ITEM_BYTES_MAX: usize = 8 * 1024;
-/// What may be allocated and is not counted in any chain's `bytes`: room in the newest segment, what
-/// is consumed of the oldest, and what `squeeze` fills and empties, of each chain.
+/// Maximum allocated memory that no chain's `bytes` counts. Per chain, it covers the unused end of
+/// the newest segment, the consumed part of the oldest, and the source and output of `compact`.
 pub(super) const SLACK_BYTES: u64 = QUEUES.len() as u64 * 4 * SEGMENT_BYTES as u64;
-/// What `squeeze` does for a segment to empty.
+/// Limits on the search for a segment to compact.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
-    /// One part in so many of it must be dead.
+    /// At least one part in this many of the segment must be dead.
     pub(super) parts: u32,
-    /// So many segments are looked at, at most.
-    pub(super) looks: u32,
+    /// Maximum number of segments examined.
+    pub(super) scan_max: u32,
 }
 
 const OFFSET_BITS: u32 = 16;
 const NONE: u32 = u32::MAX;
 
-/// What is left of a place's 40 bits. With large items only, that is 128 GiB of memory at least; half as much where
-/// shelves have the upper half of the places.
+/// Segment numbers take the remaining bits of a 40-bit address. Even with only large items that
+/// allows 128 GiB, or half of that where spilled keys use the upper half of the address space.
 const SEGMENT_COUNT_MAX: usize = 1 << 24;
-/// So many are kept for items that have to move, and for one that comes before others go.
+/// Segment numbers reserved for items that must move, and for an item inserted before eviction
+/// runs.
 pub(super) const SEGMENTS_KEPT: usize = 1 << 10;
 
 const _: () = assert!(SEGMENT_BYTES == 1 << OFFSET_BITS);
 
-/// Which chain an item is in.
+/// The chain that holds an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Queue {
-    /// Where a policy may put newcomers on trial.
+    /// The probationary queue for new items, if the policy uses one.
     Young = 0,
-    /// The others.
+    /// All other items with values.
     Main = 1,
-    /// Keys whose values only the log has: never evicted, but shelved.
+    /// Keys whose values are only in the log. They are never evicted but may be spilled.
     Keys = 2,
-    /// The same with deadlines: not even shelved.
+    /// Like `Keys`, but with an expiry time. They are never spilled.
     Volatile = 3,
 }
 
-/// All of them.
+/// All queues.
 pub(super) const QUEUES: [Queue; 4] = [Queue::Young, Queue::Main, Queue::Keys, Queue::Volatile];
 
-/// See the module's text.
+/// The memory that holds a store's items.
 pub(super) struct Arena {
     tier: Tier,
     segments: Vec<Segment>,
-    /// Numbers of segments that are not used.
+    /// Unused segment numbers.
     vacant: Vec<u32>,
     segment_count_max: usize,
     chains: [Chain; QUEUES.len()],
@@ -74,13 +76,13 @@ pub(super) struct Arena {
 struct Segment {
     items: Vec<u8>,
     queue: Queue,
-    /// Nothing more goes in here.
+    /// The segment accepts no more items.
     is_closed: bool,
-    /// So many bytes at the end stay empty, or are what the allocator has rounded up.
+    /// Bytes lost to the unused end of the segment or to allocator rounding.
     waste: u32,
-    /// How many bytes from the front the policy is done with.
+    /// Length of the prefix that eviction has passed.
     consumed: u32,
-    /// Bytes behind those that nothing points at.
+    /// Dead bytes after that prefix.
     dead: u32,
     older: u32,
     newer: u32,
@@ -90,13 +92,13 @@ struct Segment {
 struct Chain {
     oldest: u32,
     newest: u32,
-    /// From what is consumed to the end of each segment, waste included.
+    /// Bytes from the consumed prefix to the end of each segment, including waste.
     bytes: u64,
-    /// Of dead items.
+    /// Bytes of dead items.
     dead: u64,
-    /// How many items are alive.
+    /// Number of live items.
     len: usize,
-    /// The segment that `squeeze` looks at next, and the one that it fills.
+    /// `cursor` is the segment that `compact` examines next, and `output` is the one that it fills.
     cursor: u32,
     output: u32,
 }
@@ -105,8 +107,8 @@ const EMPTY: Chain =
     Chain { oldest: NONE, newest: NONE, bytes: 0, dead: 0, len: 0, cursor: NONE, output: NONE };
 
 impl Queue {
-    /// That of a key without its value.
-    pub(super) fn of_name(header: &Header) -> Queue {
+    /// Returns the queue for a key without its value.
+    pub(super) fn without_value(header: &Header) -> Queue {
         if header.expires_at_ms == 0 { Queue::Keys } else { Queue::Volatile }
     }
 
@@ -120,68 +122,69 @@ impl Arena {
         let (segments, vacant) = (Vec::new(), Vec::new());
         let segment_count_max = match tier {
             Tier::MemoryOnly => SEGMENT_COUNT_MAX,
-            Tier::BackedByLog => (shelves::FIRST_PLACE >> OFFSET_BITS) as usize,
+            Tier::BackedByLog => (spill_table::FIRST_ADDRESS >> OFFSET_BITS) as usize,
         };
         Arena { tier, segments, vacant, segment_count_max, chains: [EMPTY; _] }
     }
 
-    /// The same with fewer places.
+    /// Reduces the number of available segment numbers.
     #[cfg(test)]
     pub(super) fn limit_segments(&mut self, segment_count_max: usize) {
         self.segment_count_max = segment_count_max;
     }
 
-    /// Whether places run out before memory does: somebody has to go.
-    pub(super) fn is_crowded(&self) -> bool {
+    /// Returns whether segment numbers are running out, which requires eviction even with free
+    /// memory.
+    pub(super) fn is_out_of_addresses(&self) -> bool {
         let used = self.segments.len() - self.vacant.len();
         self.segment_count_max - SEGMENTS_KEPT < used
     }
 
-    /// Bytes of a chain, dead ones included.
+    /// Returns the size of a chain in bytes, including dead items.
     pub(super) fn bytes(&self, queue: Queue) -> u64 {
         self.chains[queue as usize].bytes
     }
 
-    /// Bytes of a chain that nothing points at.
+    /// Returns the dead bytes of a chain.
     pub(super) fn dead(&self, queue: Queue) -> u64 {
         self.chains[queue as usize].dead
     }
 
-    /// How many items of a chain are alive.
+    /// Returns the number of live items in a chain.
     pub(super) fn len(&self, queue: Queue) -> usize {
         self.chains[queue as usize].len
     }
 
-    /// Whether a place of the index is an item's, and not on a shelf.
-    pub(super) fn has(&self, place: Place) -> bool {
-        (split(place).0 as usize) < self.segments.len()
+    /// Returns whether an index address refers to an item rather than a spilled key.
+    pub(super) fn has(&self, address: ItemAddress) -> bool {
+        (split(address).0 as usize) < self.segments.len()
     }
 
-    /// How many items have their value in memory.
+    /// Returns the number of items with their value in memory.
     pub(super) fn resident_len(&self) -> usize {
         self.len(Queue::Young) + self.len(Queue::Main)
     }
 
-    /// What the system was asked for, in bytes. Looks at every segment.
+    /// Returns the allocated bytes. Takes time linear in the number of segments.
     pub(super) fn allocated(&self) -> u64 {
         self.segments.iter().map(|segment| segment.items.capacity() as u64).sum()
     }
 
-    /// An item, and whatever follows it.
-    pub(super) fn item(&self, place: Place) -> &[u8] {
-        let (number, offset) = split(place);
+    /// Returns the bytes of an item and the rest of its segment.
+    pub(super) fn item(&self, address: ItemAddress) -> &[u8] {
+        let (number, offset) = split(address);
         &self.segments[number as usize].items[offset..]
     }
 
-    /// The same, to change it where it is.
-    pub(super) fn item_mut(&mut self, place: Place) -> &mut [u8] {
-        let (number, offset) = split(place);
+    /// The mutable version of `item`.
+    pub(super) fn item_mut(&mut self, address: ItemAddress) -> &mut [u8] {
+        let (number, offset) = split(address);
         &mut self.segments[number as usize].items[offset..]
     }
 
-    /// The chain that an item is in.
-    pub(super) fn queue(&self, place: Place) -> Queue {
-        self.segments[split(place).0 as usize].queue
+    /// Returns the queue that holds an item.
+    pub(super) fn queue(&self, address: ItemAddress) -> Queue {
+        self.segments[split(address).0 as usize].queue
     }
 
     /// Adds an item of `size` bytes as the newest of its chain; `write` appends it.
@@ -190,19 +193,19 @@ impl Arena {
         queue: Queue,
         size: usize,
         write: impl FnOnce(&mut Vec<u8>),
-    ) -> Place {
-        let number = self.room(queue, size);
+    ) -> ItemAddress {
+        let number = self.segment_for(queue, size);
         self.chains[queue as usize].add(size);
         let items = &mut self.segments[number as usize].items;
         let offset = items.len();
         write(items);
-        assert!(items.len() == offset + size, "an item has the size that was reckoned");
+        assert!(items.len() == offset + size, "the item has the announced size");
         join(number, offset)
     }
 
-    /// Nothing points at this item any more.
-    pub(super) fn kill(&mut self, place: Place) {
-        let (number, offset) = split(place);
+    /// Marks an item as dead, and frees its segment if no live item remains.
+    pub(super) fn kill(&mut self, address: ItemAddress) {
+        let (number, offset) = split(address);
         let segment = &mut self.segments[number as usize];
         let header = Header::read(self.tier, &segment.items[offset..]);
         let size = header.item_size(self.tier, segment.queue.has_values());
@@ -219,8 +222,8 @@ impl Arena {
         }
     }
 
-    /// The oldest item of a chain that is alive. Dead ones before it are consumed.
-    pub(super) fn oldest(&mut self, queue: Queue) -> Option<Place> {
+    /// Returns the oldest live item of a chain, and consumes the dead items before it.
+    pub(super) fn oldest(&mut self, queue: Queue) -> Option<ItemAddress> {
         loop {
             let Chain { oldest: number, newest, .. } = self.chains[queue as usize];
             let segment = self.segments.get(number as usize)?;
@@ -240,7 +243,7 @@ impl Arena {
         }
     }
 
-    /// Steps over the oldest item, dead by now.
+    /// Advances the tail past the oldest item, which is dead.
     fn consume(&mut self, queue: Queue, size: usize) {
         let chain = &mut self.chains[queue as usize];
         let segment = &mut self.segments[chain.oldest as usize];
@@ -250,12 +253,12 @@ impl Arena {
         chain.dead -= size as u64;
     }
 
-    /// Copies an item to the young end of a chain, with another usage. The old one is dead then.
-    pub(super) fn renew(&mut self, place: Place, to: Queue, usage: u8) -> Place {
-        let (number, offset) = split(place);
-        let header = Header::read(self.tier, self.item(place));
-        let size = header.item_size(self.tier, self.queue(place).has_values());
-        let target = self.room(to, size);
+    /// Moves an item to the newest end of a chain and sets its usage. Returns its new address.
+    pub(super) fn requeue(&mut self, address: ItemAddress, to: Queue, usage: u8) -> ItemAddress {
+        let (number, offset) = split(address);
+        let header = Header::read(self.tier, self.item(address));
+        let size = header.item_size(self.tier, self.queue(address).has_values());
+        let target = self.segment_for(to, size);
         self.chains[to as usize].add(size);
         let at = self.segments[target as usize].items.len();
         if number == target {
@@ -267,20 +270,20 @@ impl Arena {
         }
         let new = join(target, at);
         item::set_usage(self.item_mut(new), usage);
-        self.kill(place);
+        self.kill(address);
         new
     }
 
-    /// Squeezes the dead bytes out of one segment, if there is one that is worth this effort; what is alive
-    /// moves to a segment at the same place in the chain, and `moved` hears of each item. Copies less
-    /// than a segment. False if there was nothing to do.
-    pub(super) fn squeeze(
+    /// Compacts one segment, if one qualifies under `effort`. Its live items move to a segment at
+    /// the same position in the chain, and `moved` is called for each. Copies less than one
+    /// segment. Returns `false` if there was nothing to do.
+    pub(super) fn compact(
         &mut self,
         queue: Queue,
         effort: Effort,
-        mut moved: impl FnMut(&[u8], Place, Place),
+        mut moved: impl FnMut(&[u8], ItemAddress, ItemAddress),
     ) -> bool {
-        let Some(number) = self.dirty(queue, effort) else { return false };
+        let Some(number) = self.next_to_compact(queue, effort) else { return false };
         let segment = &mut self.segments[number as usize];
         let items = std::mem::take(&mut segment.items);
         let mut offset = segment.consumed as usize;
@@ -295,13 +298,13 @@ impl Arena {
                 target.extend_from_slice(item);
                 let chain = &mut self.chains[queue as usize];
                 chain.add(size);
-                chain.len -= 1; // The old one.
+                chain.len -= 1; // The copy replaces the old item.
                 moved(item, join(number, offset), new);
             }
             offset += size;
         }
         self.segments[number as usize].items = items;
-        // What was alive lies elsewhere now.
+        // All live items have moved.
         let chain = &mut self.chains[queue as usize];
         let segment = &mut self.segments[number as usize];
         chain.dead += u64::from(segment.used() - segment.dead);
@@ -310,10 +313,10 @@ impl Arena {
         true
     }
 
-    /// The segment that `squeeze` should empty: it moves through the chain from old to new, again and
-    /// again.
-    fn dirty(&mut self, queue: Queue, effort: Effort) -> Option<u32> {
-        for _ in 0..effort.looks {
+    /// Returns the next segment to compact. The search cycles through the chain from oldest to
+    /// newest.
+    fn next_to_compact(&mut self, queue: Queue, effort: Effort) -> Option<u32> {
+        for _ in 0..effort.scan_max {
             let chain = self.chains[queue as usize];
             let number = match chain.cursor {
                 NONE => chain.oldest,
@@ -331,16 +334,18 @@ impl Arena {
             if number != chain.output {
                 self.close_output(queue);
             }
-            self.chains[queue as usize].cursor = newer; // `NONE` after the newest: from the start.
+            // `NONE` after the newest segment restarts the search.
+            self.chains[queue as usize].cursor = newer;
         }
         None
     }
 
-    /// A segment with room for what `squeeze` moves out of segment `before`.
+    /// Returns an output segment with space for an item that `compact` moves out of segment
+    /// `before`.
     fn output(&mut self, queue: Queue, before: u32, size: usize) -> u32 {
         let output = self.chains[queue as usize].output;
         if output != NONE {
-            if size <= self.segments[output as usize].room() {
+            if size <= self.segments[output as usize].remaining() {
                 return output;
             }
             self.close_output(queue);
@@ -354,20 +359,20 @@ impl Arena {
     fn close_output(&mut self, queue: Queue) {
         let output = std::mem::replace(&mut self.chains[queue as usize].output, NONE);
         if output != NONE {
-            // Often far from full: what is left of it would count as used.
-            // A copy: asked to shrink by less than half, the allocator does nothing.
+            // The segment is often far from full and its spare capacity would count as used. Copy
+            // it, because the allocator ignores a request to shrink by less than half.
             let segment = &mut self.segments[output as usize];
             segment.items = segment.items.to_vec();
             segment.is_closed = true;
         }
     }
 
-    /// What is left in a segment will not be filled.
+    /// Closes a segment and counts its unused end as waste.
     fn close(&mut self, number: u32) {
         let segment = &mut self.segments[number as usize];
-        let room = segment.room();
+        let remaining = segment.remaining();
         segment.is_closed = true;
-        self.waste(number, room);
+        self.waste(number, remaining);
     }
 
     fn waste(&mut self, number: u32, size: usize) {
@@ -376,16 +381,16 @@ impl Arena {
         self.chains[segment.queue as usize].bytes += size as u64;
     }
 
-    /// The newest segment, if it has room, or another one that has.
-    fn room(&mut self, queue: Queue, size: usize) -> u32 {
+    /// Returns a segment with space for a new item: the newest if possible, otherwise a new one.
+    fn segment_for(&mut self, queue: Queue, size: usize) -> u32 {
         let newest = self.chains[queue as usize].newest;
         let is_large = SHARED_ITEM_BYTES_MAX < size;
         if newest != NONE {
-            if !is_large && size <= self.segments[newest as usize].room() {
+            if !is_large && size <= self.segments[newest as usize].remaining() {
                 return newest;
             }
             if is_large {
-                // Behind the newest, which goes on being filled.
+                // Link it before the newest segment, which continues to be filled.
                 let number = self.allocate(queue, size);
                 self.link_before(number, newest);
                 return number;
@@ -406,7 +411,7 @@ impl Arena {
         number
     }
 
-    /// A segment in no chain yet.
+    /// Allocates a segment that is not yet linked into a chain.
     fn allocate(&mut self, queue: Queue, size: usize) -> u32 {
         let segment = Segment {
             items: Vec::with_capacity(size),
@@ -424,7 +429,10 @@ impl Arena {
                 number
             }
             None => {
-                assert!(self.segments.len() < self.segment_count_max, "somebody goes in time");
+                assert!(
+                    self.segments.len() < self.segment_count_max,
+                    "eviction frees segment numbers in time"
+                );
                 self.segments.push(segment);
                 self.segments.len() as u32 - 1
             }
@@ -444,17 +452,17 @@ impl Arena {
         }
     }
 
-    /// Gives a segment back in which nothing is alive.
+    /// Frees a segment that has no live items.
     fn free(&mut self, number: u32) {
         let segment = &mut self.segments[number as usize];
         let (queue, used) = (segment.queue, segment.used());
-        assert!(segment.dead == used, "what is alive keeps its segment");
+        assert!(segment.dead == used, "a freed segment has no live items");
         let chain = &mut self.chains[queue as usize];
         chain.bytes -= u64::from(used + segment.waste);
         chain.dead -= u64::from(used);
         if number == chain.newest && !segment.is_closed && segment.items.capacity() == SEGMENT_BYTES
         {
-            // The next item would ask for another one at once.
+            // Keep the allocation, because the next item would need a new segment at once.
             segment.items.clear();
             (segment.consumed, segment.dead) = (0, 0);
             if chain.cursor == number {
@@ -486,7 +494,7 @@ impl Arena {
 }
 
 impl Chain {
-    /// One item more.
+    /// Counts a new item.
     fn add(&mut self, size: usize) {
         self.bytes += size as u64;
         self.len += 1;
@@ -494,25 +502,25 @@ impl Chain {
 }
 
 impl Segment {
-    /// Bytes of items that are not consumed.
+    /// Returns the bytes of items that are not consumed.
     fn used(&self) -> u32 {
         self.items.len() as u32 - self.consumed
     }
 
-    /// How many bytes more may go in.
-    fn room(&self) -> usize {
+    /// Returns the remaining capacity in bytes.
+    fn remaining(&self) -> usize {
         if self.is_closed { 0 } else { self.items.capacity() - self.items.len() }
     }
 }
 
-/// What an item of this size takes of a chain, in bytes.
+/// Returns the bytes that an item of this size adds to a chain.
 pub(super) fn taken_by(size: usize) -> usize {
     if SHARED_ITEM_BYTES_MAX < size { rounded(size) } else { size }
 }
 
-/// What an allocation takes, with mimalloc 3. There are four sizes between two powers of two, and those of one size share
-/// a page, with what is left at its end: a value of 8 KiB, with its key, is one of six in 64. The largest have pages of
-/// their own, and a slice more.
+/// Returns the real size of an allocation with mimalloc 3. There are four size classes per power of
+/// two, and allocations of one class share a page and its unused end: a 64 KiB page holds six 8 KiB
+/// values with their keys. The largest allocations get their own pages plus one slice.
 fn rounded(size: usize) -> usize {
     const SLICE: usize = 64 << 10;
     let class = size.max(1).next_multiple_of(1 << size.max(4).ilog2() >> 2);
@@ -525,12 +533,12 @@ fn rounded(size: usize) -> usize {
     page / (page / class)
 }
 
-fn join(number: u32, offset: usize) -> Place {
-    Place(u64::from(number) << OFFSET_BITS | offset as u64)
+fn join(number: u32, offset: usize) -> ItemAddress {
+    ItemAddress(u64::from(number) << OFFSET_BITS | offset as u64)
 }
 
-fn split(place: Place) -> (u32, usize) {
-    ((place.0 >> OFFSET_BITS) as u32, place.0 as usize & (SEGMENT_BYTES - 1))
+fn split(address: ItemAddress) -> (u32, usize) {
+    ((address.0 >> OFFSET_BITS) as u32, address.0 as usize & (SEGMENT_BYTES - 1))
 }
 
 #[cfg(test)]

@@ -1,53 +1,55 @@
-//! How items come, move and go. Every step keeps index, arena and deadlines in line.
+//! Insertion, replacement, eviction and removal of items. Every step keeps the index, the arena and
+//! the expiry entries consistent.
 
 use super::arena::{Effort, Queue};
 use super::deadlines::Deadlines;
 use super::item::{self, Header};
-use super::policy::{Filled, Rule, Verdict};
+use super::policy::{Decision, QueueSizes, Rule};
 use super::{
     CHANCES_MAX, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX,
     SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
 };
 use crate::bugs::{Bug, planted};
-use crate::index::{Place, Tag, hash};
+use crate::index::{ItemAddress, Tag, hash};
 
 impl Store {
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
         hash(key) & self.hash_mask
     }
 
-    pub(super) fn find(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<Place> {
-        self.items(slot, tag).find(|place| self.key(*place) == key || planted(Bug::TagTakenForKey))
+    pub(super) fn find(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<ItemAddress> {
+        self.items(slot, tag)
+            .find(|address| self.key(*address) == key || planted(Bug::TagTakenForKey))
     }
 
-    /// As `find`; `None` says that the key is absent.
-    pub(super) fn find_surely(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<Place> {
-        let place = self.find(slot, tag, key);
-        if place.is_none() {
+    /// Like `find`, but `None` means that the key is absent. Panics if the key may be spilled.
+    pub(super) fn find_checked(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<ItemAddress> {
+        let address = self.find(slot, tag, key);
+        if address.is_none() {
             self.assert_absent(slot, tag);
         }
-        place
+        address
     }
 
-    /// The places of the named keys with this tag.
-    pub(super) fn items(&self, slot: u16, tag: Tag) -> impl Iterator<Item = Place> {
-        self.index.candidates(slot, tag).filter(|place| self.arena.has(*place))
+    /// Returns the addresses of the unspilled keys with this tag.
+    pub(super) fn items(&self, slot: u16, tag: Tag) -> impl Iterator<Item = ItemAddress> {
+        self.index.candidates(slot, tag).filter(|address| self.arena.has(*address))
     }
 
-    pub(super) fn key(&self, place: Place) -> &[u8] {
-        item::key(self.tier, self.arena.item(place))
+    pub(super) fn key(&self, address: ItemAddress) -> &[u8] {
+        item::key(self.tier, self.arena.item(address))
     }
 
-    pub(super) fn header(&self, place: Place) -> Header {
-        Header::read(self.tier, self.arena.item(place))
+    pub(super) fn header(&self, address: ItemAddress) -> Header {
+        Header::read(self.tier, self.arena.item(address))
     }
 
-    pub(super) fn found(&self, place: Place) -> Found<'_> {
-        let item = self.arena.item(place);
+    pub(super) fn found(&self, address: ItemAddress) -> Found<'_> {
+        let item = self.arena.item(address);
         let header = Header::read(self.tier, item);
-        let value = match self.arena.queue(place) {
+        let value = match self.arena.queue(address) {
             Queue::Keys | Queue::Volatile => {
-                Value::Log(header.home.location, header.home.operation)
+                Value::Log(header.pointer.location, header.pointer.operation)
             }
             Queue::Young | Queue::Main => Value::Memory(header.value(item)),
         };
@@ -55,39 +57,39 @@ impl Store {
         Found { version, expires_at_ms, value, size: value_size }
     }
 
-    /// Notes a use: one byte, if it changes.
-    pub(super) fn used(&mut self, place: Place) {
-        let item = self.arena.item_mut(place);
+    /// Records a use of an item. Writes one byte, and only if it changes.
+    pub(super) fn used(&mut self, address: ItemAddress) {
+        let item = self.arena.item_mut(address);
         let usage = self.policy.rule().used(item::usage(item));
         item::note_use(self.tier, item, usage);
     }
 
-    /// A key of `auto`'s sample was asked for.
-    pub(super) fn tell_auto(&mut self, hash: u64, place: Option<Place>) {
-        let resident = place.filter(|place| self.arena.queue(*place).has_values());
-        let size = resident.map(|place| self.header(place).item_size(self.tier, true) as u32);
-        self.policy.asked(hash, size, self.arena.resident_len(), self.memory_bytes_max);
+    /// Reports a lookup of a sampled key to the `auto` policy.
+    pub(super) fn record_sampled_lookup(&mut self, hash: u64, address: Option<ItemAddress>) {
+        let resident = address.filter(|address| self.arena.queue(*address).has_values());
+        let size = resident.map(|address| self.header(address).item_size(self.tier, true) as u32);
+        self.policy.record_lookup(hash, size, self.arena.resident_len(), self.memory_bytes_max);
     }
 
-    /// Puts a key where it belongs, and makes room for it; `old` is where it was.
-    pub(super) fn keep(
+    /// Inserts a key, or replaces its item at `old`, and then evicts down to the budget.
+    pub(super) fn upsert(
         &mut self,
         slot: u16,
         hash: u64,
-        old: Option<Place>,
+        old: Option<ItemAddress>,
         header: Header,
         key: &[u8],
         value: Option<&[u8]>,
     ) {
         match old {
             None => self.insert(slot, hash, header, key, value),
-            Some(place) => self.replace(slot, hash, place, header, key, value),
+            Some(address) => self.replace(slot, hash, address, header, key, value),
         }
         self.evict();
-        self.tidy();
+        self.compact_step();
     }
 
-    /// A key that was not there. `None`: only the log has its value.
+    /// Inserts a new key. `value` is `None` if only the log holds it.
     pub(super) fn insert(
         &mut self,
         slot: u16,
@@ -98,68 +100,68 @@ impl Store {
     ) {
         let tag = Tag::of(hash);
         let queue = self.queue_for(hash, &header, value.is_some());
-        let place = self.push(queue, &header, key, value);
-        let _moved = self.index.insert(slot, tag, place);
+        let address = self.push(queue, &header, key, value);
+        let _moved = self.index.insert(slot, tag, address);
         self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] += 1;
-        self.note_deadline(slot, tag, header.expires_at_ms);
-        if let Some(order) = &mut self.order {
-            order.insert(key);
+        self.add_deadline(slot, tag, header.expires_at_ms);
+        if let Some(ordered_index) = &mut self.ordered_index {
+            ordered_index.insert(key);
         }
         if self.tier == Tier::BackedByLog {
-            self.census.came(&header);
-            self.census.appeared(slot, key.len());
+            self.segment_usage.add_value(&header);
+            self.segment_usage.add_key(slot, key.len());
             if header.is_changed {
-                self.census.changed(slot, tag, key.len());
+                self.segment_usage.changed(slot, tag, key.len());
             }
         }
     }
 
-    /// Another value, version, deadline and home for the key at `place`.
+    /// Replaces the value, version, expiry time and pointer of the key at `address`.
     pub(super) fn replace(
         &mut self,
         slot: u16,
         hash: u64,
-        place: Place,
+        address: ItemAddress,
         mut header: Header,
         key: &[u8],
         value: Option<&[u8]>,
     ) {
         let tag = Tag::of(hash);
-        let old = self.header(place);
+        let old = self.header(address);
         if self.tier == Tier::MemoryOnly {
-            header.is_changed = old.is_changed; // Its key was read, whatever it has now.
+            header.is_changed = old.is_changed; // Keep the "was read" bit across overwrites.
         }
-        let old_queue = self.arena.queue(place);
+        let old_queue = self.arena.queue(address);
         let queue = match (old_queue, value.is_some()) {
             (Queue::Young | Queue::Main, true) => old_queue,
             (_, is_resident) => self.queue_for(hash, &header, is_resident),
         };
-        // The same version elsewhere was moved by compaction: that is no use.
-        let is_moved = old.version == header.version && old.home != header.home;
+        // The same version at a new location was moved by compaction, which is not a use.
+        let is_moved = old.version == header.version && old.pointer != header.pointer;
         if old_queue.has_values() && value.is_some() && !is_moved {
             header.usage = self.policy.rule().used(old.usage);
         }
         if old.expires_at_ms != header.expires_at_ms {
-            self.forget_deadline(slot, tag, old.expires_at_ms, place);
-            self.note_deadline(slot, tag, header.expires_at_ms);
+            self.remove_deadline(slot, tag, old.expires_at_ms, address);
+            self.add_deadline(slot, tag, header.expires_at_ms);
         }
         if self.tier == Tier::BackedByLog {
-            self.census.went(&old);
-            self.census.came(&header);
+            self.segment_usage.remove_value(&old);
+            self.segment_usage.add_value(&header);
             if header.is_changed && !old.is_changed {
-                self.census.changed(slot, tag, key.len());
+                self.segment_usage.changed(slot, tag, key.len());
             }
         }
         if queue == old_queue {
-            let item = self.arena.item_mut(place);
+            let item = self.arena.item_mut(address);
             if header.write_over(self.tier, &old, value.unwrap_or_default(), item) {
                 return;
             }
         }
         let new = self.push(queue, &header, key, value);
-        let found = self.index.replace(slot, tag, place, new);
+        let found = self.index.replace(slot, tag, address, new);
         assert!(found, "every item is in the index");
-        self.arena.kill(place);
+        self.arena.kill(address);
     }
 
     pub(super) fn push(
@@ -168,7 +170,7 @@ impl Store {
         header: &Header,
         key: &[u8],
         value: Option<&[u8]>,
-    ) -> Place {
+    ) -> ItemAddress {
         let tier = self.tier;
         let size = header.item_size(tier, value.is_some());
         let value = value.unwrap_or_default();
@@ -177,32 +179,32 @@ impl Store {
 
     fn queue_for(&mut self, hash: u64, header: &Header, is_resident: bool) -> Queue {
         if !is_resident {
-            return Queue::of_name(header);
+            return Queue::without_value(header);
         }
-        let (len, filled) = (self.arena.resident_len(), self.filled());
-        self.policy.admit(hash, len, filled, self.memory_bytes_max)
+        let (len, sizes) = (self.arena.resident_len(), self.sizes());
+        self.policy.admit(hash, len, sizes, self.memory_bytes_max)
     }
 
-    fn filled(&self) -> Filled {
+    fn sizes(&self) -> QueueSizes {
         let bytes = |queue| self.arena.bytes(queue);
-        Filled { young: bytes(Queue::Young), main: bytes(Queue::Main) }
+        QueueSizes { young: bytes(Queue::Young), main: bytes(Queue::Main) }
     }
 
-    fn note_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64) {
+    fn add_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64) {
         if expires_at_ms != 0 {
             self.volatile += 1;
             self.deadlines.insert(expires_at_ms, slot, tag);
         }
     }
 
-    /// The item at `place` is about to lose this deadline.
-    fn forget_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64, place: Place) {
+    /// Removes the expiry entry of the item at `address`, unless another key shares it.
+    fn remove_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64, address: ItemAddress) {
         if expires_at_ms == 0 {
             return;
         }
         self.volatile -= 1;
         let is_shared = self.items(slot, tag).any(|other| {
-            other != place && {
+            other != address && {
                 let other_ms = self.header(other).expires_at_ms;
                 other_ms != 0 && Deadlines::is_same_time(other_ms, expires_at_ms)
             }
@@ -212,50 +214,51 @@ impl Store {
         }
     }
 
-    pub(super) fn drop_key(&mut self, slot: u16, tag: Tag, place: Place) {
-        let header = self.header(place);
-        self.forget_deadline(slot, tag, header.expires_at_ms, place);
-        if let Some(order) = &mut self.order {
-            order.remove(item::key(self.tier, self.arena.item(place)));
+    pub(super) fn drop_key(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
+        let header = self.header(address);
+        self.remove_deadline(slot, tag, header.expires_at_ms, address);
+        if let Some(ordered_index) = &mut self.ordered_index {
+            ordered_index.remove(item::key(self.tier, self.arena.item(address)));
         }
         if self.tier == Tier::BackedByLog {
-            self.census.went(&header);
-            self.census.vanished(slot, header.key_size as usize);
+            self.segment_usage.remove_value(&header);
+            self.segment_usage.remove_key(slot, header.key_size as usize);
         }
-        if let Some(count) = self.vanished.get_mut(usize::from(slot)) {
+        if let Some(count) = self.removals.get_mut(usize::from(slot)) {
             *count = count.wrapping_add(1);
         }
-        self.drop_word(slot, tag, place);
-        self.arena.kill(place);
+        self.drop_word(slot, tag, address);
+        self.arena.kill(address);
     }
 
-    pub(super) fn drop_word(&mut self, slot: u16, tag: Tag, place: Place) {
-        let found = self.index.remove(slot, tag, place);
+    pub(super) fn drop_word(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
+        let found = self.index.remove(slot, tag, address);
         assert!(found, "every key is in the index");
         self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] -= 1;
     }
 
-    /// `drop_key`, counted as an expiry if it is one.
-    pub(super) fn drop_expired(&mut self, slot: u16, tag: Tag, place: Place, now_ms: u64) {
-        let expires_at_ms = self.header(place).expires_at_ms;
+    /// Like `drop_key`, but counts an expiry if the key has expired.
+    pub(super) fn drop_expired(&mut self, slot: u16, tag: Tag, address: ItemAddress, now_ms: u64) {
+        let expires_at_ms = self.header(address).expires_at_ms;
         if expires_at_ms != 0 && expires_at_ms <= now_ms {
             self.stats.expired += 1;
             self.lag.record(now_ms - expires_at_ms);
         }
-        self.census.gone(slot, item::key(self.tier, self.arena.item(place)));
-        self.drop_key(slot, tag, place);
-        self.tidy();
+        self.segment_usage.deleted(slot, item::key(self.tier, self.arena.item(address)));
+        self.drop_key(slot, tag, address);
+        self.compact_step();
     }
 
-    /// Evicts until the budget holds, or nothing is left that may go.
+    /// Evicts until the store is within its budget or nothing more can be evicted.
     pub(super) fn evict(&mut self) {
         let mut chances = CHANCES_MAX;
-        while self.is_over() {
-            if self.is_dirty(DEAD_PARTS_MIN) && self.squeeze(USUAL) {
+        while self.is_over_budget() {
+            if self.is_fragmented(DEAD_PARTS_MIN) && self.compact(USUAL) {
                 continue;
             }
             if self.eviction == Eviction::None && self.tier == Tier::MemoryOnly {
-                return; // `fits` said no in time, but for the odd bytes of a growing index.
+                // `fits` refuses writes in time, so only index growth can exceed the budget.
+                return;
             }
             if !self.evict_one(&mut chances) {
                 return;
@@ -263,61 +266,62 @@ impl Store {
         }
     }
 
-    /// Whether somebody has to go.
-    pub(super) fn is_over(&self) -> bool {
-        self.memory_bytes_max < self.bytes_used() || self.arena.is_crowded()
+    /// Returns whether eviction is needed.
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.memory_bytes_max < self.bytes_used() || self.arena.is_out_of_addresses()
     }
 
-    /// Judges one item. False if there is none.
+    /// Evicts one item or gives it a second chance. Returns `false` if there is no item.
     fn evict_one(&mut self, chances: &mut usize) -> bool {
-        let next = self.policy.next(self.filled(), self.memory_bytes_max);
+        let next = self.policy.next(self.sizes(), self.memory_bytes_max);
         let other = if next == Queue::Main { Queue::Young } else { Queue::Main };
-        let Some(place) = self.arena.oldest(next).or_else(|| self.arena.oldest(other)) else {
+        let Some(address) = self.arena.oldest(next).or_else(|| self.arena.oldest(other)) else {
             return false;
         };
-        let mut place = place;
+        let mut address = address;
         let mut rival = None;
         if matches!(self.policy.rule(), Rule::Lfu(_))
-            && self.arena.queue(place) == Queue::Young
+            && self.arena.queue(address) == Queue::Young
             && let Some(main) = self.arena.oldest(Queue::Main)
         {
             rival = Some(self.hash(self.key(main)));
             if 0 < self.header(main).usage {
-                place = main; // Its turn first: the rival is one that was not used.
+                // Process Main's oldest item first, because the rival must be an unused item.
+                address = main;
             }
         }
-        let queue = self.arena.queue(place);
-        let key = self.key(place);
+        let queue = self.arena.queue(address);
+        let key = self.key(address);
         let (hash, slot) = (self.hash(key), (self.slot_of)(key));
-        let usage = self.header(place).usage;
-        let verdict = self.policy.judge(queue, usage, hash, rival, self.arena.resident_len());
-        match verdict {
-            Verdict::Again(queue, usage) if 0 < *chances => {
+        let usage = self.header(address).usage;
+        let decision = self.policy.examine(queue, usage, hash, rival, self.arena.resident_len());
+        match decision {
+            Decision::Reinsert(queue, usage) if 0 < *chances => {
                 *chances -= 1;
-                let new = self.arena.renew(place, queue, usage);
-                let found = self.index.replace(slot, Tag::of(hash), place, new);
+                let new = self.arena.requeue(address, queue, usage);
+                let found = self.index.replace(slot, Tag::of(hash), address, new);
                 assert!(found, "every item is in the index");
             }
-            Verdict::Again(..) | Verdict::Out => {
+            Decision::Reinsert(..) | Decision::Evict => {
                 self.stats.evicted += 1;
                 match self.tier {
                     Tier::MemoryOnly => {
-                        self.hand_over(place);
-                        self.drop_key(slot, Tag::of(hash), place);
+                        self.notify_evicted(address);
+                        self.drop_key(slot, Tag::of(hash), address);
                     }
-                    Tier::BackedByLog => self.forget_value(slot, Tag::of(hash), place),
+                    Tier::BackedByLog => self.evict_value(slot, Tag::of(hash), address),
                 }
             }
         }
         true
     }
 
-    /// Somebody else may want what has to go.
-    fn hand_over(&mut self, place: Place) {
-        let Some(overflow) = &mut self.overflow else { return };
-        let item = self.arena.item(place);
+    /// Passes an item that is being evicted to the eviction listener.
+    fn notify_evicted(&mut self, address: ItemAddress) {
+        let Some(listener) = &mut self.listener else { return };
+        let item = self.arena.item(address);
         let header = Header::read(self.tier, item);
-        overflow(&Evicted {
+        listener(&Evicted {
             key: header.key(item),
             value: header.value(item),
             expires_at_ms: header.expires_at_ms,
@@ -325,58 +329,59 @@ impl Store {
         });
     }
 
-    /// The key stays, its value is in the log only.
-    fn forget_value(&mut self, slot: u16, tag: Tag, place: Place) {
-        let header = self.header(place);
+    /// Evicts a key's value and keeps the key with its pointer.
+    fn evict_value(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
+        let header = self.header(address);
         let mut key = std::mem::take(&mut self.scratch);
         key.clear();
-        key.extend_from_slice(self.key(place));
-        let new = self.push(Queue::of_name(&header), &header, &key, None);
+        key.extend_from_slice(self.key(address));
+        let new = self.push(Queue::without_value(&header), &header, &key, None);
         self.scratch = key;
-        let found = self.index.replace(slot, tag, place, new);
+        let found = self.index.replace(slot, tag, address, new);
         assert!(found, "every item is in the index");
-        self.arena.kill(place);
+        self.arena.kill(address);
     }
 
-    /// Gives memory back that dead items hold, one step: when they are half of all, or, if nobody has
-    /// to go for newcomers, as soon as room runs short. False if there was nothing to do.
-    pub(super) fn tidy(&mut self) -> bool {
+    /// Performs one step of arena compaction if half of the arena is dead, or a smaller part while
+    /// memory is short. With `Eviction::None`, memory counts as short earlier. Returns `false` if
+    /// there was nothing to do.
+    pub(super) fn compact_step(&mut self) -> bool {
         let enough = match self.eviction {
             Eviction::None => self.memory_bytes_max / DEAD_PARTS_MIN * (DEAD_PARTS_MIN - 1),
             _ => self.memory_bytes_max,
         };
         let is_short = enough < self.bytes_used();
         let parts = if is_short { DEAD_PARTS_MIN } else { 2 };
-        self.is_dirty(parts) && self.squeeze(USUAL)
+        self.is_fragmented(parts) && self.compact(USUAL)
     }
 
-    /// Gives memory back that dead items hold, if that may make room for so many bytes.
+    /// Compacts the arena if that may free `bytes` bytes.
     pub fn reclaim(&mut self, bytes: u64) {
         let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
         let wanted = self.bytes_used().saturating_sub(bytes);
-        let mut squeezed = 0;
-        while bytes <= dead && wanted < self.bytes_used() && squeezed < RECLAIMED_COUNT_MAX {
-            if !self.squeeze(URGENT) {
+        let mut compacted = 0;
+        while bytes <= dead && wanted < self.bytes_used() && compacted < RECLAIMED_COUNT_MAX {
+            if !self.compact(URGENT) {
                 return;
             }
-            squeezed += 1;
+            compacted += 1;
         }
     }
 
-    /// Whether at least one part in so many is dead.
-    fn is_dirty(&self, parts: u64) -> bool {
+    /// Returns whether at least one part in `parts` of the arena is dead.
+    fn is_fragmented(&self, parts: u64) -> bool {
         let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
         let bytes: u64 = QUEUES.map(|queue| self.arena.bytes(queue)).into_iter().sum();
         0 < dead && bytes <= dead * parts
     }
 
-    /// Squeezes one segment of the chain with the most dead bytes.
-    fn squeeze(&mut self, effort: Effort) -> bool {
+    /// Compacts one segment of the queue with the most dead bytes.
+    fn compact(&mut self, effort: Effort) -> bool {
         let dead = |queue: &Queue| self.arena.dead(*queue);
-        let queue = QUEUES.into_iter().max_by_key(dead).expect("there are some");
+        let queue = QUEUES.into_iter().max_by_key(dead).expect("there are queues");
         let (tier, slot_of, hash_mask) = (self.tier, self.slot_of, self.hash_mask);
         let index = &mut self.index;
-        self.arena.squeeze(queue, effort, |item, old, new| {
+        self.arena.compact(queue, effort, |item, old, new| {
             let key = item::key(tier, item);
             let tag = Tag::of(hash(key) & hash_mask);
             let found = planted(Bug::MoveNotIndexed) || index.replace(slot_of(key), tag, old, new);

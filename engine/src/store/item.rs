@@ -1,68 +1,68 @@
-//! How one key lies in memory: a few bytes of header, the key, the value.
+//! The in-memory layout of an item: a short header, the key and the value.
 //!
 //! ```text
 //! size     field
-//!    1     usage         bits 0–6: what the eviction policy remembers of this key, bit 7 (`mark`):
-//!                        BackedByLog: changed since it was last written to a page (`super::pages`),
-//!                        MemoryOnly: somebody has asked for it
-//!    1     flags         bit 7: dead, bit 6: has a deadline, bits 0–5: key_size, 63 for "it follows"
-//!    –, …  key_size      varint, only if it follows
-//!    …     value_size    varint
-//!    4, …  version       MemoryOnly: the low 32 bits; BackedByLog: varint, all of it
-//!    –, 8  deadline      Unix milliseconds, only if there is one
-//!    –, …  home          BackedByLog: varints segment, offset, size, operation
+//!    1     usage       bits 0–6: the eviction policy's state for this key; bit 7:
+//!                      BackedByLog: changed since last written to a page (`super::pages`),
+//!                      MemoryOnly: was read
+//!    1     flags       bit 7: dead, bit 6: has a deadline, bits 0–5: key_size, 63 if it follows
+//!    –, …  key_size    varint, only if it does not fit into the flags
+//!    …     value_size  varint
+//!    4, …  version     MemoryOnly: the low 32 bits; BackedByLog: varint, all 64 bits
+//!    –, 8  deadline    Unix milliseconds, only if the key expires
+//!    –, …  pointer     BackedByLog: varints segment, offset, size, operation
 //!    …     key
-//!    –, …  value         unless only the log has it
+//!    –, …  value       unless only the log holds it
 //! ```
 //!
-//! Invariant: an item's size follows from its first bytes, so a segment can be walked. Integers are
-//! little-endian; nothing here is ever stored or sent.
+//! Invariant: the header determines the item's size, so an arena segment can be iterated. Integers
+//! are little-endian. This layout is never stored or sent.
 
 use super::Tier;
 use crate::Location;
 
-/// Read, in a `MemoryOnly` store.
+/// In a `MemoryOnly` store this bit means "was read".
 const CHANGED: u8 = 0x80;
 const DEAD: u8 = 0x80;
 const VOLATILE: u8 = 0x40;
 const KEY_SIZE_FOLLOWS: u8 = 0x3f;
-/// Usage and flags, two sizes, version, deadline, home.
+/// Usage and flags, two sizes, version, deadline and pointer.
 pub(super) const HEADER_SIZE_MAX: usize = 2 + 2 * 5 + 10 + 8 + 4 * 5;
 
-/// Where the log has a value.
+/// The location of a value in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Home {
+pub(super) struct ValuePointer {
     pub(super) location: Location,
-    /// The index of its operation in the record's batch.
+    /// The index of the operation in the record's batch.
     pub(super) operation: u32,
 }
 
-/// What stands before key and value.
+/// A decoded item header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) usage: u8,
-    /// No page has the key as it is now.
+    /// No index page holds the key's current state.
     pub(super) is_changed: bool,
     pub(super) is_dead: bool,
     pub(super) version: u64,
-    /// Unix milliseconds, 0 for never.
+    /// Expiry time in Unix milliseconds, or 0 for none.
     pub(super) expires_at_ms: u64,
     /// All zero in a `MemoryOnly` store.
-    pub(super) home: Home,
+    pub(super) pointer: ValuePointer,
     pub(super) key_size: u32,
     pub(super) value_size: u32,
-    /// Where the key begins.
+    /// Offset of the key in the item.
     key_at: u32,
 }
 
 impl Header {
-    /// For a new item.
+    /// Creates the header of a new item.
     pub(super) fn new(
         key: &[u8],
         value_size: usize,
         version: u64,
         expires_at_ms: u64,
-        home: Home,
+        pointer: ValuePointer,
     ) -> Header {
         Header {
             usage: 0,
@@ -70,14 +70,14 @@ impl Header {
             is_dead: false,
             version,
             expires_at_ms,
-            home,
+            pointer,
             key_size: key.len() as u32,
             value_size: value_size as u32,
             key_at: 0,
         }
     }
 
-    /// The item's size in memory, in bytes.
+    /// Returns the item's size in memory, in bytes.
     pub(super) fn item_size(&self, tier: Tier, is_resident: bool) -> usize {
         let is_short = self.key_size < u32::from(KEY_SIZE_FOLLOWS);
         let key_size = if is_short { 0 } else { varint_size(self.key_size.into()) };
@@ -85,10 +85,10 @@ impl Header {
         let rest = match tier {
             Tier::MemoryOnly => 4,
             Tier::BackedByLog => {
-                let Location { segment, offset, size } = self.home.location;
-                let home = [segment, offset, size, self.home.operation];
-                let home: usize = home.into_iter().map(|part| varint_size(part.into())).sum();
-                varint_size(self.version) + home
+                let Location { segment, offset, size } = self.pointer.location;
+                let pointer = [segment, offset, size, self.pointer.operation];
+                let pointer: usize = pointer.into_iter().map(|part| varint_size(part.into())).sum();
+                varint_size(self.version) + pointer
             }
         };
         let header = 2 + key_size + varint_size(self.value_size.into()) + rest + deadline;
@@ -96,7 +96,7 @@ impl Header {
         header + self.key_size as usize + value_size
     }
 
-    /// Appends the item; `value` is empty if only the log has it.
+    /// Appends the item to `target`. `value` is empty if only the log holds it.
     pub(super) fn write(&self, tier: Tier, key: &[u8], value: &[u8], target: &mut Vec<u8>) {
         let (bytes, size) = self.encode(tier);
         target.extend_from_slice(&bytes[..size]);
@@ -104,8 +104,8 @@ impl Header {
         target.extend_from_slice(value);
     }
 
-    /// Writes header and value over those of an item that has the same key and `old` as its header.
-    /// False, and nothing is done, if they do not fit exactly.
+    /// Overwrites the header and value of an item with the same key and the header `old`. Returns
+    /// `false` and changes nothing unless the sizes match exactly.
     pub(super) fn write_over(
         &self,
         tier: Tier,
@@ -122,7 +122,7 @@ impl Header {
         true
     }
 
-    /// The header, and how many bytes it takes.
+    /// Returns the encoded header and its length.
     fn encode(&self, tier: Tier) -> ([u8; HEADER_SIZE_MAX], usize) {
         let mut target = Target { bytes: [0; HEADER_SIZE_MAX], size: 0 };
         let is_short = self.key_size < u32::from(KEY_SIZE_FOLLOWS);
@@ -144,15 +144,15 @@ impl Header {
             target.push(&self.expires_at_ms.to_le_bytes());
         }
         if tier == Tier::BackedByLog {
-            let Location { segment, offset, size } = self.home.location;
-            for part in [segment, offset, size, self.home.operation] {
+            let Location { segment, offset, size } = self.pointer.location;
+            for part in [segment, offset, size, self.pointer.operation] {
                 target.push_varint(part.into());
             }
         }
         (target.bytes, target.size)
     }
 
-    /// Reads what `write` wrote.
+    /// Decodes the header of an item.
     pub(super) fn read(tier: Tier, item: &[u8]) -> Header {
         let flags = item[1];
         let mut at = 2;
@@ -169,11 +169,11 @@ impl Header {
             0 => 0,
             _ => u64::from_le_bytes(take(item, &mut at)),
         };
-        let mut home = Home::default();
+        let mut pointer = ValuePointer::default();
         if tier == Tier::BackedByLog {
             let mut next = || read_varint(item, &mut at) as u32;
-            home.location = Location { segment: next(), offset: next(), size: next() };
-            home.operation = next();
+            pointer.location = Location { segment: next(), offset: next(), size: next() };
+            pointer.operation = next();
         }
         Header {
             usage: usage(item),
@@ -181,30 +181,30 @@ impl Header {
             is_dead: flags & DEAD != 0,
             version,
             expires_at_ms,
-            home,
+            pointer,
             key_size,
             value_size,
             key_at: at as u32,
         }
     }
 
-    /// The key, of the item this was read from.
+    /// Returns the key of the item that this header was read from.
     pub(super) fn key<'a>(&self, item: &'a [u8]) -> &'a [u8] {
         &item[self.key_at as usize..][..self.key_size as usize]
     }
 
-    /// Where the item that this was read from ends, if it has its value.
+    /// Returns the item's size, assuming that it includes its value.
     pub(super) fn end(&self) -> usize {
         (self.key_at + self.key_size) as usize + self.value_size as usize
     }
 
-    /// The value, of the item this was read from, if it has one.
+    /// Returns the value of the item that this header was read from. The item must include it.
     pub(super) fn value<'a>(&self, item: &'a [u8]) -> &'a [u8] {
         &item[(self.key_at + self.key_size) as usize..][..self.value_size as usize]
     }
 }
 
-/// The key alone: what a lookup compares.
+/// Returns an item's key without decoding the whole header, for lookups.
 pub(super) fn key(tier: Tier, item: &[u8]) -> &[u8] {
     let flags = item[1];
     if flags & KEY_SIZE_FOLLOWS == KEY_SIZE_FOLLOWS {
@@ -218,22 +218,22 @@ pub(super) fn key(tier: Tier, item: &[u8]) -> &[u8] {
     &item[key_at..][..usize::from(flags & KEY_SIZE_FOLLOWS)]
 }
 
-/// What the policy remembers.
+/// Returns the eviction policy's state for an item.
 pub(super) fn usage(item: &[u8]) -> u8 {
     item[0] & !CHANGED
 }
 
-/// The policy remembers something else.
+/// Sets the eviction policy's state for an item.
 pub(super) fn set_usage(item: &mut [u8], usage: u8) {
     item[0] = item[0] & CHANGED | usage;
 }
 
-/// Somebody has asked for it. Of a `MemoryOnly` store.
+/// Returns whether an item of a `MemoryOnly` store was read.
 pub(super) fn was_read(item: &[u8]) -> bool {
     item[0] & CHANGED != 0
 }
 
-/// A use of an item, after which the policy remembers `usage`: one byte, if it changes.
+/// Records a use and sets the policy's state to `usage`. Writes one byte, and only if it changes.
 pub(super) fn note_use(tier: Tier, item: &mut [u8], usage: u8) {
     let mark = if tier == Tier::MemoryOnly { CHANGED } else { item[0] & CHANGED };
     if item[0] != mark | usage {
@@ -241,12 +241,12 @@ pub(super) fn note_use(tier: Tier, item: &mut [u8], usage: u8) {
     }
 }
 
-/// A page has the item as it is now.
+/// Records that an index page holds the item's current state.
 pub(super) fn clear_changed(item: &mut [u8]) {
     item[0] &= !CHANGED;
 }
 
-/// Marks an item as dead: nothing points at it any more.
+/// Marks an item as dead, that is, unreferenced.
 pub(super) fn kill(item: &mut [u8]) {
     item[1] |= DEAD;
 }
@@ -255,7 +255,7 @@ fn varint_size(value: u64) -> usize {
     (64 - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
 
-/// A header that is being written.
+/// A buffer for encoding a header.
 struct Target {
     bytes: [u8; HEADER_SIZE_MAX],
     size: usize,
@@ -275,7 +275,7 @@ impl Target {
         self.push_byte(value as u8);
     }
 
-    /// A copy of a slice, even of one byte, is a call.
+    /// Appends one byte. Copying a slice, even of one byte, would be a function call.
     fn push_byte(&mut self, byte: u8) {
         self.bytes[self.size] = byte;
         self.size += 1;
@@ -293,11 +293,12 @@ fn read_varint(item: &[u8], at: &mut usize) -> u64 {
         if byte < 0x80 {
             return value;
         }
-        shift = shift.wrapping_add(7); // Checked, the loop would be unrolled ten times, and never inlined.
+        // With a checked addition, the loop would be unrolled ten times and never inlined.
+        shift = shift.wrapping_add(7);
     }
 }
 
-/// Where so many varints end that begin at `at`.
+/// Returns the offset after `count` varints that start at `at`.
 #[inline]
 fn skip_varints(item: &[u8], mut at: usize, mut count: usize) -> usize {
     while 0 < count {

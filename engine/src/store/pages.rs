@@ -1,106 +1,109 @@
-//! The index on disk: pages of keys with their versions, deadlines and places, as of a checkpoint.
+//! The on-disk index: pages of keys with their versions, expiry times and value pointers, as of a
+//! checkpoint.
 //!
 //! ```text
 //! a page: one entry after another, each
-//!      0     1  tag            0 gone, 1 there, 2 there with a deadline
+//!      0     1  tag            0 deleted, 1 present, 2 present with a deadline
 //!      1     …  slot           varint
-//!      …     …  key_size       varint, then the key; tags 1 and 2 go on:
+//!      …     …  key_size       varint, then the key; tags 1 and 2 continue with:
 //!      …     …  version        varint
 //!      …     …  expires_at_ms  tag 2 only: varint
 //!      …     …  segment, offset, size, operation, value_size   five varints
 //!
 //! a list of pages, for the buckets of a shard, each:
-//!      …     …  base_count     varint, then so many places: segment, offset, size (varints)
-//!      …     …  delta_count    varint, then so many places
+//!      …     …  base_count     varint, then that many locations: segment, offset, size (varints)
+//!      …     …  delta_count    varint, then that many locations
 //! ```
 //!
-//! A bucket's keys are its base, then its deltas, oldest first: a later entry of a key replaces an
-//! earlier one. When the deltas outweigh the base, the base is written anew and says nothing of keys
-//! that are gone: no older page is left in which they could be found. So a tombstone goes by proof.
+//! A bucket is stored as a base followed by deltas, oldest first. A later entry for a key replaces
+//! an earlier one. When the deltas outweigh the base, the base is rewritten without tombstones.
+//! That is safe because no older page remains in which a deleted key could be found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::census::{self, Allowance, Changes, Cursor, Draft, Live, Stale};
-use super::item::{self, Header, Home};
+use super::item::{self, Header, ValuePointer};
+use super::segment_usage::{self, Allowance, Changes, Cursor, Draft, Live, Stale};
 use super::{Store, Value};
+use crate::buggify::{BuggifyPoint, buggify};
 use crate::bugs::{Bug, planted};
 use crate::error::EngineError;
 use crate::format::varint;
 use crate::index::Tag;
-use crate::whims::{Whim, whim};
 use crate::{Location, batch};
 
-/// A page is closed when it holds this much, in bytes.
+/// A page is closed when it reaches this size, in bytes.
 const PAGE_SIZE: usize = 32 * 1024;
 
-/// A slice looks at so many changes, though they fill no pages: of keys that came and went.
+/// Maximum number of changes examined per slice. It bounds the work for changes that produce no
+/// entries, such as keys that were put and deleted again.
 const SLICE_COUNT_MAX: usize = 16_384;
 
-const TAG_GONE: u8 = 0;
-const TAG_THERE: u8 = 1;
+const TAG_DELETED: u8 = 0;
+const TAG_PRESENT: u8 = 1;
 const TAG_EXPIRING: u8 = 2;
 
-/// Puts a page into the log.
+/// A callback that appends a page to the log and returns its location.
 pub type Append<'a> = dyn FnMut(&[u8]) -> Result<Location, EngineError> + 'a;
 
-/// What a page says of a key.
+/// A decoded page entry.
 pub(super) struct Entry<'a> {
     pub(super) slot: u16,
     pub(super) key: &'a [u8],
-    /// `None`: it is gone.
+    /// `None` for a tombstone.
     pub(super) header: Option<Header>,
 }
 
 impl Store {
-    /// From now on the store notes what changes, for `write_pages`; `shards` are the ranges of slots
-    /// that checkpoints are taken of.
+    /// Starts tracking changes for `write_pages`. `shards` holds the slot range of each shard.
     pub fn track_changes(&mut self, shards: &[Range<u16>]) {
-        self.census.track(shards);
+        self.segment_usage.track(shards);
     }
 
-    /// How much has changed since pages were written: keys, about.
+    /// Returns the approximate number of keys changed since pages were last written.
     pub fn change_count(&self) -> usize {
-        self.census.change_count()
+        self.segment_usage.change_count()
     }
 
-    /// What the next checkpoint takes to say what has changed, and what it writes anew, in bytes, at most.
+    /// Returns an upper bound on the bytes of pages that the next checkpoint writes, for changes
+    /// and selected bases.
     pub fn change_bytes(&self) -> u64 {
-        self.census.change_bytes()
+        self.segment_usage.change_bytes()
     }
 
-    /// What the index refers to, by segment; segments that are not in it are not needed.
+    /// Returns the live data per segment. Segments that are not listed are unreferenced.
     pub fn live(&self) -> &BTreeMap<u32, Live> {
-        self.census.live()
+        self.segment_usage.live()
     }
 
-    /// The sum of `live`.
+    /// Returns the sum of `live`.
     pub fn live_total(&self) -> Live {
-        self.census.total()
+        self.segment_usage.total()
     }
 
-    /// What the largest part of the index that is written in one piece takes, in bytes, at most: a few dozen
-    /// hash slots, or one that has most of the keys.
+    /// Returns an upper bound on the size of the largest bucket's base, in bytes. A bucket is a few
+    /// dozen hash slots, but one slot may hold most keys.
     pub fn bucket_bytes_max(&self) -> u64 {
-        self.census.bucket_bytes_max()
+        self.segment_usage.bucket_bytes_max()
     }
 
-    /// The buckets that are worth writing anew while room is short, as far as each takes at most `room` bytes.
-    pub fn stale_pages(&self, room: u64) -> Stale {
-        self.census.stale_pages(room)
+    /// Returns the totals of the buckets that are worth rewriting while headroom is low and take at
+    /// most `headroom` bytes each.
+    pub fn stale_pages(&self, headroom: u64) -> Stale {
+        self.segment_usage.stale_pages(headroom)
     }
 
-    /// Chooses what the next checkpoint writes anew although it has not changed. To be called before the
-    /// first `write_pages` of each.
+    /// Selects the buckets whose bases the next checkpoint rewrites. Call it before each
+    /// checkpoint's first `write_pages`.
     pub fn choose_bases(&mut self, allowance: Allowance) {
-        self.census.choose_bases(allowance);
+        self.segment_usage.choose_bases(allowance);
     }
 
-    /// Writes what has changed in the buckets of these slots, or all of a bucket that was chosen, as far as that
-    /// may take `size_min` bytes or more. Returns the bytes of pages.
+    /// Writes a delta for each changed bucket in these slots and a base for each selected one.
+    /// Skips buckets whose estimated size is below `size_min`. Returns the bytes written.
     ///
     /// # Errors
-    /// Those of `append`; nothing has changed for the bucket whose page could not be written.
+    /// Any error from `append`. The bucket whose page could not be written is unchanged.
     pub fn write_pages(
         &mut self,
         slots: &Range<u16>,
@@ -108,43 +111,43 @@ impl Store {
         append: &mut Append<'_>,
     ) -> Result<u64, EngineError> {
         let mut bytes = 0;
-        for number in self.census.buckets_of(slots) {
-            let bucket = self.census.bucket(number);
-            let is_base = bucket.chosen.is_some();
+        for number in self.segment_usage.buckets_of(slots) {
+            let bucket = self.segment_usage.bucket(number);
+            let is_base = bucket.selected.is_some();
             if !bucket.is_due() || bucket.due_bytes() < size_min {
                 continue;
             }
             let pages = self.write_bucket(number, is_base, append)?;
-            bytes += census::weigh(&pages);
+            bytes += segment_usage::total_size(&pages);
             if is_base {
-                self.census.set_pages(number, pages, Vec::new());
-                self.census.renewed(number);
+                self.segment_usage.set_pages(number, pages, Vec::new());
+                self.segment_usage.base_written(number);
             } else {
-                self.census.add_deltas(number, &pages);
+                self.segment_usage.add_deltas(number, &pages);
             }
         }
         Ok(bytes)
     }
 
-    /// Writes some `page_count` pages of what is due in these slots and larger than that, a base or a delta: one hash tag
-    /// may have millions of keys. Anything may change between two slices. Returns the bytes of pages; `None` if what is
-    /// left is for `write_pages`.
+    /// Writes about `page_count` pages of a base or delta in these slots that is larger than that,
+    /// as when millions of keys share a hash tag. The store may change between slices. Returns the
+    /// bytes written, or `None` if `write_pages` can write the rest.
     ///
     /// # Errors
-    /// Those of `append`; the same slice is next.
+    /// Any error from `append`. The next call retries the same slice.
     pub fn write_slice(
         &mut self,
         slots: &Range<u16>,
         page_count: usize,
         append: &mut Append<'_>,
     ) -> Result<Option<u64>, EngineError> {
-        for number in self.census.buckets_of(slots) {
-            let bucket = self.census.bucket(number);
+        for number in self.segment_usage.buckets_of(slots) {
+            let bucket = self.segment_usage.bucket(number);
             if bucket.due_bytes() <= (page_count * PAGE_SIZE) as u64 {
                 continue;
             }
-            // No delta before its base is whole: that takes the place of all older pages.
-            if bucket.chosen.is_some() {
+            // Write no delta until the base is complete, because the base replaces all older pages.
+            if bucket.selected.is_some() {
                 return self.slice_base(number, page_count, append).map(Some);
             }
             if bucket.slice_count_min() < bucket.changes.len() {
@@ -154,67 +157,69 @@ impl Store {
         Ok(None)
     }
 
-    /// What changes meanwhile is told behind the base.
+    /// Writes one slice of a base. Concurrent changes are recorded in a delta after the base.
     fn slice_base(
         &mut self,
         number: usize,
         page_count: usize,
         append: &mut Append<'_>,
     ) -> Result<u64, EngineError> {
-        let draft = self.census.draft.as_ref().filter(|draft| draft.bucket == number);
+        let draft = self.segment_usage.draft.as_ref().filter(|draft| draft.bucket == number);
         let (slice, next) =
             self.write_base(number, draft.map(|draft| draft.next), page_count, append)?;
-        let bytes = census::weigh(&slice);
-        let mut pages = self.census.take_draft(number).map_or(Vec::new(), |draft| draft.pages);
+        let bytes = segment_usage::total_size(&slice);
+        let mut pages =
+            self.segment_usage.take_draft(number).map_or(Vec::new(), |draft| draft.pages);
         pages.extend(slice);
         match next {
             Some(next) => {
-                let bytes = census::weigh(&pages);
-                self.census.draft = Some(Draft { bucket: number, bytes, pages, next });
+                let bytes = segment_usage::total_size(&pages);
+                self.segment_usage.draft = Some(Draft { bucket: number, bytes, pages, next });
             }
             None => {
-                self.census.set_pages(number, pages, Vec::new());
-                self.census.renewed(number);
+                self.segment_usage.set_pages(number, pages, Vec::new());
+                self.segment_usage.base_written(number);
             }
         }
         Ok(bytes)
     }
 
-    /// Any part of the changes is a delta: an entry says what its key is now, and of two the later one counts.
+    /// Writes some of the changes as a delta. Any subset is a valid delta, because each entry holds
+    /// the key's current state and later entries win.
     fn slice_delta(
         &mut self,
         number: usize,
         page_count: usize,
         append: &mut Append<'_>,
     ) -> Result<u64, EngineError> {
-        let bucket = self.census.bucket(number);
+        let bucket = self.segment_usage.bucket(number);
         let (changes, count_min) = (&bucket.changes, bucket.slice_count_min());
         let takes_more = |writer: &Writer<'_, '_>, count: usize| {
             count < count_min || writer.pages.len() < page_count && count < SLICE_COUNT_MAX
         };
-        let (mut writer, mut gone_count, mut hint_count) = (Writer::new(append), 0, 0);
-        for (slot, key) in &changes.gone {
-            if !takes_more(&writer, gone_count) {
+        let (mut writer, mut deleted_count, mut hint_count) = (Writer::new(append), 0, 0);
+        for (slot, key) in &changes.deleted {
+            if !takes_more(&writer, deleted_count) {
                 break;
             }
-            self.tell_gone(&mut writer, *slot, key)?;
-            gone_count += 1;
+            self.write_tombstone(&mut writer, *slot, key)?;
+            deleted_count += 1;
         }
-        let mut told = BTreeSet::new();
+        let mut written_hints = BTreeSet::new();
         for &hint in changes.hints.iter().rev() {
-            if !takes_more(&writer, gone_count + hint_count) {
+            if !takes_more(&writer, deleted_count + hint_count) {
                 break;
             }
-            if told.insert(hint) {
-                self.tell_changed(&mut writer, hint)?;
+            if written_hints.insert(hint) {
+                self.write_changed(&mut writer, hint)?;
             }
             hint_count += 1;
         }
         let pages = writer.finish()?;
-        let bytes = self.settle(&told);
-        self.census.sliced(number, gone_count, hint_count, bytes);
-        self.census.add_deltas(number, &pages);
-        Ok(census::weigh(&pages))
+        let bytes = self.clear_changed_flags(&written_hints);
+        self.segment_usage.slice_written(number, deleted_count, hint_count, bytes);
+        self.segment_usage.add_deltas(number, &pages);
+        Ok(segment_usage::total_size(&pages))
     }
 
     fn write_bucket(
@@ -223,7 +228,7 @@ impl Store {
         is_base: bool,
         append: &mut Append<'_>,
     ) -> Result<Vec<Location>, EngineError> {
-        let mut changes = self.census.take_changes(number);
+        let mut changes = self.segment_usage.take_changes(number);
         changes.hints.sort_unstable();
         changes.hints.dedup();
         let written = if is_base {
@@ -232,31 +237,33 @@ impl Store {
             self.write_delta(&changes, append)
         };
         match written {
-            Ok(_) => _ = self.settle(&changes.hints),
-            Err(_) => self.census.put_back(number, changes),
+            Ok(_) => _ = self.clear_changed_flags(&changes.hints),
+            Err(_) => self.segment_usage.restore_changes(number, changes),
         }
         written
     }
 
-    /// Pages have these keys as they are. Returns what those were counted with that had changed, in bytes.
-    fn settle<'a>(&mut self, hints: impl IntoIterator<Item = &'a (u16, Tag)>) -> u64 {
+    /// Clears the changed flag of the keys behind these hints, which are now in pages. Returns
+    /// their accounted size in bytes.
+    fn clear_changed_flags<'a>(&mut self, hints: impl IntoIterator<Item = &'a (u16, Tag)>) -> u64 {
         let mut bytes = 0;
         for &(slot, tag) in hints {
-            for place in self.index.candidates(slot, tag) {
-                if !self.arena.has(place) {
+            for address in self.index.candidates(slot, tag) {
+                if !self.arena.has(address) {
                     continue;
                 }
-                let header = self.header(place);
+                let header = self.header(address);
                 if header.is_changed {
-                    bytes += census::entry_size(header.key_size as usize);
-                    item::clear_changed(self.arena.item_mut(place));
+                    bytes += segment_usage::entry_size(header.key_size as usize);
+                    item::clear_changed(self.arena.item_mut(address));
                 }
             }
         }
         bytes
     }
 
-    /// A bucket's keys from a place on, or from its beginning, until so many pages are full; and where the rest begins.
+    /// Writes a bucket's keys from `first`, or from the start, until `page_count` pages are full.
+    /// Returns the pages and the position at which to continue.
     fn write_base(
         &self,
         number: usize,
@@ -264,19 +271,19 @@ impl Store {
         page_count: usize,
         append: &mut Append<'_>,
     ) -> Result<(Vec<Location>, Option<Cursor>), EngineError> {
-        assert!(self.census.bucket(number).shelved == 0, "a base is made of names");
-        let (slots, lowest) = (&self.census.bucket(number).slots, Tag::from_number(0));
+        assert!(self.segment_usage.bucket(number).spilled == 0, "a base has no spilled keys");
+        let (slots, lowest) = (&self.segment_usage.bucket(number).slots, Tag::from_number(0));
         let (first_slot, first_tag) = first.unwrap_or((slots.start, lowest));
         let (mut writer, mut last) = (Writer::new(append), None);
         for slot in first_slot..slots.end {
             let from = if slot == first_slot { first_tag } else { lowest };
-            for (tag, place) in self.index.words_from(slot, from) {
-                // Keys with one tag have no order that lasts: they stay together.
+            for (tag, address) in self.index.words_from(slot, from) {
+                // Keys with the same tag have no stable order, so they stay in one slice.
                 let is_next = last.replace((slot, tag)).is_some_and(|last| last != (slot, tag));
                 if is_next && page_count <= writer.pages.len() {
                     return Ok((writer.finish()?, Some((slot, tag))));
                 }
-                writer.there(slot, self.key(place), &self.header(place))?;
+                writer.put(slot, self.key(address), &self.header(address))?;
             }
         }
         Ok((writer.finish()?, None))
@@ -288,47 +295,48 @@ impl Store {
         append: &mut Append<'_>,
     ) -> Result<Vec<Location>, EngineError> {
         let mut writer = Writer::new(append);
-        for (slot, key) in &changes.gone {
-            self.tell_gone(&mut writer, *slot, key)?;
+        for (slot, key) in &changes.deleted {
+            self.write_tombstone(&mut writer, *slot, key)?;
         }
         for &hint in &changes.hints {
-            self.tell_changed(&mut writer, hint)?;
+            self.write_changed(&mut writer, hint)?;
         }
         writer.finish()
     }
 
-    /// Unless it is back: then it is marked as changed, and so it is not shelved.
-    fn tell_gone(
+    /// Writes a tombstone, unless the key was put again. In that case the key is marked as changed
+    /// and so is not spilled.
+    fn write_tombstone(
         &self,
         writer: &mut Writer<'_, '_>,
         slot: u16,
         key: &[u8],
     ) -> Result<(), EngineError> {
-        if self.peek_named(slot, key).is_none() && !planted(Bug::TombstoneForgotten) {
-            writer.gone(slot, key)?;
+        if self.peek_unspilled(slot, key).is_none() && !planted(Bug::TombstoneForgotten) {
+            writer.tombstone(slot, key)?;
         }
         Ok(())
     }
 
-    fn tell_changed(
+    fn write_changed(
         &self,
         writer: &mut Writer<'_, '_>,
         (slot, tag): (u16, Tag),
     ) -> Result<(), EngineError> {
-        for place in self.items(slot, tag) {
-            let header = self.header(place);
+        for address in self.items(slot, tag) {
+            let header = self.header(address);
             if header.is_changed {
-                writer.there(slot, self.key(place), &header)?;
+                writer.put(slot, self.key(address), &header)?;
             }
         }
         Ok(())
     }
 
-    /// The list of pages of these slots' buckets, for a checkpoint to keep.
+    /// Returns the encoded page list of the buckets in these slots, for a checkpoint.
     pub fn page_list(&self, slots: &Range<u16>) -> Vec<u8> {
         let mut target = Vec::new();
-        for number in self.census.buckets_of(slots) {
-            let bucket = self.census.bucket(number);
+        for number in self.segment_usage.buckets_of(slots) {
+            let bucket = self.segment_usage.bucket(number);
             let mut deltas = &bucket.deltas[..];
             if planted(Bug::PageListOffByOne) {
                 deltas = &deltas[..deltas.len().saturating_sub(1)];
@@ -345,71 +353,75 @@ impl Store {
         target
     }
 
-    /// Forgets the keys of these slots and takes over a list of pages: returns them all, in the order
-    /// in which `restore_page` wants them. `None` if it is no such list.
+    /// Clears these slots and installs a page list. Returns the page locations in the order that
+    /// `restore_page` requires, or `None` if the list is malformed.
     pub fn adopt_pages(&mut self, slots: &Range<u16>, mut list: &[u8]) -> Option<Vec<Location>> {
         self.clear_slots(slots.clone());
         let mut wanted = Vec::new();
-        for number in self.census.buckets_of(slots) {
+        for number in self.segment_usage.buckets_of(slots) {
             let (base, deltas) = (locations(&mut list)?, locations(&mut list)?);
             wanted.extend(base.iter().chain(&deltas));
-            self.census.set_pages(number, base, deltas);
+            self.segment_usage.set_pages(number, base, deltas);
         }
         list.is_empty().then_some(wanted)
     }
 
-    /// Takes the keys of a page over. `None` if it is not a page.
+    /// Applies the entries of a page. Returns `None` if the page is malformed.
     pub fn restore_page(&mut self, mut page: &[u8]) -> Option<()> {
         while !page.is_empty() {
             let Entry { slot, key, header } = entry(&mut page, self.slot_of)?;
             let hash = self.hash(key);
-            if let Some(place) = self.find_surely(slot, Tag::of(hash), key) {
-                self.drop_key(slot, Tag::of(hash), place);
+            if let Some(address) = self.find_checked(slot, Tag::of(hash), key) {
+                self.drop_key(slot, Tag::of(hash), address);
             }
             if let Some(header) = header {
                 self.insert(slot, hash, header, key, None);
             }
         }
-        self.evict(); // Shards that woke earlier may have filled the budget with values.
-        while self.tidy() {}
+        self.evict(); // Shards loaded earlier may have filled the budget with values.
+        while self.compact_step() {}
         Some(())
     }
 
-    /// A page of these slots was moved. False if it is none of theirs.
+    /// Changes the location of a page of these slots. Returns `false` if they have no page at
+    /// `from`.
     pub fn move_page(&mut self, slots: &Range<u16>, from: Location, to: Location) -> bool {
-        self.census.move_page(slots, from, to)
+        self.segment_usage.move_page(slots, from, to)
     }
 
-    /// The segment of each page of these slots that a checkpoint needs.
+    /// Returns the segment of each current page of these slots.
     pub fn page_segments(&self, slots: &Range<u16>) -> impl Iterator<Item = u32> {
-        let buckets = self.census.buckets_of(slots).map(|number| self.census.bucket(number));
+        let buckets =
+            self.segment_usage.buckets_of(slots).map(|number| self.segment_usage.bucket(number));
         let pages = buckets.flat_map(|bucket| bucket.base.iter().chain(&bucket.deltas));
         pages.map(|page| page.segment)
     }
 
-    /// Whether this is a page of these slots that a checkpoint needs.
+    /// Returns whether `page` is a current page of these slots.
     pub fn has_page(&self, slots: &Range<u16>, page: Location) -> bool {
-        self.census.has_page(slots, page)
+        self.segment_usage.has_page(slots, page)
     }
 
-    /// The pages of a base that is not whole yet: they will be needed, and are not in `live`.
-    pub fn drafted(&self) -> &[Location] {
-        self.census.draft.as_ref().map_or(&[], |draft| &draft.pages)
+    /// Returns the pages of a partly written base. They will be needed but are not yet counted in
+    /// `live`.
+    pub fn draft_pages(&self) -> &[Location] {
+        self.segment_usage.draft.as_ref().map_or(&[], |draft| &draft.pages)
     }
 
-    /// Pages in this segment that are not `sound` are superfluous once what they say was written anew,
-    /// which the next checkpoints do as far as they are allowed to. How many there are.
-    pub fn replace_pages(&mut self, segment: u32, sound: impl Fn(Location) -> bool) -> usize {
-        self.census.spoil(segment, sound)
+    /// Schedules a rewrite of every bucket that has a page in `segment` that is not `intact`. Later
+    /// checkpoints rewrite them within their allowance. Returns the number of such pages.
+    pub fn replace_pages(&mut self, segment: u32, intact: impl Fn(Location) -> bool) -> usize {
+        self.segment_usage.mark_corrupt(segment, intact)
     }
 
-    /// Whether pages are left that a checkpoint is to write anew.
-    pub fn has_spoiled_pages(&self) -> bool {
-        self.census.has_spoiled()
+    /// Returns whether a bucket with corrupt pages still has to be rewritten.
+    pub fn has_corrupt_pages(&self) -> bool {
+        self.segment_usage.has_corrupt()
     }
 
-    /// A key's value was copied: if its place is still `from`, it is `to` now. False if not.
-    pub fn move_home(
+    /// Changes a key's value pointer from `from` to `to` after the value was copied. Returns
+    /// `false` if the pointer is no longer `from`.
+    pub fn move_value_pointer(
         &mut self,
         slot: u16,
         key: &[u8],
@@ -417,44 +429,44 @@ impl Store {
         to: (Location, u32),
     ) -> bool {
         let hash = self.hash(key);
-        let Some(place) = self.find(slot, Tag::of(hash), key) else { return false };
-        let mut header = self.header(place);
-        if (header.home.location, header.home.operation) != from {
+        let Some(address) = self.find(slot, Tag::of(hash), key) else { return false };
+        let mut header = self.header(address);
+        if (header.pointer.location, header.pointer.operation) != from {
             return false;
         }
-        header.home = Home { location: to.0, operation: to.1 };
-        header.is_changed = self.census.is_tracking();
-        let value = match self.found(place).value {
+        header.pointer = ValuePointer { location: to.0, operation: to.1 };
+        header.is_changed = self.segment_usage.is_tracking();
+        let value = match self.found(address).value {
             Value::Memory(bytes) => Some(bytes.to_vec()),
             Value::Log(..) => None,
         };
-        self.replace(slot, hash, place, header, key, value.as_deref());
+        self.replace(slot, hash, address, header, key, value.as_deref());
         self.evict();
-        self.tidy();
+        self.compact_step();
         true
     }
 }
 
-/// Takes the first entry off a page. `None` if there is none.
+/// Decodes and removes the first entry of a page. Returns `None` if the entry is malformed.
 pub(super) fn entry<'a>(page: &mut &'a [u8], slot_of: fn(&[u8]) -> u16) -> Option<Entry<'a>> {
     let tag = *page.split_off_first()?;
     let slot = u16::try_from(varint::read(page)?).ok()?;
     let key_size = usize::try_from(varint::read(page)?).ok()?;
     let key = page.split_off(..key_size)?;
     if batch::KEY_SIZE_MAX < key_size || slot != slot_of(key) {
-        return None; // Nobody would ever find it.
+        return None; // No lookup could find such a key.
     }
     match tag {
-        TAG_GONE => return Some(Entry { slot, key, header: None }),
-        TAG_THERE | TAG_EXPIRING => (),
+        TAG_DELETED => return Some(Entry { slot, key, header: None }),
+        TAG_PRESENT | TAG_EXPIRING => (),
         _ => return None,
     }
     let version = varint::read(page)?;
     let expires_at_ms = if tag == TAG_EXPIRING { varint::read(page)? } else { 0 };
     let mut field = || u32::try_from(varint::read(page)?).ok();
     let location = Location { segment: field()?, offset: field()?, size: field()? };
-    let home = Home { location, operation: field()? };
-    let header = Header::new(key, field()? as usize, version, expires_at_ms, home);
+    let pointer = ValuePointer { location, operation: field()? };
+    let header = Header::new(key, field()? as usize, version, expires_at_ms, pointer);
     Some(Entry { slot, key, header: Some(header) })
 }
 
@@ -479,22 +491,22 @@ impl<'a, 'b> Writer<'a, 'b> {
         Writer { append, page: Vec::new(), pages: Vec::new() }
     }
 
-    fn there(&mut self, slot: u16, key: &[u8], header: &Header) -> Result<(), EngineError> {
+    fn put(&mut self, slot: u16, key: &[u8], header: &Header) -> Result<(), EngineError> {
         let expires = header.expires_at_ms != 0;
-        self.start(if expires { TAG_EXPIRING } else { TAG_THERE }, slot, key);
+        self.start(if expires { TAG_EXPIRING } else { TAG_PRESENT }, slot, key);
         varint::write(header.version, &mut self.page);
         if expires {
             varint::write(header.expires_at_ms, &mut self.page);
         }
-        let Location { segment, offset, size } = header.home.location;
-        for field in [segment, offset, size, header.home.operation, header.value_size] {
+        let Location { segment, offset, size } = header.pointer.location;
+        for field in [segment, offset, size, header.pointer.operation, header.value_size] {
             varint::write(u64::from(field), &mut self.page);
         }
         self.close_at(PAGE_SIZE)
     }
 
-    fn gone(&mut self, slot: u16, key: &[u8]) -> Result<(), EngineError> {
-        self.start(TAG_GONE, slot, key);
+    fn tombstone(&mut self, slot: u16, key: &[u8]) -> Result<(), EngineError> {
+        self.start(TAG_DELETED, slot, key);
         self.close_at(PAGE_SIZE)
     }
 
@@ -506,7 +518,7 @@ impl<'a, 'b> Writer<'a, 'b> {
     }
 
     fn close_at(&mut self, size: usize) -> Result<(), EngineError> {
-        let size = if whim(Whim::SmallPages) { size.min(256) } else { size };
+        let size = if buggify(BuggifyPoint::SmallPages) { size.min(256) } else { size };
         if size <= self.page.len() {
             self.pages.push((self.append)(&self.page)?);
             self.page.clear();

@@ -1,20 +1,20 @@
-//! Who has to go: decisions about one item at a time, from one byte that is kept with it.
+//! Eviction policies. Each decides about one item at a time, based on one usage byte stored with
+//! the item.
 //!
-//! Items stand in two queues, Young and Main, each in order of arrival. A policy says into which of
-//! them a newcomer goes, which queue's oldest item is looked at next, and what becomes of that one: out,
-//! or once more to the young end of a queue. It is asked for nothing else, so that the store (over
-//! megabytes) and the shadows of `auto` (over fingerprints) are ruled by the same code.
+//! Items are in two FIFO queues, Young and Main. A policy chooses the queue for a new item, the
+//! queue whose oldest item is examined next, and whether that item is evicted or reinserted. The
+//! interface is this small so that the store and the shadow caches of `auto` run the same code.
 //!
 //! ```text
-//! fifo      ─► Main ─► out
-//! lru       ─► Main ─► out, or, if used since, once more              (second chance: one bit)
-//! lfu       ─► Young ─► Main, if used more often than Main's oldest;  (W-TinyLFU; Main is `lru`)
-//!                       otherwise out
-//! s3-fifo   ─► Young ─► Main, if used twice; otherwise out, and remembered: who comes back soon
-//!                       goes to Main                                  (Yang et al., SOSP 2023)
+//! fifo      ─► Main ─► evict
+//! lru       ─► Main ─► reinsert if used since, else evict             (second chance: one bit)
+//! lfu       ─► Young ─► Main if used more often than Main's oldest,   (W-TinyLFU; Main is `lru`)
+//!                       else evict
+//! s3-fifo   ─► Young ─► Main if used twice, else evict and add to the ghost queue, whose keys
+//!                       go straight to Main when they return          (Yang et al., SOSP 2023)
 //! ```
 //!
-//! Invariant: a hit changes at most the one byte, and not even that once it is at its limit.
+//! Invariant: a hit writes at most the usage byte, and nothing once that has reached its maximum.
 
 use self::auto::Auto;
 use self::ghost::Ghost;
@@ -27,26 +27,26 @@ mod lines;
 mod shadow;
 mod sketch;
 
-/// How a keyspace chooses who has to go when its memory is full.
+/// The eviction policy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Eviction {
-    /// Who came first.
+    /// Evicts the oldest item.
     Fifo,
-    /// Who was not used for long.
+    /// Evicts items that were not used recently.
     Lru,
-    /// Who is used seldom.
+    /// Evicts items that are used infrequently.
     Lfu,
-    /// Who was used once only; then who was not used for long.
+    /// S3-FIFO: evicts items that were used only once, then items not used recently.
     #[default]
     S3Fifo,
-    /// Nobody: writes are refused.
+    /// Evicts nothing and refuses writes instead.
     None,
-    /// Whatever hits most, of the others, as measured all the time on a sample of the keys.
+    /// Uses the policy with the best hit ratio, measured continuously on a sample of the keys.
     Auto,
 }
 
 impl Eviction {
-    /// All of them.
+    /// All policies.
     pub const ALL: &[Eviction] = &[
         Eviction::Fifo,
         Eviction::Lru,
@@ -56,7 +56,7 @@ impl Eviction {
         Eviction::Auto,
     ];
 
-    /// As an operator writes it.
+    /// Returns the policy's name in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Eviction::Fifo => "fifo",
@@ -69,7 +69,7 @@ impl Eviction {
     }
 }
 
-/// A policy with its one number.
+/// A fixed policy with its parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
     Fifo,
@@ -80,31 +80,31 @@ pub(super) enum Rule {
     S3Fifo(u8),
 }
 
-/// What becomes of an item.
+/// The decision about an eviction candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Out,
-    /// To the young end of a queue, with this usage.
-    Again(Queue, u8),
+pub(super) enum Decision {
+    Evict,
+    /// Reinsert the item at the end of this queue with this usage.
+    Reinsert(Queue, u8),
 }
 
-/// What the queues hold, in the unit that the budget has.
+/// The sizes of the queues, in the unit of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Filled {
+pub(super) struct QueueSizes {
     pub(super) young: u64,
     pub(super) main: u64,
 }
 
-/// Usage is counted to here by `s3-fifo`.
+/// The maximum usage count of `s3-fifo`.
 const S3_USAGE_MAX: u8 = 3;
-/// An item that was used so often while young goes to Main.
+/// An item used this often in Young is promoted to Main.
 const S3_USAGE_MIN: u8 = 2;
-/// What `lfu` and `s3-fifo` set aside for newcomers, in percent of the memory.
+/// The size of Young for `s3-fifo` and `lfu`, in percent of the memory.
 const S3_YOUNG_PERCENT: u8 = 10;
 const LFU_YOUNG_PERCENT: u8 = 20;
 
 impl Rule {
-    /// What a static policy means; `auto` begins with the default.
+    /// Returns the rule of a policy. `auto` starts with the default.
     pub(super) fn of(eviction: Eviction) -> Rule {
         match eviction {
             Eviction::Fifo => Rule::Fifo,
@@ -114,7 +114,7 @@ impl Rule {
         }
     }
 
-    /// The static policy that it is one of.
+    /// Returns the policy that this rule implements.
     pub(super) fn kind(self) -> Eviction {
         match self {
             Rule::Fifo => Eviction::Fifo,
@@ -124,7 +124,7 @@ impl Rule {
         }
     }
 
-    /// The usage of an item after one more use.
+    /// Returns an item's usage after one more use.
     pub(super) fn used(self, usage: u8) -> u8 {
         match self {
             Rule::Fifo => usage,
@@ -134,14 +134,14 @@ impl Rule {
     }
 }
 
-/// A rule and what it remembers of items that are not there.
+/// A rule with its access history.
 pub(super) struct Policy {
     rule: Rule,
     ghost: Ghost,
     sketch: Sketch,
-    /// Something was evicted: until then there is room for everybody.
+    /// Eviction has started. Until then, every item fits.
     is_full: bool,
-    /// Who watches the others and changes the rule, if that is wanted.
+    /// The adaptive selector, if the policy is `auto`.
     auto: Option<Box<Auto>>,
 }
 
@@ -150,7 +150,7 @@ impl Policy {
         Policy { rule, ghost: Ghost::new(), sketch: Sketch::new(), is_full: false, auto: None }
     }
 
-    /// For a keyspace that is configured so.
+    /// Creates the policy for a keyspace's configuration.
     pub(super) fn of(eviction: Eviction) -> Policy {
         let auto = (eviction == Eviction::Auto).then(|| Box::new(Auto::new()));
         Policy { auto, ..Policy::new(Rule::of(eviction)) }
@@ -160,22 +160,22 @@ impl Policy {
         self.rule
     }
 
-    /// What it remembers takes so many bytes.
+    /// Returns the memory used by the access history, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let auto = self.auto.as_ref().map_or(0, |auto| auto.bytes());
         self.ghost.bytes() + self.sketch.bytes() + auto
     }
 
-    /// Whether `auto` wants to hear what becomes of this key.
+    /// Returns whether this key is in the sample of `auto`.
     pub(super) fn samples(&self, hash: u64) -> bool {
         self.auto.as_ref().is_some_and(|auto| auto.samples(hash))
     }
 
-    /// A key of the sample was asked for; `size` is what it takes, if it is there. Now and then the
-    /// rule changes here; what is in the queues stays there.
-    pub(super) fn asked(&mut self, hash: u64, size: Option<u32>, len: usize, budget: u64) {
+    /// Records a lookup of a sampled key. `size` is its item size on a hit. This may switch the
+    /// rule; the items stay in their queues.
+    pub(super) fn record_lookup(&mut self, hash: u64, size: Option<u32>, len: usize, budget: u64) {
         let Some(auto) = &mut self.auto else { return };
-        auto.asked(hash, size);
+        auto.record_lookup(hash, size);
         if let Some(rule) = auto.decide(self.is_full.then_some(len), budget) {
             if !matches!(rule, Rule::Lfu(_)) {
                 self.sketch = Sketch::new();
@@ -187,22 +187,22 @@ impl Policy {
         }
     }
 
-    /// A key of the sample was stored, and takes `size`.
-    pub(super) fn stored(&mut self, hash: u64, size: u32) {
+    /// Records that a sampled key was stored with this item size.
+    pub(super) fn record_store(&mut self, hash: u64, size: u32) {
         if let Some(auto) = &mut self.auto {
-            auto.stored(hash, size);
+            auto.record_store(hash, size);
         }
     }
 
-    /// An item was asked for, whether it is there or not.
-    pub(super) fn seen(&mut self, hash: u64) {
+    /// Records an access, whether a hit or a miss.
+    pub(super) fn record_access(&mut self, hash: u64) {
         if let Rule::Lfu(_) = self.rule {
             self.sketch.add(hash);
         }
     }
 
-    /// The queue for a newcomer. `len` items are there, and `filled` says how much they take.
-    pub(super) fn admit(&mut self, hash: u64, len: usize, filled: Filled, budget: u64) -> Queue {
+    /// Returns the queue for a new item. The cache holds `len` items of total size `sizes`.
+    pub(super) fn admit(&mut self, hash: u64, len: usize, sizes: QueueSizes, budget: u64) -> Queue {
         match self.rule {
             Rule::Fifo | Rule::Lru => Queue::Main,
             Rule::Lfu(_) => {
@@ -210,7 +210,7 @@ impl Policy {
                 Queue::Young
             }
             Rule::S3Fifo(percent) => {
-                let is_young_full = share(budget, percent) <= filled.young;
+                let is_young_full = share(budget, percent) <= sizes.young;
                 if self.ghost.remembers(hash) || (!self.is_full && is_young_full) {
                     Queue::Main
                 } else {
@@ -220,44 +220,44 @@ impl Policy {
         }
     }
 
-    /// The queue whose oldest item is judged next; of one that is not empty.
-    pub(super) fn next(&self, filled: Filled, budget: u64) -> Queue {
+    /// Returns the non-empty queue whose oldest item is examined next.
+    pub(super) fn next(&self, sizes: QueueSizes, budget: u64) -> Queue {
         let young_max = match self.rule {
             Rule::Fifo | Rule::Lru => 0,
             Rule::Lfu(percent) | Rule::S3Fifo(percent) => share(budget, percent),
         };
-        if filled.main == 0 || young_max < filled.young { Queue::Young } else { Queue::Main }
+        if sizes.main == 0 || young_max < sizes.young { Queue::Young } else { Queue::Main }
     }
 
-    /// What becomes of the oldest item of a queue. `rival` is the hash of Main's oldest, if the queue
-    /// is Young and Main has one. `len` items are there.
-    pub(super) fn judge(
+    /// Decides about the oldest item of a queue. `rival` is the hash of Main's oldest item, if
+    /// `queue` is Young and Main is not empty. The cache holds `len` items.
+    pub(super) fn examine(
         &mut self,
         queue: Queue,
         usage: u8,
         hash: u64,
         rival: Option<u64>,
         len: usize,
-    ) -> Verdict {
+    ) -> Decision {
         self.is_full = true;
         match (self.rule, queue) {
             (Rule::Lfu(_), Queue::Young) => match rival {
                 Some(rival) if self.sketch.estimate(hash) <= self.sketch.estimate(rival) => {
-                    Verdict::Out
+                    Decision::Evict
                 }
-                _ => Verdict::Again(Queue::Main, 0),
+                _ => Decision::Reinsert(Queue::Main, 0),
             },
             (Rule::S3Fifo(_), Queue::Young) if S3_USAGE_MIN <= usage => {
-                Verdict::Again(Queue::Main, 0)
+                Decision::Reinsert(Queue::Main, 0)
             }
             (Rule::S3Fifo(_), Queue::Young) => {
                 self.ghost.remember(hash, len);
-                Verdict::Out
+                Decision::Evict
             }
             (Rule::Lru | Rule::Lfu(_) | Rule::S3Fifo(_), _) if 0 < usage => {
-                Verdict::Again(Queue::Main, usage.min(S3_USAGE_MAX) - 1)
+                Decision::Reinsert(Queue::Main, usage.min(S3_USAGE_MAX) - 1)
             }
-            _ => Verdict::Out,
+            _ => Decision::Evict,
         }
     }
 }

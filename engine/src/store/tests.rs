@@ -4,7 +4,7 @@ use std::ops::{Bound, ControlFlow};
 use proptest::prelude::*;
 
 use super::arena::SEGMENTS_KEPT;
-use super::census::COPY_OVERHEAD;
+use super::segment_usage::COPY_OVERHEAD;
 use super::*;
 
 const PLENTY: u64 = u64::MAX;
@@ -23,17 +23,17 @@ fn new(tier: Tier, memory_bytes_max: u64) -> Store {
 }
 
 fn location(position: u64) -> Location {
-    // Some are smaller than what they hold: compressed.
+    // Some records are smaller than their values, as if compressed.
     Location { segment: 1, offset: position as u32, size: [7, 5_000][position as usize % 2] }
 }
 
-fn home(tier: Tier, version: u64) -> Option<(Location, u32)> {
+fn pointer(tier: Tier, version: u64) -> Option<(Location, u32)> {
     (tier == Tier::BackedByLog).then(|| (location(version), version as u32 % 3))
 }
 
 fn put(store: &mut Store, key: &str, value: &str) {
-    let home = home(store.tier, 5);
-    store.put(slot_of(key.as_bytes()), key.as_bytes(), value.as_bytes(), 5, 0, home);
+    let pointer = pointer(store.tier, 5);
+    store.put(slot_of(key.as_bytes()), key.as_bytes(), value.as_bytes(), 5, 0, pointer);
 }
 
 fn keys(store: &Store) -> Vec<String> {
@@ -45,7 +45,7 @@ fn keys(store: &Store) -> Vec<String> {
     keys
 }
 
-/// A store that is full with these three keys, each of `size` bytes.
+/// Creates a store that is full with three keys, whose values have `size` bytes each.
 fn full_of_three(tier: Tier, eviction: Eviction, size: usize) -> Store {
     let mut store = Store::new(options(tier, PLENTY, eviction));
     for key in ["a", "b", "c"] {
@@ -56,10 +56,10 @@ fn full_of_three(tier: Tier, eviction: Eviction, size: usize) -> Store {
     store
 }
 
-/// Goal: a node with more memory than there are places for large values goes on. Method: twenty places, and fifty
-/// values that each take one.
+/// A store with more memory than addresses for large values keeps working. Here 50 values need one
+/// of 20 segment numbers each.
 #[test]
-fn values_go_when_places_run_out() {
+fn values_are_evicted_when_addresses_run_out() {
     for (tier, eviction) in
         [(Tier::MemoryOnly, Eviction::Lru), (Tier::BackedByLog, Eviction::S3Fifo)]
     {
@@ -82,14 +82,14 @@ fn values_go_when_places_run_out() {
 }
 
 #[test]
-fn a_full_memory_store_drops_what_the_policy_says() {
+fn a_full_memory_store_evicts_by_its_policy() {
     let mut store = full_of_three(Tier::MemoryOnly, Eviction::Lru, 1000);
     assert!(store.get(97, b"a").is_some());
-    assert!(store.peek(98, b"b").is_some()); // Leaves no trace.
-    put(&mut store, "d", &"x".repeat(1000)); // `b` is the oldest that was not used.
+    assert!(store.peek(98, b"b").is_some()); // `peek` is not a use.
+    put(&mut store, "d", &"x".repeat(1000)); // `b` is the oldest unused key.
     assert_eq!(keys(&store), ["a", "c", "d"]);
     put(&mut store, "c", &"y".repeat(1000)); // A write is a use.
-    put(&mut store, "e", &"x".repeat(1000)); // And `a` was given its second chance before.
+    put(&mut store, "e", &"x".repeat(1000)); // `a` had its second chance earlier.
     assert_eq!(keys(&store), ["a", "c", "e"]);
     assert_eq!(store.stats(), Stats { hits: 1, evicted: 2, ..Stats::default() });
 
@@ -99,18 +99,18 @@ fn a_full_memory_store_drops_what_the_policy_says() {
     assert_eq!(keys(&store), ["b", "c", "d"]);
 }
 
-/// Goal: a key whose value is in the log takes no more room than its name, whatever it had before, until
-/// somebody has read the value.
+/// A key stored with only a pointer uses no memory for its value, even if it had one before, until
+/// `fill` loads it.
 #[test]
-fn what_was_put_away_is_brought_by_fill() {
+fn fill_loads_the_value_of_a_pointer() {
     let mut store = new(Tier::BackedByLog, PLENTY);
     put(&mut store, "a", &"x".repeat(1_000));
     for key in ["a", "b"] {
         let slot = slot_of(key.as_bytes());
-        store.put_away(slot, key.as_bytes(), 1_000, 7, 9, (location(7), 1));
+        store.put_pointer(slot, key.as_bytes(), 1_000, 7, 9, (location(7), 1));
         let value = Value::Log(location(7), 1);
-        let there = Found { version: 7, expires_at_ms: 9, value, size: 1_000 };
-        assert_eq!(store.peek(slot, key.as_bytes()), Some(there));
+        let expected = Found { version: 7, expires_at_ms: 9, value, size: 1_000 };
+        assert_eq!(store.peek(slot, key.as_bytes()), Some(expected));
         let footprint = store.footprint(slot, key.as_bytes()).unwrap();
         assert!(footprint < 200, "{footprint} bytes");
     }
@@ -121,7 +121,7 @@ fn what_was_put_away_is_brought_by_fill() {
 }
 
 #[test]
-fn a_full_store_that_evicts_nobody_takes_nothing_more() {
+fn a_full_store_without_eviction_refuses_new_keys() {
     let mut store = Store::new(options(Tier::MemoryOnly, 500_000, Eviction::None));
     let name = |number: usize| format!("{number:04}");
     let kept = (0..1000).take_while(|number| {
@@ -131,11 +131,11 @@ fn a_full_store_that_evicts_nobody_takes_nothing_more() {
     });
     let kept = kept.count();
     assert!((470..500).contains(&kept), "{kept}");
-    assert_eq!(store.len(), kept, "the one that did not fit is not there, all others are");
+    assert_eq!(store.len(), kept, "only the key that did not fit is absent");
     for number in (0..kept).step_by(2) {
         assert!(store.remove(48, name(number).as_bytes()));
     }
-    // What removed keys took, here and there, is free again.
+    // The memory of scattered removed keys can be reused.
     for number in (0..kept).step_by(2).skip(2) {
         store.reclaim(1_000);
         assert!(store.fits(4, 1000), "{number}");
@@ -145,14 +145,14 @@ fn a_full_store_that_evicts_nobody_takes_nothing_more() {
     assert_eq!(store.stats().evicted, 1);
 
     let mut store = full_of_three(Tier::BackedByLog, Eviction::None, 1000);
-    put(&mut store, "d", &"x".repeat(1000)); // Its bytes stay in the log.
+    put(&mut store, "d", &"x".repeat(1000)); // The value stays only in the log.
     assert_eq!(store.peek(100, b"d").unwrap().value, Value::Log(location(5), 2));
     assert_eq!(store.peek(97, b"a").unwrap().size, 1000);
     assert!(matches!(store.peek(97, b"a").unwrap().value, Value::Memory(_)));
 }
 
 #[test]
-fn a_full_backed_store_drops_bytes_and_keeps_keys() {
+fn a_full_backed_store_evicts_values_and_keeps_keys() {
     let tier = Tier::BackedByLog;
     let mut store = full_of_three(tier, Eviction::Fifo, 1000);
     put(&mut store, "d", &"z".repeat(1000));
@@ -161,20 +161,20 @@ fn a_full_backed_store_drops_bytes_and_keeps_keys() {
     assert_eq!((found.size, found.value), (1000, Value::Log(location(5), 2)));
     assert_eq!(store.get(98, b"b").unwrap().value, Value::Memory("x".repeat(1000).as_bytes()));
 
-    // Bytes for `a` come in at the cost of `b`.
+    // Loading the value of `a` evicts that of `b`.
     store.fill(97, b"a", 5, "x".repeat(1000).as_bytes());
     assert!(matches!(store.peek(97, b"a").unwrap().value, Value::Memory(_)));
     assert_eq!(store.peek(98, b"b").unwrap().value, Value::Log(location(5), 2));
     assert!(matches!(store.peek(99, b"c").unwrap().value, Value::Memory(_)));
-    assert_eq!(store.home(99, b"c"), Some((location(5), 2)));
+    assert_eq!(store.value_pointer(99, b"c"), Some((location(5), 2)));
     assert_eq!(store.stats(), Stats { hits: 1, hits_log: 1, evicted: 2, ..Stats::default() });
 }
 
 #[test]
-fn bytes_of_an_older_version_are_not_filled_in() {
+fn fill_ignores_an_older_version() {
     let tier = Tier::BackedByLog;
     let mut store = new(tier, 10);
-    store.put(107, b"k", b"new", 9, 0, home(tier, 9));
+    store.put(107, b"k", b"new", 9, 0, pointer(tier, 9));
     store.set_memory_bytes_max(PLENTY);
     store.fill(107, b"k", 8, b"old");
     assert_eq!(store.peek(107, b"k").unwrap().value, Value::Log(location(9), 0));
@@ -185,7 +185,7 @@ fn bytes_of_an_older_version_are_not_filled_in() {
 }
 
 #[test]
-fn a_value_over_the_whole_budget_throws_nobody_else_out() {
+fn a_value_larger_than_the_budget_evicts_nothing_else() {
     for tier in [Tier::MemoryOnly, Tier::BackedByLog] {
         let mut store = new(tier, 600);
         put(&mut store, "a", "1");
@@ -204,7 +204,7 @@ fn a_value_over_the_whole_budget_throws_nobody_else_out() {
 }
 
 #[test]
-fn keys_past_their_deadline_come_in_order_of_deadline() {
+fn expired_keys_come_in_order_of_expiry() {
     let mut store = new(Tier::MemoryOnly, PLENTY);
     let mut put = |key: &[u8], at| store.put(slot_of(key), key, b"", 1, at, None);
     put(b"late", 300);
@@ -224,7 +224,7 @@ fn keys_past_their_deadline_come_in_order_of_deadline() {
     let keys: Vec<&[u8]> = due.iter().flat_map(|due| store.keys_due(*due)).collect();
     assert_eq!(keys, [&b"first"[..], b"moved"]);
     assert_eq!(store.due(due[0], 299).collect::<Vec<_>>(), due[1..]);
-    assert_eq!(store.due(due[1], 99).next(), None, "a time before the place");
+    assert_eq!(store.due(due[1], 99).next(), None, "the time precedes the cursor");
 
     assert!(store.remove_expired(102, b"first", 101));
     assert!(!store.remove_expired(102, b"first", 101));
@@ -250,7 +250,7 @@ fn clearing_slots_leaves_the_others() {
 }
 
 #[test]
-fn a_random_key_is_any_key() {
+fn random_key_is_uniform() {
     let mut store = new(Tier::MemoryOnly, PLENTY);
     assert_eq!(store.random_key(7), None);
     for index in 0..100_u8 {
@@ -266,10 +266,10 @@ fn a_random_key_is_any_key() {
     assert_eq!(counts.collect::<Vec<_>>(), [100; 10]);
 }
 
-/// Goal: the stated overhead. Method: a million keys of 16 bytes with values of 32; what is used beyond
-/// those bytes, index and all, divided by the number of keys; and what the system was asked for.
+/// Checks the documented overhead per key, including the index, and the allocated memory, with
+/// 16-byte keys and 32-byte values.
 #[test]
-fn an_entry_takes_at_most_22_bytes_beside_its_own() {
+fn overhead_per_entry_is_at_most_22_bytes() {
     use Eviction::{Auto, Fifo, Lfu, Lru, S3Fifo};
     for (eviction, overhead_max) in
         [(Fifo, 160), (Lru, 160), (S3Fifo, 180), (Lfu, 200), (Auto, 200)]
@@ -282,10 +282,10 @@ fn an_entry_takes_at_most_22_bytes_beside_its_own() {
             let mut key = [0; 16];
             key[..8].copy_from_slice(&mixed.to_le_bytes());
             let slot = (options.slot_of)(&key);
-            assert!(store.get(slot, &key).is_none(), "`auto` remembers what was asked for");
+            assert!(store.get(slot, &key).is_none(), "`auto` samples lookups");
             store.put(slot, &key, &[7; 32], number, 0, None);
         }
-        assert!(0 < store.stats().evicted, "it is full");
+        assert!(0 < store.stats().evicted, "the store is full");
         let own = store.len() as u64 * 48;
         let overhead = (store.bytes_used() - own) * 10 / store.len() as u64;
         println!("{eviction:?}, as {:?}: {overhead} tenths of a byte", store.eviction_now());
@@ -294,26 +294,26 @@ fn an_entry_takes_at_most_22_bytes_beside_its_own() {
     }
 }
 
-/// Goal: what `auto` remembers of requests is within the budget, also when nothing is written any more.
+/// The history that `auto` keeps stays within the budget under a read-only workload.
 #[test]
-fn questions_alone_do_not_exceed_the_budget() {
+fn lookups_alone_do_not_exceed_the_budget() {
     for budget in [20_000, 100_000, 1_000_000] {
         let mut store = Store::new(options(Tier::MemoryOnly, budget, Eviction::Auto));
         for number in 0..budget / 10 {
             put(&mut store, &format!("{number:08}"), "value");
         }
-        assert!(0 < store.stats().evicted, "it is full");
+        assert!(0 < store.stats().evicted, "the store is full");
         for number in 0..budget / 10 {
             let key = format!("{:08}", number * 7 % (budget / 5));
             store.get(slot_of(key.as_bytes()), key.as_bytes());
             let used = store.bytes_used();
-            assert!(used <= budget, "{used} of {budget} bytes after {number} questions");
+            assert!(used <= budget, "{used} of {budget} bytes after {number} lookups");
         }
     }
 }
 
-/// What the store should do, slowly: a map. Who is evicted is the policy's affair; here it only must be
-/// somebody, and only if there is need.
+/// A reference model of the store: a plain map. It accepts any choice of evicted keys, provided
+/// that eviction was needed and counted.
 struct Model {
     entries: BTreeMap<Vec<u8>, ModelEntry>,
 }
@@ -326,13 +326,16 @@ struct ModelEntry {
 }
 
 impl Model {
-    /// What was evicted goes here too, if it was counted as such.
+    /// Removes the keys that the store evicted, and checks that it counted them.
     fn settle(&mut self, store: &Store, evicted_before: u64) {
         let before = self.entries.len();
         if store.tier == Tier::MemoryOnly {
             self.entries.retain(|key, _| store.peek(slot_of(key), key).is_some());
-            let gone = (before - self.entries.len()) as u64;
-            assert!(gone <= store.stats().evicted - evicted_before, "who is gone was evicted");
+            let deleted = (before - self.entries.len()) as u64;
+            assert!(
+                deleted <= store.stats().evicted - evicted_before,
+                "every missing key was evicted"
+            );
         }
     }
 
@@ -342,12 +345,12 @@ impl Model {
         assert_eq!(store.volatile_len(), volatile);
         let may_evict = store.tier == Tier::BackedByLog || store.eviction != Eviction::None;
         let is_empty = store.arena.resident_len() == 0;
-        let is_over = store.memory_bytes_max() < store.bytes_used();
-        assert!(!is_over || is_empty || !may_evict, "the budget holds");
-        if is_over && may_evict {
+        let is_over_budget = store.memory_bytes_max() < store.bytes_used();
+        assert!(!is_over_budget || is_empty || !may_evict, "the budget holds");
+        if is_over_budget && may_evict {
             let [dead, bytes] = [Arena::dead, Arena::bytes]
                 .map(|of| QUEUES.map(|queue| of(&store.arena, queue)).into_iter().sum::<u64>());
-            assert!(dead * 4 <= bytes, "{dead} bytes of {bytes} could be given back");
+            assert!(dead * 4 <= bytes, "{dead} of {bytes} bytes could be freed");
         }
         assert!(store.allocated_bytes() <= store.bytes_used() + SLACK_BYTES);
         if store.tier == Tier::BackedByLog {
@@ -356,7 +359,7 @@ impl Model {
                 size.min(location(entry.version).size as usize) as u64
             };
             let expected: u64 = self.entries.iter().map(weight).sum();
-            assert_eq!(store.live_total().bytes, expected, "what is live is known exactly");
+            assert_eq!(store.live_total().bytes, expected, "the live bytes are exact");
         }
         let mut seen = 0;
         for slot in 0..3 {
@@ -369,7 +372,7 @@ impl Model {
         assert_eq!(seen, self.entries.len());
     }
 
-    /// The keys in order are those that there are, whatever has just come or gone.
+    /// Checks that the ordered index holds exactly the model's keys.
     fn check_order(&self, store: &Store) {
         if store.is_ordered() {
             let mut expected = self.entries.keys();
@@ -390,8 +393,11 @@ impl Model {
         assert_eq!(found.size as usize, expected.value.len());
         match found.value {
             Value::Memory(bytes) => assert!(bytes == expected.value),
-            Value::Log(place, operation) => {
-                assert_eq!(Some((place, operation)), home(Tier::BackedByLog, expected.version));
+            Value::Log(location, operation) => {
+                assert_eq!(
+                    Some((location, operation)),
+                    pointer(Tier::BackedByLog, expected.version)
+                );
             }
         }
     }
@@ -429,7 +435,7 @@ fn run(options: StoreOptions, is_ordered: bool, hash_mask: u64, steps: Vec<(u8, 
     let tier = options.tier;
     let mut store = Store { hash_mask, ..Store::new(options) };
     if is_ordered {
-        store.keep_order();
+        store.enable_ordered_index();
     }
     let mut model = Model { entries: BTreeMap::new() };
     for (index, (slot, name, step)) in steps.into_iter().enumerate() {
@@ -440,10 +446,10 @@ fn run(options: StoreOptions, is_ordered: bool, hash_mask: u64, steps: Vec<(u8, 
         match step {
             Step::Put { size, expires_at_ms } => {
                 let value = vec![index as u8; size];
-                store.put(slot, &key, &value, version, expires_at_ms, home(tier, version));
+                store.put(slot, &key, &value, version, expires_at_ms, pointer(tier, version));
                 model.entries.insert(key.clone(), ModelEntry { value, version, expires_at_ms });
             }
-            // What `auto` remembers of a question may evict the very key; `settle` knows.
+            // A lookup can grow the history of `auto` and evict this key; `settle` allows for that.
             Step::Get => {
                 if let Some(found) = store.get(slot, &key) {
                     model.check_found(&key, Some(found));
@@ -490,7 +496,7 @@ fn any_eviction() -> impl Strategy<Value = Eviction> {
     prop::sample::select(Eviction::ALL)
 }
 
-/// All keys have one hash, few have, or none do.
+/// Hash masks under which all, many or no keys collide.
 fn any_mask() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), Just(3 << 62), Just(u64::MAX)]
 }
@@ -499,7 +505,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_memory_store_does_what_the_model_does(
+    fn a_memory_store_matches_the_model(
         eviction in any_eviction(),
         is_ordered in any::<bool>(),
         mask in any_mask(),
@@ -509,7 +515,7 @@ proptest! {
     }
 
     #[test]
-    fn a_backed_store_does_what_the_model_does(
+    fn a_backed_store_matches_the_model(
         eviction in any_eviction(),
         is_ordered in any::<bool>(),
         mask in any_mask(),
@@ -519,10 +525,10 @@ proptest! {
     }
 }
 
-/// Goal: warming is a guess about keys that are there, gone, out of memory or never were, and nobody can
-/// tell afterwards that it happened. Method: the same walk over two stores, one of them warmed.
+/// Prefetching present, removed, evicted and unknown keys has no observable effect. Compares two
+/// equal stores, of which one is prefetched.
 #[test]
-fn warming_changes_nothing() {
+fn prefetching_changes_nothing() {
     let tier = Tier::BackedByLog;
     let fill = || {
         let mut store = new(tier, 3000);
@@ -530,19 +536,20 @@ fn warming_changes_nothing() {
         (0..10).for_each(|number| assert!(store.remove(48, format!("{number:02}").as_bytes())));
         store
     };
-    let (mut warmed, mut left) = (fill(), fill());
-    assert!(warmed.stats().evicted > 0, "some values are out of memory");
+    let (mut prefetched, mut left) = (fill(), fill());
+    assert!(prefetched.stats().evicted > 0, "some values were evicted");
     for slot in [0, 48, 49, 50, 51, SLOT_COUNT - 1] {
-        warmed.warm((0..100).map(|number| Hint::new(slot, format!("{number:02}").as_bytes())));
+        prefetched
+            .prefetch((0..100).map(|number| Hint::new(slot, format!("{number:02}").as_bytes())));
     }
-    warmed.warm(std::iter::empty());
+    prefetched.prefetch(std::iter::empty());
     for number in (0..40).rev() {
         let key = format!("{number:02}");
-        put(&mut warmed, "new", &key); // Evicts whatever was used longest ago.
+        put(&mut prefetched, "new", &key); // Evicts the oldest value.
         put(&mut left, "new", &key);
         let slot = slot_of(key.as_bytes());
-        assert_eq!(warmed.get(slot, key.as_bytes()), left.get(slot, key.as_bytes()), "{key}");
+        assert_eq!(prefetched.get(slot, key.as_bytes()), left.get(slot, key.as_bytes()), "{key}");
     }
-    assert_eq!(warmed.stats(), left.stats());
-    assert_eq!(warmed.bytes_used(), left.bytes_used());
+    assert_eq!(prefetched.stats(), left.stats());
+    assert_eq!(prefetched.bytes_used(), left.bytes_used());
 }

@@ -1,66 +1,64 @@
-//! The ring on SSD, from outside: what it finds, what it forgets, and what a restart makes of it.
+//! Tests of the disk tier through its public interface: reads, invalidation and restarts.
 
 #[allow(dead_code, reason = "most of it is about the log")]
 #[path = "../model/mod.rs"]
 mod model;
 
 mod check;
-mod economy;
-mod refusals;
+mod disk_errors;
+mod write_amplification;
 
-/// Goal: whatever becomes of the process and the machine, a value that is found is the last one that was
-/// acknowledged. Method: see `check`; a hundred seeds of twelve lives each.
+/// Runs the model in `check` for 100 seeds of twelve process runs each.
 #[test]
-fn nothing_that_was_forgotten_comes_back() {
-    let mut work = check::Work::default();
+fn an_invalidated_value_never_reappears() {
+    let mut work = check::Coverage::default();
     for seed in 1..=100 {
-        let one = check::check_lives(seed).unwrap_or_else(|error| panic!("{error}"));
+        let one = check::check_runs(seed).unwrap_or_else(|error| panic!("{error}"));
         work.hits += one.hits;
         work.warm_hits += one.warm_hits;
         work.warm_keys += one.warm_keys;
         work.evicted += one.evicted;
         work.reinserted += one.reinserted;
-        work.noted += one.noted;
-        assert_eq!(one.damaged, 0, "seed {seed}: nothing was damaged");
+        work.invalidations += one.invalidations;
+        assert_eq!(one.damaged, 0, "seed {seed}: no corruption was injected");
     }
-    let is_worth_it = 10_000 < work.hits.min(work.warm_keys).min(work.noted)
+    let has_coverage = 10_000 < work.hits.min(work.warm_keys).min(work.invalidations)
         && 1_000 < work.warm_hits.min(work.evicted).min(work.reinserted);
-    assert!(is_worth_it, "{work:?}");
+    assert!(has_coverage, "{work:?}");
 }
 
-/// Goal: damage is a miss. Method: the same lives on disks that rot in between.
+/// Corruption between runs results only in misses.
 #[test]
-fn a_ring_that_rots_shows_no_wrong_value() {
+fn corruption_never_yields_a_wrong_value() {
     let mut damaged = 0;
     for seed in 1..=100 {
-        let work = check::check_rot(seed).unwrap_or_else(|error| panic!("{error}"));
+        let work = check::check_corruption(seed).unwrap_or_else(|error| panic!("{error}"));
         damaged += work.damaged;
     }
     assert!(100 < damaged, "{damaged}");
 }
 
-/// Goal: a disk that returns another block than it was asked for does not bring back what has died. Method: restarts
-/// in which one read after the other finds a blank block, or it and all that follow find other blocks of their files.
+/// Reads during a restart return blank blocks or other blocks of the same file.
 #[test]
-fn a_read_that_goes_astray_brings_nothing_back() {
-    let warm =
-        (1..=20).map(|seed| check::check_astray(seed).unwrap_or_else(|error| panic!("{error}")));
+fn a_misdirected_read_restores_no_invalidated_value() {
+    let warm = (1..=20)
+        .map(|seed| check::check_misdirected_reads(seed).unwrap_or_else(|error| panic!("{error}")));
     let warm: u64 = warm.sum();
     assert!(100 < warm, "{warm} restarts found keys");
 }
 
 #[test]
-fn a_ring_is_found_again_although_it_was_growing() {
+fn the_tier_survives_a_crash_during_growth() {
     check::check_growth(1).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Goal: without notes nothing is believed. Method: a segment's first block of them is blank after the restart.
+/// A segment's first tombstone block is blank after the restart.
 #[test]
-fn a_ring_that_has_lost_notes_begins_anew() {
-    check::check_lost_notes(1).unwrap_or_else(|error| panic!("{error}"));
+fn a_tier_with_lost_tombstones_starts_empty() {
+    check::check_lost_tombstones(1).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Goal: keys are told apart. Method: only eight bits of their hashes count.
+/// Runs all checks, including one in which only eight bits of each hash are used.
 #[test]
 fn a_key_has_its_own_value_or_none() {
     for seed in 1..=10 {
@@ -70,14 +68,15 @@ fn a_key_has_its_own_value_or_none() {
     }
 }
 
-/// Goal: a ring of the release before is warm, but for the segment that was being filled. Method: one that it wrote:
-/// keys 0 to 29 with 3,000 zeros each and a crash, which cut 27 short; then key 5 deleted, 30 to 39, and a crash.
+/// A tier in the legacy format is reused, except for its open segment. The dump holds keys 0 to 29
+/// with 3,000 zero bytes each and a crash that truncated key 27, followed by a deletion of key 5,
+/// keys 30 to 39 and another crash.
 #[test]
-fn a_ring_with_footers_of_eight_bytes_opens() {
+fn a_tier_with_legacy_footers_opens() {
     let mut disk = model::dump::disk(include_str!("../../testdata/ring-1.txt"));
     for _ in 0..2 {
-        let mut flash = economy::open(&disk, 64 << 10);
-        let mut read = |key| Some((key, economy::read(&mut flash, key)?.value));
+        let mut flash = write_amplification::open(&disk, 64 << 10);
+        let mut read = |key| Some((key, write_amplification::read(&mut flash, key)?.value));
         let (keys, values): (Vec<u64>, Vec<_>) = (0..40).filter_map(&mut read).unzip();
         assert_eq!(keys, (0..5).chain(6..27).collect::<Vec<_>>());
         assert!(values.iter().all(|value| value[..] == [0; 3_000]));

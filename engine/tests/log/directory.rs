@@ -1,4 +1,4 @@
-//! The production disks on a real folder.
+//! Tests of the production disk backends on a real directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,20 +15,20 @@ use evenkeel_engine::disk::{
 use evenkeel_engine::inspect::{Finding, inspect};
 use evenkeel_engine::{Engine, EngineError, Event, Options, Record, RecordKind, Sequence};
 
-/// A folder that goes with the test.
-struct Folder(PathBuf);
+/// A directory that is removed when the test ends.
+struct TempDir(PathBuf);
 
-impl Folder {
-    fn new(name: &str) -> Folder {
-        // In the target folder, not in /tmp: that may be a memory file system.
+impl TempDir {
+    fn new(name: &str) -> TempDir {
+        // Use the target directory, because /tmp may be a memory file system.
         let path =
             Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
         let _missing = fs::remove_dir_all(&path);
-        Folder(path)
+        TempDir(path)
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _missing = fs::remove_dir_all(&self.0);
     }
@@ -55,11 +55,13 @@ fn block_on<F: Future>(future: F) -> F::Output {
 
 async fn next(engine: &mut Engine) -> Vec<Event> {
     let mut events = Vec::new();
-    std::future::poll_fn(|context| engine.poll(context, &mut events)).await.expect("a sound disk");
+    std::future::poll_fn(|context| engine.poll(context, &mut events))
+        .await
+        .expect("no disk faults");
     events
 }
 
-/// The backend, unless the system denies it: then a line says so.
+/// Opens a backend. If the system denies io_uring, prints a notice and returns `None`.
 fn disk(path: &Path, backend: Backend) -> Option<Box<dyn Disk>> {
     match open_disk_with(path, backend) {
         Ok(disk) => Some(disk),
@@ -80,19 +82,21 @@ fn record(position: u64, payload: &[u8]) -> Record<'_> {
     Record { kind, stream, position, stamp, commit: 0, payload }
 }
 
-/// Values of all sizes, over several segments, read back after a crash and after a clean stop.
+/// Writes values of many sizes over several segments and reads them after a crash and after a clean
+/// stop.
 fn check_backend(backend: Backend, name: &str) {
-    let folder = Folder::new(name);
-    let Some(first) = disk(&folder.0, backend) else { return };
+    let dir = TempDir::new(name);
+    let Some(first) = disk(&dir.0, backend) else { return };
     println!("{}", first.name());
     let payloads: Vec<Vec<u8>> =
         (0..60_u64).map(|i| vec![i as u8 + 1; (i * i * i * 5 % 1_000_000) as usize]).collect();
     block_on(async {
-        let mut engine = Engine::create(first, options(), identity()).await.expect("a new folder");
+        let mut engine =
+            Engine::create(first, options(), identity()).await.expect("a new directory");
         let mut last = Sequence(0);
         for (position, payload) in payloads.iter().enumerate() {
             let (sequence, location) =
-                engine.append(&record(position as u64, payload)).expect("room");
+                engine.append(&record(position as u64, payload)).expect("free space");
             let early = engine.read(location);
             let events = next(&mut engine).await;
             assert!(
@@ -103,14 +107,14 @@ fn check_backend(backend: Backend, name: &str) {
         while engine.durable() < last {
             next(&mut engine).await;
         }
-        // Dropped without a clean stop: a crash, as far as the log can tell.
+        // Dropping the engine without closing it looks like a crash.
     });
     for clean in [false, true] {
-        let again = disk(&folder.0, backend).expect("it was there before");
+        let again = disk(&dir.0, backend).expect("the backend was available before");
         let mut replayed = Replayed::default();
         block_on(async {
             let (mut engine, opened) =
-                Engine::open(again, options(), &mut replayed).await.expect("a sound log");
+                Engine::open(again, options(), &mut replayed).await.expect("an intact log");
             assert_eq!(opened.clean, clean);
             assert!(!opened.torn);
             for ((_, payload, location), expected) in replayed.0.iter().zip(&payloads) {
@@ -121,13 +125,13 @@ fn check_backend(backend: Backend, name: &str) {
                 assert_eq!(events, [Event::Read { ticket, result }]);
             }
             assert_eq!(engine.status().device_reads, payloads.len() as u64);
-            engine.close().await.expect("a sound disk");
+            engine.close().await.expect("no disk faults");
         });
         assert_eq!(replayed.0.len(), payloads.len());
     }
 }
 
-/// Submits all of these at once, every third in the background.
+/// Submits all operations at once, every third as background I/O.
 fn flood(disk: &mut dyn Disk, operations: impl Iterator<Item = Operation>) {
     for (number, operation) in (0..).zip(operations) {
         match number % 3 {
@@ -137,20 +141,20 @@ fn flood(disk: &mut dyn Disk, operations: impl Iterator<Item = Operation>) {
     }
 }
 
-/// So many of them, in order of their tickets.
+/// Waits for `count` completions and returns them in ticket order.
 fn completions(disk: &mut dyn Disk, count: u8) -> Vec<Completion> {
-    let mut ended = Vec::new();
-    while ended.len() < usize::from(count) {
-        block_on(std::future::poll_fn(|context| disk.poll(context, &mut ended)));
+    let mut completed = Vec::new();
+    while completed.len() < usize::from(count) {
+        block_on(std::future::poll_fn(|context| disk.poll(context, &mut completed)));
     }
-    ended.sort_by_key(|completion| completion.ticket);
-    ended
+    completed.sort_by_key(|completion| completion.ticket);
+    completed
 }
 
-/// Goal: whatever is submitted ends, once, also when nobody waits for it any more. Method: more of every class than the
-/// kernel gets at a time; a disk that is dropped with its writes under way; and all of it read back in the same way.
+/// Every operation completes exactly once, even if there are more of each class than the ring holds
+/// and the disk is dropped with writes in flight.
 #[test]
-fn a_flood_of_operations_of_every_class_comes_to_its_end() {
+fn a_flood_of_operations_of_every_class_completes() {
     const COUNT: u8 = 250;
     let (area, offset) = (Area::Segment(1), |block: u8| u64::from(block) * BLOCK_SIZE as u64);
     let write = |block: u8| {
@@ -164,111 +168,111 @@ fn a_flood_of_operations_of_every_class_comes_to_its_end() {
     let read =
         |block| Operation::Read { area, offset: offset(block), buffer: Buffer::zeroed(BLOCK_SIZE) };
     for backend in [Backend::IoUring, Backend::ThreadPool] {
-        let folder = Folder::new(&format!("flood-{backend:?}"));
-        let Some(mut first) = disk(&folder.0, backend) else { continue };
+        let dir = TempDir::new(&format!("flood-{backend:?}"));
+        let Some(mut first) = disk(&dir.0, backend) else { continue };
         first.submit(Ticket(0), Operation::Create { area, size: offset(COUNT) });
         assert!(completions(&mut *first, 1)[0].result.is_ok());
         flood(&mut *first, (0..COUNT).map(write));
         drop(first);
-        let mut again = disk(&folder.0, backend).expect("it was there before");
+        let mut again = disk(&dir.0, backend).expect("the backend was available before");
         flood(&mut *again, (0..COUNT).map(read));
         for (block, completion) in (0..COUNT).zip(completions(&mut *again, COUNT)) {
-            let found = completion.buffer.expect("a read gives its buffer back");
+            let found = completion.buffer.expect("a read returns its buffer");
             assert!(found.iter().all(|&byte| byte == block + 1), "{backend:?}: block {block}");
         }
     }
 }
 
 #[test]
-fn io_uring_keeps_what_it_is_given() {
+fn io_uring_stores_and_returns_data() {
     check_backend(Backend::IoUring, "uring");
 }
 
 #[test]
-fn the_thread_pool_keeps_what_it_is_given() {
+fn the_thread_pool_stores_and_returns_data() {
     check_backend(Backend::ThreadPool, "pool");
 }
 
 #[test]
-fn a_folder_has_one_process_at_a_time() {
-    let folder = Folder::new("busy");
-    let first = open_disk(&folder.0).expect("a new folder");
-    let error = open_disk(&folder.0).err().expect("it is taken");
+fn a_directory_is_locked_by_one_process_at_a_time() {
+    let dir = TempDir::new("busy");
+    let first = open_disk(&dir.0).expect("a new directory");
+    let error = open_disk(&dir.0).err().expect("the directory is locked");
     assert!(matches!(error, EngineError::Locked { .. }), "{error}");
     let text = error.to_string();
-    assert!(text.contains(&*folder.0.to_string_lossy()) && text.contains("in use"), "{text}");
+    assert!(text.contains(&*dir.0.to_string_lossy()) && text.contains("in use"), "{text}");
     drop(first);
-    open_disk(&folder.0).expect("it is free again");
+    open_disk(&dir.0).expect("the lock was released");
 }
 
 #[test]
-fn a_folder_of_other_things_is_told_from_ours() {
-    let folder = Folder::new("states");
-    let state = || directory_state(&folder.0, &[]).expect("it can be listed");
+fn a_foreign_directory_is_recognized() {
+    let dir = TempDir::new("states");
+    let state = || directory_state(&dir.0, &[]).expect("the directory is readable");
     assert_eq!(state(), DirectoryState::Empty);
-    fs::create_dir_all(folder.0.join("lost+found")).expect("a folder");
+    fs::create_dir_all(dir.0.join("lost+found")).expect("a directory");
     assert_eq!(state(), DirectoryState::Empty);
-    fs::write(folder.0.join("thesis.tex"), "precious").expect("a file");
-    fs::write(folder.0.join("segment-1.log"), "not our spelling").expect("a file");
+    fs::write(dir.0.join("thesis.tex"), "precious").expect("a file");
+    fs::write(dir.0.join("segment-1.log"), "a foreign file").expect("a foreign file");
     assert_eq!(state(), DirectoryState::Foreign);
-    let engine =
-        block_on(Engine::create(open_disk(&folder.0).expect("free"), options(), identity()));
-    drop(engine.expect("whoever insists"));
+    let engine = block_on(Engine::create(open_disk(&dir.0).expect("free"), options(), identity()));
+    drop(engine.expect("`create` ignores foreign files"));
     assert_eq!(state(), DirectoryState::Evenkeel);
-    let kept = fs::read_to_string(folder.0.join("thesis.tex")).expect("left alone");
+    let kept = fs::read_to_string(dir.0.join("thesis.tex")).expect("the file still exists");
     assert_eq!(kept, "precious");
 }
 
 #[test]
-fn a_file_where_the_folder_should_be_is_a_clear_error() {
-    let folder = Folder::new("file");
-    fs::write(&folder.0, "a file").expect("a file");
-    let error = open_disk(&folder.0).err().expect("not a folder");
-    assert!(error.to_string().contains(&*folder.0.to_string_lossy()), "{error}");
-    fs::remove_file(&folder.0).expect("there");
+fn a_file_in_place_of_the_directory_is_a_clear_error() {
+    let dir = TempDir::new("file");
+    fs::write(&dir.0, "a file").expect("a file");
+    let error = open_disk(&dir.0).err().expect("not a directory");
+    assert!(error.to_string().contains(&*dir.0.to_string_lossy()), "{error}");
+    fs::remove_file(&dir.0).expect("the file exists");
 }
 
 #[test]
-fn a_half_made_segment_is_removed() {
-    let folder = Folder::new("half");
-    let disk = open_disk(&folder.0).expect("a new folder");
-    drop(block_on(Engine::create(disk, options(), identity())).expect("a new folder"));
-    let half_made = folder.0.join("segment-00000002.log.creating");
-    fs::write(&half_made, "zeros, some").expect("a file");
-    let disk = open_disk(&folder.0).expect("free");
+fn an_incomplete_segment_is_removed() {
+    let dir = TempDir::new("half");
+    let disk = open_disk(&dir.0).expect("a new directory");
+    drop(block_on(Engine::create(disk, options(), identity())).expect("a new directory"));
+    let incomplete = dir.0.join("segment-00000002.log.creating");
+    fs::write(&incomplete, "zeros, some").expect("a file");
+    let disk = open_disk(&dir.0).expect("free");
     let mut replayed = Replayed::default();
-    block_on(Engine::open(disk, options(), &mut replayed)).expect("a sound log");
-    assert!(!half_made.exists());
+    block_on(Engine::open(disk, options(), &mut replayed)).expect("an intact log");
+    assert!(!incomplete.exists());
 }
 
 #[test]
-fn inspection_shows_what_is_there_and_what_is_damaged() {
-    let folder = Folder::new("inspect");
-    let disk = open_disk(&folder.0).expect("a new folder");
+fn inspection_reports_content_and_corruption() {
+    let dir = TempDir::new("inspect");
+    let disk = open_disk(&dir.0).expect("a new directory");
     block_on(async {
-        let mut engine = Engine::create(disk, options(), identity()).await.expect("a new folder");
+        let mut engine =
+            Engine::create(disk, options(), identity()).await.expect("a new directory");
         for position in 1..=3 {
-            engine.append(&record(position, b"value")).expect("room");
+            engine.append(&record(position, b"value")).expect("free space");
             while engine.durable() < Sequence(position) {
                 next(&mut engine).await;
             }
         }
-        engine.close().await.expect("a sound disk");
+        engine.close().await.expect("no disk faults");
     });
-    let look = || {
+    let findings_now = || {
         let mut findings = Vec::new();
-        inspect(&folder.0, &mut |finding| findings.push(finding)).expect("it can be read");
+        inspect(&dir.0, &mut |finding| findings.push(finding)).expect("the directory is readable");
         findings
     };
-    let sound = look();
+    let intact = findings_now();
     let [
         Finding::Superblock { content: Ok(first), .. },
         Finding::Superblock { content: Ok(second), .. },
         Finding::Segment { segment: 1, size: 4_194_304 },
         rest @ ..,
-    ] = &sound[..]
+    ] = &intact[..]
     else {
-        panic!("{sound:?}")
+        panic!("{intact:?}")
     };
     assert!(first.clean && second.clean && first.identity == identity());
     let records: Vec<u64> = rest
@@ -281,22 +285,25 @@ fn inspection_shows_what_is_there_and_what_is_damaged() {
     assert_eq!(records, [1, 2, 3]);
     let unused = Finding::Unused { segment: 1, offset: 12_288, size: 4_194_304 - 12_288 };
     assert_eq!(rest.last(), Some(&unused));
-    assert!(!sound.iter().any(|finding| matches!(finding, Finding::Damage { .. })));
+    assert!(!intact.iter().any(|finding| matches!(finding, Finding::Damage { .. })));
 
-    let path = folder.0.join("segment-00000001.log");
-    let mut bytes = fs::read(&path).expect("it is there");
+    let path = dir.0.join("segment-00000001.log");
+    let mut bytes = fs::read(&path).expect("the file exists");
     bytes[4096] ^= 1;
-    fs::write(&path, bytes).expect("it can be written");
+    fs::write(&path, bytes).expect("the file is writable");
     let damage = Finding::Damage { segment: 1, offset: 4096, size: 4096, torn: false };
-    assert!(look().contains(&damage), "{:?}", look());
+    assert!(findings_now().contains(&damage), "{:?}", findings_now());
 
-    // A file that waits for its next life has another number, and its first block is cleared.
-    let mut bytes = fs::read(&path).expect("it is there");
+    // A recycled file that is not yet reused has a new number and a zeroed first block.
+    let mut bytes = fs::read(&path).expect("the file exists");
     bytes[..4096].fill(0);
-    fs::write(folder.0.join("segment-00000009.log"), bytes).expect("it can be written");
-    assert_eq!(look().last(), Some(&Finding::Unused { segment: 9, offset: 0, size: 4_194_304 }));
+    fs::write(dir.0.join("segment-00000009.log"), bytes).expect("the file is writable");
+    assert_eq!(
+        findings_now().last(),
+        Some(&Finding::Unused { segment: 9, offset: 0, size: 4_194_304 })
+    );
 
-    // A node that runs there gives a segment back, while the superblock is looked at.
-    let looked = inspect(&folder.0, &mut |_| drop(fs::remove_file(&path)));
-    looked.expect("what is gone is left out");
+    // A running node removes a segment while the superblock is being inspected.
+    let inspected = inspect(&dir.0, &mut |_| drop(fs::remove_file(&path)));
+    inspected.expect("a removed file is skipped");
 }

@@ -1,12 +1,12 @@
-//! The log from outside: what it promises, and what it says when it cannot keep it.
-#![expect(clippy::print_stdout, reason = "a test that is skipped says so")]
+//! Tests of the log through its public interface: its guarantees and its errors.
+#![expect(clippy::print_stdout, reason = "skipped tests and measurements print a line")]
 
 #[path = "../model/mod.rs"]
 mod model;
 
 mod directory;
-mod economy;
+mod fault_injection;
 mod faults;
 mod formats;
-mod hindsight;
-mod weather;
+mod transient_reads;
+mod write_amplification;

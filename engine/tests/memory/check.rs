@@ -1,5 +1,5 @@
-//! Checks of the store that say what is wrong instead of panicking, so that planted bugs can be hunted
-//! with them.
+//! Checks of the store that return an error instead of panicking, so that the planted-bug test can
+//! use them.
 
 use std::ops::Bound::Unbounded;
 use std::ops::ControlFlow;
@@ -9,14 +9,14 @@ use evenkeel_engine::store::{BASE_BYTES, Eviction, Store, StoreOptions, Tier, Va
 pub(crate) type Check = fn(u64) -> Result<(), String>;
 
 pub(crate) const CHECKS: &[(&str, Check)] = &[
-    ("keys with one tag", check_tags),
-    ("keys on the move", check_moves),
-    ("memory that comes back", check_memory),
-    ("keys in order", check_order),
+    ("tag collisions", check_tags),
+    ("arena compaction", check_moves),
+    ("memory accounting", check_memory),
+    ("ordered index", check_order),
 ];
 
-/// More than half as many bits as a tag has: some of so many keys have the same one.
-const CROWD: u64 = 30_000;
+/// Enough keys for some 24-bit tags to collide, by the birthday bound.
+const KEY_COUNT: u64 = 30_000;
 
 fn store(memory_bytes_max: u64) -> Store {
     let tier = Tier::MemoryOnly;
@@ -45,20 +45,20 @@ fn expect(store: &Store, seed: u64, number: u64) -> Result<(), String> {
     }
 }
 
-/// So many keys that some of them have the same tag: each has its own value.
+/// Checks that keys with colliding tags keep their own values.
 fn check_tags(seed: u64) -> Result<(), String> {
     let mut store = store(u64::MAX);
-    for number in 0..CROWD {
+    for number in 0..KEY_COUNT {
         store.put(7, &key(seed, number), &value(number, 8), number, 0, None);
     }
-    (0..CROWD).try_for_each(|number| expect(&store, seed, number))?;
+    (0..KEY_COUNT).try_for_each(|number| expect(&store, seed, number))?;
     match store.len() as u64 {
-        CROWD => Ok(()),
-        len => Err(format!("{len} keys of {CROWD}")),
+        KEY_COUNT => Ok(()),
+        len => Err(format!("{len} keys of {KEY_COUNT}")),
     }
 }
 
-/// Most keys are removed, so that what is left is squeezed together: it is all still there.
+/// Removes most keys, so that the arena is compacted, and checks that the rest remain.
 fn check_moves(seed: u64) -> Result<(), String> {
     let mut store = store(u64::MAX);
     let count = 4000;
@@ -74,7 +74,8 @@ fn check_moves(seed: u64) -> Result<(), String> {
     (0..count).filter(stays).try_for_each(|number| expect(&store, seed, number))
 }
 
-/// Values of all sizes come and go: what the system was asked for is what is counted, and a little.
+/// Puts and removes values of many sizes, and checks that allocated memory stays close to the
+/// accounted amount.
 fn check_memory(seed: u64) -> Result<(), String> {
     let budget = 4 << 20;
     let mut store = store(budget);
@@ -93,20 +94,21 @@ fn check_memory(seed: u64) -> Result<(), String> {
         }
         let (used, allocated) = (store.bytes_used(), store.allocated_bytes());
         if budget < used || used + (BASE_BYTES as u64) < allocated {
-            return Err(format!("{used} of {budget} bytes are counted, {allocated} are held"));
+            return Err(format!("{used} of {budget} bytes are counted, {allocated} are allocated"));
         }
     }
     store.clear_slots(0..8);
     match (store.bytes_used(), store.allocated_bytes()) {
         (used, held) if used < 100_000 && held < BASE_BYTES as u64 => Ok(()),
-        (used, held) => Err(format!("{used} bytes are counted and {held} held of nothing")),
+        (used, held) => Err(format!("an empty store counts {used} bytes and holds {held}")),
     }
 }
 
-/// Keys come and go: a walk over those that are left has each once, in order.
+/// After insertions and removals, checks that a range walk returns each remaining key once, in
+/// order.
 fn check_order(seed: u64) -> Result<(), String> {
     let mut store = store(u64::MAX);
-    store.keep_order();
+    store.enable_ordered_index();
     let mixed = |number: u64| number.wrapping_mul(seed | 1) % 1024;
     for number in 0..1024 {
         store.put(7, &key(seed, mixed(number)), b"", number, 0, None);
@@ -122,6 +124,6 @@ fn check_order(seed: u64) -> Result<(), String> {
     });
     match is_sorted && count == store.len() {
         true => Ok(()),
-        false => Err(format!("{count} keys in order of {}", store.len())),
+        false => Err(format!("the walk returned {count} of {} keys", store.len())),
     }
 }

@@ -1,11 +1,10 @@
-//! The memory tier, from outside: what it answers, and what it holds.
+//! Tests of the memory tier through its public interface.
 
 mod check;
 
-/// Goal: keys with the same tag are told apart, keys survive being moved, memory comes back. Method:
-/// see each check; several seeds.
+/// Runs every check in `check` for ten seeds.
 #[test]
-fn the_memory_tier_keeps_its_promises() {
+fn the_memory_tier_passes_all_checks() {
     for seed in 1..=10 {
         for (name, check) in check::CHECKS {
             check(seed).unwrap_or_else(|error| panic!("{name}, seed {seed}: {error}"));

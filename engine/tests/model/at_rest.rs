@@ -1,5 +1,5 @@
-//! What compression and encryption promise, seen from the disk: by whoever reads it, copies it, changes
-//! it, or cuts its power while the key is changed.
+//! Checks of compression and encryption at rest, against an observer who reads, copies or modifies
+//! the disk, and against power loss during key rotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 use evenkeel_engine::store::{Eviction, Store, StoreOptions, Tier};
 use evenkeel_engine::{Engine, EngineError, Event, Location, Options, Record, RecordKind};
 
-use super::damage::sound_log;
+use super::damage::intact_log;
 use super::power::Pattern;
 use super::{
-    Dress, Ledger, Life, Random, Replayed, SEGMENT_SIZE, check_prefix, drive, identity, keep, open,
-    options, settle,
+    Encoding, History, Random, Replayed, Run, SEGMENT_SIZE, check_prefix, drive, identity, kv,
+    open, options, settle,
 };
 
 pub(crate) fn encryption(root: u8, seed: u8) -> Encryption {
@@ -23,18 +23,18 @@ pub(crate) fn encryption(root: u8, seed: u8) -> Encryption {
 }
 
 fn encrypted(root: u8, seed: u8) -> Options {
-    Options { encryption: Some(encryption(root, seed)), ..options(Dress::PLAIN) }
+    Options { encryption: Some(encryption(root, seed)), ..options(Encoding::PLAIN) }
 }
 
-/// Where the payload of an encrypted record lies that is not compressed: before the tag of 16 bytes.
+/// Returns the stored payload of an encrypted, uncompressed record. It ends before the 16-byte tag.
 fn stored(disk: &MemoryDisk, location: Location, payload_size: usize) -> Vec<u8> {
     let bytes = disk.bytes(Area::Segment(location.segment));
     let end = (location.offset + location.size) as usize - 16;
     bytes.get(end - payload_size..end).map_or_else(Vec::new, <[u8]>::to_vec)
 }
 
-/// What GCM has added to the first 16 bytes of every payload, as somebody finds out who knows what was
-/// written and reads the disk. The same twice: the same key and the same nonce.
+/// The first 16 bytes of the GCM key stream of every record, recovered from known plaintext. A
+/// duplicate means that a key and nonce were reused.
 #[derive(Default)]
 struct KeyStreams(BTreeMap<Vec<u8>, Location>);
 
@@ -47,7 +47,7 @@ impl KeyStreams {
         let stream = stored.iter().zip(payload).take(16).map(|(one, other)| one ^ other);
         let before = self.0.insert(stream.collect(), location);
         match before {
-            Some(before) => Err(format!("{before:?} and {location:?} have one key stream")),
+            Some(before) => Err(format!("{before:?} and {location:?} have the same key stream")),
             None => Ok(()),
         }
     }
@@ -57,7 +57,7 @@ fn some_payload(random: &mut Random) -> Vec<u8> {
     (0..16 + random.below(200)).map(|_| random.next() as u8).collect()
 }
 
-/// Appends some records, on both lanes, lets the disk work, and looks at what it has.
+/// Appends records to both write streams, runs the disk, and collects their key streams.
 fn write_some(
     engine: &mut Engine,
     disk: &MemoryDisk,
@@ -70,16 +70,16 @@ fn write_some(
         let (kind, stamp) = (RecordKind::Item, [1, 2]);
         let record = Record { kind, stream: 1, position, stamp, commit: 0, payload: &payload };
         let location = match random.one_in(3) {
-            true => engine.append_aside(&record).map(|(_, location)| location),
+            true => engine.append_cold(&record).map(|(_, location)| location),
             false => engine.append(&record).map(|(_, location)| location),
         };
         written.push((location.map_err(|error| error.to_string())?, payload));
     }
     settle(engine).map_err(|error| error.to_string())?;
-    if disk.is_dark() {
-        return Ok(()); // What is on the disk now may be any part of it.
+    if disk.has_lost_power() {
+        return Ok(()); // Any part of the data may have reached the disk.
     }
-    // What is aside is written when there is enough of it, or at the end.
+    // Cold records are written only when enough has accumulated, or on close.
     let on_disk = |(location, payload): &(Location, Vec<u8>)| {
         stored(disk, *location, payload.len()).iter().any(|&byte| byte != 0)
     };
@@ -87,17 +87,16 @@ fn write_some(
     written.iter().try_for_each(|(location, payload)| streams.add(disk, *location, payload))
 }
 
-/// Goal: no two records are ever encrypted with the same key and nonce.
-/// Method: life after life, ended by a clean stop, a kill or a power cut; after each write the key stream
-/// of each record is taken from the disk, and must be new.
+/// Checks that no two records are encrypted with the same key and nonce, over many runs that end in
+/// a clean stop, a kill or a power loss.
 pub(crate) fn check_key_streams(seed: u64) -> Result<(), String> {
     let random = &mut Random::new(seed);
     let mut streams = KeyStreams::default();
     let mut disk = MemoryDisk::new();
-    for life in 0..10 {
-        let fail = |error: String| format!("seed {seed}, life {life}: {error}");
-        let dark = random.one_in(2);
-        if dark {
+    for run in 0..10 {
+        let fail = |error: String| format!("seed {seed}, run {run}: {error}");
+        let loses_power = random.one_in(2);
+        if loses_power {
             disk.fail_power_after(random.below(120));
         }
         if let Some(opened) = open(&disk, encrypted(1, 2)) {
@@ -117,24 +116,22 @@ pub(crate) fn check_key_streams(seed: u64) -> Result<(), String> {
     }
 }
 
-/// Goal: two processes that begin with the same bytes (a folder that was copied, or restored and written
-/// to again) encrypt nothing alike.
-/// Method: a log that ended cleanly or not is opened twice from copies, with what another process would
-/// draw; both write other things in the same places.
+/// Checks that two processes started from copies of one directory, as after a restore, share no key
+/// stream, although they write to the same addresses.
 pub(crate) fn check_copies(seed: u64) -> Result<(), String> {
     let random = &mut Random::new(seed);
     let original = MemoryDisk::new();
     let (mut engine, ..) =
-        open(&original, encrypted(1, 2)).expect("there is power").expect("an empty disk");
+        open(&original, encrypted(1, 2)).expect("the disk has power").expect("an empty disk");
     let mut streams = KeyStreams::default();
     write_some(&mut engine, &original, random, &mut streams)?;
     match random.one_in(2) {
-        true => drive(engine.close()).expect("there is power").expect("a sound disk"),
+        true => drive(engine.close()).expect("the disk has power").expect("no disk faults"),
         false => drop(engine),
     }
     for process in [3, 4] {
         let copy = original.power_cut(|_, _| true);
-        let opened = open(&copy, encrypted(1, process)).expect("there is power");
+        let opened = open(&copy, encrypted(1, process)).expect("the disk has power");
         let (mut engine, ..) = opened.map_err(|error| format!("seed {seed}: {error}"))?;
         for _ in 0..4 {
             let written = write_some(&mut engine, &copy, random, &mut streams);
@@ -144,7 +141,7 @@ pub(crate) fn check_copies(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Gives the record at `location` a checksum that matches, as whoever can write to the disk can.
+/// Writes `bytes` at `location` with a matching checksum, as an attacker with write access could.
 fn forge(disk: &MemoryDisk, location: Location, incarnation: u64, mut bytes: Vec<u8>) {
     let mut covered = incarnation.to_le_bytes().to_vec();
     covered.extend_from_slice(&location.segment.to_le_bytes());
@@ -154,21 +151,20 @@ fn forge(disk: &MemoryDisk, location: Location, incarnation: u64, mut bytes: Vec
     disk.overwrite(Area::Segment(location.segment), location.offset as usize, &bytes);
 }
 
-/// Goal: what somebody else has put on the disk is not taken for what was written there.
-/// Method: a record is put in another's place, or one of its fields is changed, with a checksum that
-/// matches; then it is read.
+/// Checks that reading fails for a record that was moved to another address or had a field changed,
+/// even if its checksum matches.
 pub(crate) fn check_forgery(seed: u64) -> Result<(), String> {
     let random = &mut Random::new(seed);
     let disk = MemoryDisk::new();
     let (engine, ..) =
-        open(&disk, encrypted(1, 2)).expect("there is power").expect("an empty disk");
+        open(&disk, encrypted(1, 2)).expect("the disk has power").expect("an empty disk");
     let incarnation = engine.status().incarnation;
-    let mut life = Life::new(engine, Ledger::default());
+    let mut run = Run::new(engine, History::default());
     let mut records = Vec::new();
     for _ in 0..6 {
         let payload: Vec<u8> = (0..100).map(|_| random.next() as u8).collect();
-        records.push(life.append_payload(&payload)?);
-        life.settle()?;
+        records.push(run.append_payload(&payload)?);
+        run.settle()?;
     }
     let bytes_at = |location: Location| {
         let start = location.offset as usize;
@@ -177,17 +173,17 @@ pub(crate) fn check_forgery(seed: u64) -> Result<(), String> {
     };
     let originals: Vec<Vec<u8>> = records.iter().map(|location| bytes_at(*location)).collect();
     let mut check = |forged: Location, what: &str| {
-        life.engine.read(forged);
-        let events = life.settle()?;
+        run.engine.read(forged);
+        let events = run.settle()?;
         match &events[..] {
             [Event::Read { result: Err(error), .. }] if error.to_string().contains("key") => Ok(()),
-            other => Err(format!("seed {seed}: {what}, and it was read: {other:?}")),
+            other => Err(format!("seed {seed}: {what}, but the read returned {other:?}")),
         }
     };
     for (one, other) in [(0, 1), (2, 5), (4, 3)] {
         forge(&disk, records[other], incarnation, originals[one].clone());
-        check(records[other], "a record was put in another's place")?;
-        // Position, stamp and commit, each of which is one byte and can have other values.
+        check(records[other], "a record was copied over another")?;
+        // Position, stamp and commit take one byte each here, and stay decodable after the change.
         let mut changed = originals[one].clone();
         changed[7 + random.below(4) as usize] ^= 8;
         forge(&disk, records[one], incarnation, changed);
@@ -196,17 +192,17 @@ pub(crate) fn check_forgery(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Goal: whenever the power fails while the root key is changed, the old key or the new one opens the
-/// folder, with all that was in it; the change can be made again; and when it has ended well, the old key
-/// opens nothing any more, whichever copy is lost later.
-/// Method: the change is stopped at every completion; there every sector in turn is the last to survive,
-/// the first, the only one, and the only one lost; and then all that was being written is garbage. Returns
-/// how many cuts were made.
+/// Checks key rotation under power loss. After any loss, exactly one of the two keys opens the
+/// directory with all its data, and the rotation can be repeated. After a completed rotation the
+/// old key fails, whichever superblock copy is lost.
+///
+/// Power fails after every completion, with every `Pattern` of surviving sectors and once with
+/// garbage in the unflushed sectors. Returns the number of power losses.
 pub(crate) fn check_rotation(seed: u64) -> Result<u64, String> {
     let random = &mut Random::new(seed);
-    let (disk, ledger) = sound_log(Dress::ENCRYPTED, random, 1 + seed % 2, 4);
+    let (disk, history) = intact_log(Encoding::ENCRYPTED, random, 1 + seed % 2, 4);
     let (old, new) = (encryption(1, 2).root, encryption(9, 7));
-    let mut cuts = 0;
+    let mut losses = 0;
     for completions in 0.. {
         let disk = disk.power_cut(|_, _| true);
         disk.fail_power_after(completions);
@@ -216,57 +212,59 @@ pub(crate) fn check_rotation(seed: u64) -> Result<u64, String> {
             for copy in [0, 4096] {
                 let damaged = disk.power_cut(|_, _| false);
                 damaged.overwrite(Area::Super, copy + 100, &[0xbd; 100]);
-                let keys = opens_with(&damaged, &ledger)?;
+                let keys = opens_with(&damaged, &history)?;
                 if keys != [false, true] {
-                    return Err(format!("seed {seed}: at last {keys:?} of old and new open it"));
+                    return Err(format!(
+                        "seed {seed}: after the rotation, [old, new] open it: {keys:?}"
+                    ));
                 }
             }
-            return Ok(cuts);
+            return Ok(losses);
         }
-        let patterns = Pattern::all(disk.unsynced()).map(|pattern| pattern.cut(&disk));
-        for (index, cut) in patterns.chain([garbled(&disk)]).enumerate() {
+        let patterns = Pattern::all(disk.unsynced()).map(|pattern| pattern.power_loss(&disk));
+        for (index, after_loss) in patterns.chain([garbled(&disk)]).enumerate() {
             let fail = |error: String| {
-                format!("seed {seed}, cut {index} after {completions} completions: {error}")
+                format!("seed {seed}, power loss {index} after {completions} completions: {error}")
             };
-            let keys = opens_with(&cut.power_cut(|_, _| true), &ledger).map_err(fail)?;
+            let keys = opens_with(&after_loss.power_cut(|_, _| true), &history).map_err(fail)?;
             if keys[0] == keys[1] {
-                return Err(fail(format!("{keys:?} of old and new open it")));
+                return Err(fail(format!("[old, new] open it: {keys:?}")));
             }
-            let again = drive(Engine::rotate_key(Box::new(cut.clone()), &old, &new));
+            let again = drive(Engine::rotate_key(Box::new(after_loss.clone()), &old, &new));
             let again = again.expect("the power is back");
-            again.map_err(|error| fail(format!("once more: {error}")))?;
-            if opens_with(&cut, &ledger).map_err(fail)? != [false, true] {
-                return Err(fail("once more, and the old key opens it still".to_owned()));
+            again.map_err(|error| fail(format!("repeated rotation: {error}")))?;
+            if opens_with(&after_loss, &history).map_err(fail)? != [false, true] {
+                return Err(fail("the old key works after the repeated rotation".to_owned()));
             }
-            cuts += 1;
+            losses += 1;
         }
     }
-    Ok(cuts)
+    Ok(losses)
 }
 
-/// What a drive leaves that loses a sector which it was writing.
+/// Returns the disk after a power loss that corrupts every unflushed sector.
 fn garbled(disk: &MemoryDisk) -> MemoryDisk {
     let mut lost = Vec::new();
-    let cut = disk.power_cut(|area, sector| {
+    let after_loss = disk.power_cut(|area, sector| {
         lost.push((area, sector));
         false
     });
     for (area, sector) in lost {
-        cut.overwrite(area, sector * SECTOR_SIZE, &[0xbd; SECTOR_SIZE]);
+        after_loss.overwrite(area, sector * SECTOR_SIZE, &[0xbd; SECTOR_SIZE]);
     }
-    cut
+    after_loss
 }
 
-/// Whether the old and the new root key open it; with either, all is there.
-fn opens_with(disk: &MemoryDisk, ledger: &Ledger) -> Result<[bool; 2], String> {
+/// Returns whether the old and the new root key open the log, and checks its content if one does.
+fn opens_with(disk: &MemoryDisk, history: &History) -> Result<[bool; 2], String> {
     let mut answers = [false; 2];
     for (answer, root) in answers.iter_mut().zip([1, 9]) {
         let mut replayed = Replayed::default();
         let disk = Box::new(disk.power_cut(|_, _| true));
         let opened = drive(Engine::open(disk, encrypted(root, 5), &mut replayed));
-        match opened.expect("there is power") {
+        match opened.expect("the disk has power") {
             Ok(_) => {
-                check_prefix(&mut ledger.clone(), &replayed)?;
+                check_prefix(&mut history.clone(), &replayed)?;
                 *answer = true;
             }
             Err(EngineError::KeyWrong { .. }) => (),
@@ -276,25 +274,24 @@ fn opens_with(disk: &MemoryDisk, ledger: &Ledger) -> Result<[bool; 2], String> {
     Ok(answers)
 }
 
-/// Goal: a log of compressed values knows how much of it is garbage.
-/// Method: values that take more than the whole log before they are compressed, and little of it after,
-/// are put again and again, until room has to be made: it must be known where.
-pub(crate) fn check_room(seed: u64) -> Result<(), String> {
+/// Checks that live bytes are counted at their compressed size. The values exceed the whole log
+/// before compression and are overwritten until space is low; the planner must then find victims.
+pub(crate) fn check_compressed_live_bytes(seed: u64) -> Result<(), String> {
     const KEY_COUNT: u64 = 300;
     const VALUE_SIZE: usize = 4_000;
     let random = &mut Random::new(seed);
-    let options = Options { log_size_max: 15 * SEGMENT_SIZE, ..options(Dress::ALL[1]) };
+    let options = Options { log_size_max: 15 * SEGMENT_SIZE, ..options(Encoding::ALL[1]) };
     let disk = Box::new(MemoryDisk::new());
-    let engine = drive(Engine::create(disk, options, identity())).expect("there is power");
+    let engine = drive(Engine::create(disk, options, identity())).expect("the disk has power");
     let mut engine = engine.expect("an empty disk");
     let mut store = Store::new(StoreOptions {
         tier: Tier::BackedByLog,
         memory_bytes_max: 20_000,
         eviction: Eviction::Lru,
-        slot_of: keep::slot_of,
+        slot_of: kv::slot_of,
     });
     let mut position = 0;
-    while compaction::ROOM_LOW_SEGMENTS * SEGMENT_SIZE <= engine.room() {
+    while compaction::HEADROOM_LOW_SEGMENTS * SEGMENT_SIZE <= engine.free_space() {
         position += 1;
         let key = random.below(KEY_COUNT).to_le_bytes();
         let (mut batch, value) = (BatchBuilder::new(&[]), [position as u8; VALUE_SIZE]);
@@ -306,10 +303,13 @@ pub(crate) fn check_room(seed: u64) -> Result<(), String> {
         if position % 64 == 0 {
             settle(&mut engine).map_err(|error| error.to_string())?;
         }
-        store.put(keep::slot_of(&key), &key, &value, position, 0, Some((location, 0)));
+        store.put(kv::slot_of(&key), &key, &value, position, 0, Some((location, 0)));
     }
     let plain = store.len() as u64 * VALUE_SIZE as u64;
-    assert!(15 * SEGMENT_SIZE < plain, "that is the point, not {plain} bytes");
+    assert!(
+        15 * SEGMENT_SIZE < plain,
+        "the uncompressed values exceed the log, but are {plain} bytes"
+    );
     let plan = Planner::default().plan(&engine, &store, &BTreeSet::new(), 0);
     match &plan {
         Some(plan) if !plan.victims.is_empty() => Ok(()),

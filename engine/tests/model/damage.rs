@@ -1,4 +1,5 @@
-//! Damage: flipped bits, lost and misdirected sectors, missing files, failing operations.
+//! Checks under corruption: flipped bits, lost and misdirected sectors, missing files and failing
+//! operations.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,64 +9,65 @@ use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 use evenkeel_engine::{EngineError, Event, Opened, Options};
 
 use super::{
-    Dress, Ledger, Life, Random, Replayed, check_payloads, check_prefix, check_reads, drive, open,
-    options, settle,
+    Encoding, History, Random, Replayed, Run, check_payloads, check_prefix, check_reads, drive,
+    open, options, settle,
 };
 
-pub(crate) fn holes(dress: Dress) -> Options {
-    Options { serve_with_holes: true, ..options(dress) }
+pub(crate) fn lenient(encoding: Encoding) -> Options {
+    Options { serve_with_holes: true, ..options(encoding) }
 }
 
-/// A log of several lives that ended cleanly.
-pub(crate) fn sound_log(
-    dress: Dress,
+/// Builds an intact log over `runs` process runs, the last of which stops cleanly.
+pub(crate) fn intact_log(
+    encoding: Encoding,
     random: &mut Random,
-    lives: u64,
+    runs: u64,
     steps: u64,
-) -> (MemoryDisk, Ledger) {
+) -> (MemoryDisk, History) {
     let mut disk = MemoryDisk::new();
-    let mut ledger = Ledger::default();
-    for life in 1..=lives {
-        let opened = open(&disk, options(dress)).expect("there is power");
+    let mut history = History::default();
+    for run in 1..=runs {
+        let opened = open(&disk, options(encoding)).expect("the disk has power");
         let (engine, _, replayed) = opened.expect("nothing is damaged");
-        check_prefix(&mut ledger, &replayed).expect("nothing is damaged");
-        let mut now = Life::new(engine, ledger);
-        now.work(random, steps).expect("nothing fails");
-        let Life { engine, ledger: after, .. } = now;
-        ledger = after;
-        if life == lives {
-            drive(engine.close()).expect("there is power").expect("nothing fails");
+        check_prefix(&mut history, &replayed).expect("nothing is damaged");
+        let mut current = Run::new(engine, history);
+        current.work(random, steps).expect("nothing fails");
+        let Run { engine, history: after, .. } = current;
+        history = after;
+        if run == runs {
+            drive(engine.close()).expect("the disk has power").expect("nothing fails");
         } else {
             drop(engine);
             disk = disk.power_cut(|_, _| random.one_in(2));
         }
     }
-    (disk, ledger)
+    (disk, history)
 }
 
-/// Everything acknowledged is there or within a reported range; nothing else is there.
-pub(crate) fn check_account(
-    ledger: &Ledger,
+/// Checks that every acknowledged record was replayed or lies in a reported range, and that nothing
+/// else was replayed.
+pub(crate) fn check_recovery(
+    history: &History,
     opened: &Opened,
     replayed: &Replayed,
 ) -> Result<(), String> {
-    check_payloads(ledger, replayed)?;
+    check_payloads(history, replayed)?;
     let found: Vec<u64> = replayed.0.iter().map(|(position, ..)| *position).collect();
     if !found.is_sorted_by(|a, b| a < b) {
         return Err(format!("out of order: {found:?}"));
     }
-    let appended: BTreeSet<u64> = ledger.log.iter().map(|(_, position)| *position).collect();
-    if let Some(stranger) = found.iter().find(|position| !appended.contains(position)) {
-        return Err(format!("record {stranger} was cut off earlier, and came back"));
+    let appended: BTreeSet<u64> = history.log.iter().map(|(_, position)| *position).collect();
+    if let Some(unexpected) = found.iter().find(|position| !appended.contains(position)) {
+        return Err(format!("record {unexpected} was truncated earlier but reappeared"));
     }
     let found: BTreeSet<u64> = found.into_iter().collect();
-    for (sequence, position) in &ledger.log[..ledger.acknowledged] {
+    for (sequence, position) in &history.log[..history.acknowledged] {
         let reported = opened.damaged.iter().any(|range| {
             range.acknowledged && range.first.0 <= *sequence && *sequence <= range.last.0
         });
         if !found.contains(position) && !reported {
             return Err(format!(
-                "sequence {sequence} was acknowledged, is gone, and {:?} does not say so",
+                "acknowledged sequence {sequence} is missing and not reported in {:?}",
                 opened.damaged
             ));
         }
@@ -73,54 +75,59 @@ pub(crate) fn check_account(
     Ok(())
 }
 
-/// Opens a damaged log with and without holes, works on, and opens it again.
+/// Opens a corrupt log with and without `serve_with_holes`, appends to it, and opens it again.
 fn check_damaged(
-    dress: Dress,
+    encoding: Encoding,
     disk: &MemoryDisk,
-    mut ledger: Ledger,
+    mut history: History,
     random: &mut Random,
 ) -> Result<usize, String> {
-    let strict = open(&disk.power_cut(|_, _| true), options(dress)).expect("there is power");
-    let (mut engine, opened, replayed) = match open(disk, holes(dress)).expect("there is power") {
-        Ok((engine, Some(opened), replayed)) => (engine, opened, replayed),
-        // Reported, loudly: that is all that is asked.
-        Err(EngineError::Superblock { .. }) => return Ok(1),
-        Ok((_, None, _)) => return Err("a log was taken for an empty folder".to_owned()),
-        Err(error) => return Err(format!("open: {error}")),
-    };
-    check_account(&ledger, &opened, &replayed)?;
+    let strict = open(&disk.power_cut(|_, _| true), options(encoding)).expect("the disk has power");
+    let (mut engine, opened, replayed) =
+        match open(disk, lenient(encoding)).expect("the disk has power") {
+            Ok((engine, Some(opened), replayed)) => (engine, opened, replayed),
+            // An explicit error is an acceptable outcome.
+            Err(EngineError::Superblock { .. }) => return Ok(1),
+            Ok((_, None, _)) => return Err("the log was treated as an empty directory".to_owned()),
+            Err(error) => return Err(format!("open: {error}")),
+        };
+    check_recovery(&history, &opened, &replayed)?;
     match (strict, opened.damaged.is_empty()) {
         (Ok(_), true) | (Err(EngineError::Damaged { .. }), false) => (),
-        (strict, _) => return Err(format!("strictly {:?}, yet {opened:?}", strict.err())),
+        (strict, _) => {
+            return Err(format!(
+                "the strict open returned {:?}, the lenient one {opened:?}",
+                strict.err()
+            ));
+        }
     }
     check_reads(&mut engine, &replayed, true)?;
 
-    let mut life = Life::new(engine, ledger);
-    life.work(random, 2)?;
-    ledger = life.ledger;
-    drive(life.engine.close()).expect("there is power").map_err(|error| error.to_string())?;
-    let (_, again, replayed) = open(disk, holes(dress))
-        .expect("there is power")
+    let mut run = Run::new(engine, history);
+    run.work(random, 2)?;
+    history = run.history;
+    drive(run.engine.close()).expect("the disk has power").map_err(|error| error.to_string())?;
+    let (_, again, replayed) = open(disk, lenient(encoding))
+        .expect("the disk has power")
         .map_err(|error| format!("open again: {error}"))?;
-    let again = again.ok_or("a log was taken for an empty folder")?;
-    check_account(&ledger, &again, &replayed)
-        .map_err(|error| format!("again: {error} (at first: {opened:?})"))?;
+    let again = again.ok_or("the log was treated as an empty directory")?;
+    check_recovery(&history, &again, &replayed)
+        .map_err(|error| format!("second open: {error} (first open: {opened:?})"))?;
     Ok(opened.damaged.len())
 }
 
-/// Goal: acknowledged data is intact or reported as damaged, never wrong and never silently gone.
-/// Method: a log of several lives, stopped cleanly, then some random damage. Returns how many ranges
-/// were reported.
-pub(crate) fn check_random_damage(dress: Dress, seed: u64) -> Result<usize, String> {
+/// Checks that after random corruption of a cleanly stopped log, acknowledged data is intact or
+/// reported, and never wrong or silently lost. Returns the number of reported ranges.
+pub(crate) fn check_random_damage(encoding: Encoding, seed: u64) -> Result<usize, String> {
     let random = &mut Random::new(seed);
-    let lives = 1 + random.below(4);
-    let (disk, ledger) = sound_log(dress, random, lives, 8);
-    let mut story = Vec::new();
+    let runs = 1 + random.below(4);
+    let (disk, history) = intact_log(encoding, random, runs, 8);
+    let mut faults = Vec::new();
     for _ in 0..=random.below(4) {
-        story.push(damage(&disk, random));
+        faults.push(damage(&disk, random));
     }
-    check_damaged(dress, &disk, ledger, random)
-        .map_err(|error| format!("{dress:?}, seed {seed}, {story:?}: {error}"))
+    check_damaged(encoding, &disk, history, random)
+        .map_err(|error| format!("{encoding:?}, seed {seed}, {faults:?}: {error}"))
 }
 
 fn damage(disk: &MemoryDisk, random: &mut Random) -> String {
@@ -164,28 +171,29 @@ fn damage(disk: &MemoryDisk, random: &mut Random) -> String {
     }
 }
 
-/// Goal: a block of another place is never taken for the one that was asked for.
-/// Method: chunks of equal shape, swapped under a running engine, are read back.
-pub(crate) fn check_misdirected(dress: Dress, seed: u64) -> Result<(), String> {
+/// Checks that a misdirected block is never returned as the requested one, by swapping two chunks
+/// of equal shape under a running engine.
+pub(crate) fn check_misdirected(encoding: Encoding, seed: u64) -> Result<(), String> {
     let disk = MemoryDisk::new();
-    let (engine, ..) = open(&disk, options(dress)).expect("there is power").expect("an empty disk");
-    let mut life = Life::new(engine, Ledger::default());
+    let (engine, ..) =
+        open(&disk, options(encoding)).expect("the disk has power").expect("an empty disk");
+    let mut run = Run::new(engine, History::default());
     let mut records = Vec::new();
     for index in 0..6_u8 {
         let payload = vec![index + 1; 100 + (seed % 7) as usize];
-        let location = life.append_payload(&payload)?;
-        life.settle()?;
+        let location = run.append_payload(&payload)?;
+        run.settle()?;
         records.push((location, payload));
     }
     let segment = disk.bytes(Area::Segment(1));
     disk.overwrite(Area::Segment(1), 0, &segment[4096..8192]);
     disk.overwrite(Area::Segment(1), 4096, &segment[..4096]);
     for (location, payload) in &records {
-        let ticket = life.engine.read(*location);
-        for event in life.settle()? {
+        let ticket = run.engine.read(*location);
+        for event in run.settle()? {
             match event {
-                Event::Read { ticket: answered, result: Ok(bytes) }
-                    if answered == ticket && bytes != payload =>
+                Event::Read { ticket: completed, result: Ok(bytes) }
+                    if completed == ticket && bytes != payload =>
                 {
                     return Err(format!("{location:?} was read as {:?}", &bytes[..1]));
                 }
@@ -196,14 +204,14 @@ pub(crate) fn check_misdirected(dress: Dress, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Goal: as `check_random_damage`. Method: each block of a log that has something in it lands on each other one. Returns
-/// how many such pairs there are.
-pub(crate) fn check_every_misdirection(dress: Dress, seed: u64) -> Result<u64, String> {
+/// Like `check_random_damage`, but copies each non-empty block over each other one. Returns the
+/// number of pairs.
+pub(crate) fn check_every_misdirection(encoding: Encoding, seed: u64) -> Result<u64, String> {
     let random = &mut Random::new(seed);
-    let (sound, ledger) = sound_log(dress, random, 2, 4);
+    let (intact, history) = intact_log(encoding, random, 2, 4);
     let mut blocks = Vec::new();
-    for (area, _) in sound.sizes() {
-        let bytes = sound.bytes(area);
+    for (area, _) in intact.sizes() {
+        let bytes = intact.bytes(area);
         let all = bytes.chunks(BLOCK_SIZE).zip((0..).step_by(BLOCK_SIZE));
         let used = all.filter(|(block, _)| block.iter().any(|byte| *byte != 0));
         blocks.extend(used.map(|(block, offset)| ((area, offset), block.to_vec())));
@@ -211,24 +219,24 @@ pub(crate) fn check_every_misdirection(dress: Dress, seed: u64) -> Result<u64, S
     let mut count = 0;
     for (from, bytes) in &blocks {
         for (to, _) in blocks.iter().filter(|(to, _)| to != from) {
-            let disk = sound.power_cut(|_, _| true);
+            let disk = intact.power_cut(|_, _| true);
             disk.overwrite(to.0, to.1, bytes);
-            check_damaged(dress, &disk, ledger.clone(), random)
-                .map_err(|error| format!("{dress:?}, seed {seed}, {from:?} on {to:?}: {error}"))?;
+            check_damaged(encoding, &disk, history.clone(), random).map_err(|error| {
+                format!("{encoding:?}, seed {seed}, {from:?} on {to:?}: {error}")
+            })?;
             count += 1;
         }
     }
     Ok(count)
 }
 
-/// Goal: an operation that fails is never taken for one that did not.
-/// Method: each write and each flush of a life fails in turn; what was acknowledged by then survives the power cut after it.
-/// Returns how many there are.
-pub(crate) fn check_every_failure(dress: Dress, seed: u64) -> Result<u64, String> {
+/// Fails each write and each flush of a run in turn, and checks that everything acknowledged until
+/// then survives a power loss. Returns the number of failed operations.
+pub(crate) fn check_every_failure(encoding: Encoding, seed: u64) -> Result<u64, String> {
     let mut count = 0;
     for kind in [Kind::Write, Kind::Flush] {
         for skip in 0.. {
-            let checked = check_failure(dress, seed, kind, skip);
+            let checked = check_failure(encoding, seed, kind, skip);
             if !checked.map_err(|error| format!("seed {seed}, {kind:?} {skip}: {error}"))? {
                 break;
             }
@@ -238,24 +246,25 @@ pub(crate) fn check_every_failure(dress: Dress, seed: u64) -> Result<u64, String
     Ok(count)
 }
 
-/// Whether the life came as far as that operation.
-fn check_failure(dress: Dress, seed: u64, kind: Kind, skip: u64) -> Result<bool, String> {
+/// Fails one operation. Returns whether the run reached it.
+fn check_failure(encoding: Encoding, seed: u64, kind: Kind, skip: u64) -> Result<bool, String> {
     let disk = MemoryDisk::new();
-    let (engine, ..) = open(&disk, options(dress)).expect("there is power").expect("an empty disk");
-    let mut life = Life::new(engine, Ledger::default());
+    let (engine, ..) =
+        open(&disk, options(encoding)).expect("the disk has power").expect("an empty disk");
+    let mut run = Run::new(engine, History::default());
     disk.fail(kind, skip, io::ErrorKind::Other);
-    let ended = life.work(&mut Random::new(seed), 20);
-    let (Life { mut engine, mut ledger, .. }, has_failed) = (life, !disk.will_fail());
+    let ended = run.work(&mut Random::new(seed), 20);
+    let (Run { mut engine, mut history, .. }, has_failed) = (run, !disk.will_fail());
     if ended.is_err() && !matches!(settle(&mut engine), Err(EngineError::Failed)) {
-        return Err("the engine goes on after a failure".to_owned());
+        return Err("the engine continued after a failure".to_owned());
     }
     let disk = disk.power_cut(|_, _| false);
-    let opened = open(&disk, options(dress)).expect("the power is back");
+    let opened = open(&disk, options(encoding)).expect("the power is back");
     let (_, _, replayed) = opened.map_err(|error| format!("open: {error}"))?;
-    check_prefix(&mut ledger, &replayed)?;
+    check_prefix(&mut history, &replayed)?;
     match ended {
         Err(error) if error.contains("could not") => Ok(true),
         Ok(()) if !has_failed => Ok(false),
-        other => Err(format!("it ended as {other:?}")),
+        other => Err(format!("the run ended with {other:?}")),
     }
 }

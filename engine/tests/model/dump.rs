@@ -1,4 +1,5 @@
-//! Disks as text. Each line is an area and its size, or an offset in it and 32 bytes that are not all zero.
+//! Loads a disk from a text dump. Each line holds an area and its size, or an offset in that area
+//! and 32 bytes that are not all zero.
 
 use evenkeel_engine::disk::Area;
 use evenkeel_engine::disk::memory::MemoryDisk;
@@ -7,7 +8,7 @@ pub(crate) fn disk(text: &str) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let mut area = Area::Super;
     for line in text.lines().filter(|line| !line.starts_with('#')) {
-        let (first, second) = line.split_once(' ').expect("two words a line");
+        let (first, second) = line.split_once(' ').expect("two fields per line");
         match first {
             "SUPER" => area = Area::Super,
             _ if first.starts_with('N') => {

@@ -1,5 +1,5 @@
-//! A log in a memory disk beside the list of what was appended to it: what was acknowledged must be
-//! there after anything, or be reported as damaged; nothing may ever be there that was not appended.
+//! A model of a log on an in-memory disk. After any fault, every acknowledged record must be
+//! present or reported as corrupt, and no record may appear that was not appended.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,15 +17,15 @@ pub(crate) mod at_rest;
 pub(crate) mod damage;
 pub(crate) mod dump;
 pub(crate) mod endurance;
-pub(crate) mod keep;
+pub(crate) mod full_disk;
+pub(crate) mod high_water;
+pub(crate) mod kv;
+pub(crate) mod managed_log;
 pub(crate) mod power;
-pub(crate) mod reach;
-pub(crate) mod room;
-pub(crate) mod upkeep;
 
 pub(crate) const SEGMENT_SIZE: u64 = 48 * 1024;
 
-/// xorshift64*: a test prints its seed, and the seed is all there is.
+/// An xorshift64* generator. Tests print their seed, which determines the whole run.
 #[derive(Debug, Clone)]
 pub(crate) struct Random(u64);
 
@@ -50,60 +50,60 @@ impl Random {
     }
 }
 
-/// How payloads lie on the disk. What a check claims must hold for all of them.
+/// The compression and encryption settings. Every check must hold for all combinations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Dress {
+pub(crate) struct Encoding {
     pub(crate) compress: bool,
     pub(crate) encrypt: bool,
 }
 
-impl Dress {
-    pub(crate) const PLAIN: Dress = Dress { compress: false, encrypt: false };
-    pub(crate) const ENCRYPTED: Dress = Dress { compress: false, encrypt: true };
-    pub(crate) const ALL: [Dress; 4] = [
-        Dress::PLAIN,
-        Dress { compress: true, encrypt: false },
-        Dress::ENCRYPTED,
-        Dress { compress: true, encrypt: true },
+impl Encoding {
+    pub(crate) const PLAIN: Encoding = Encoding { compress: false, encrypt: false };
+    pub(crate) const ENCRYPTED: Encoding = Encoding { compress: false, encrypt: true };
+    pub(crate) const ALL: [Encoding; 4] = [
+        Encoding::PLAIN,
+        Encoding { compress: true, encrypt: false },
+        Encoding::ENCRYPTED,
+        Encoding { compress: true, encrypt: true },
     ];
 
-    /// Four seeds in a row have all of them.
-    pub(crate) fn of(seed: u64) -> Dress {
-        Dress::ALL[seed as usize % Dress::ALL.len()]
+    /// Returns the combination for a seed. Four consecutive seeds cover all of them.
+    pub(crate) fn of(seed: u64) -> Encoding {
+        Encoding::ALL[seed as usize % Encoding::ALL.len()]
     }
 
-    pub(crate) fn wear(self, options: Options) -> Options {
+    pub(crate) fn apply(self, options: Options) -> Options {
         let encryption = self.encrypt.then(|| at_rest::encryption(1, 2));
         Options { compress: self.compress, encryption, ..options }
     }
 }
 
-pub(crate) fn options(dress: Dress) -> Options {
+pub(crate) fn options(encoding: Encoding) -> Options {
     let (segment_size, chunk_size) = (SEGMENT_SIZE, 8 * 1024);
-    dress.wear(Options { segment_size, chunk_size, ..Options::default() })
+    encoding.apply(Options { segment_size, chunk_size, ..Options::default() })
 }
 
 pub(crate) fn identity() -> Identity {
     Identity { cluster: 7, node: 3, name: "node-3".to_owned() }
 }
 
-/// Runs to the end, or until nothing moves any more (the power has failed): `None`.
+/// Runs a future to completion. Returns `None` if it stalls because the power has failed.
 pub(crate) fn drive<F: Future>(future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
     let mut context = Context::from_waker(&waker);
-    // A disk that shuffles completes one operation a poll, and the engine goes on by itself.
+    // A shuffling disk completes one operation per poll, and the engine keeps polling by itself.
     loop {
         match future.as_mut().poll(&mut context) {
             Poll::Ready(output) => return Some(output),
-            Poll::Pending if woken.0.swap(false, Ordering::Relaxed) => (), // It let others run.
+            Poll::Pending if woken.0.swap(false, Ordering::Relaxed) => (), // The future yielded.
             Poll::Pending => return None,
         }
     }
 }
 
-/// Whether somebody wants to be polled again.
+/// A waker that records whether it was woken.
 #[derive(Default)]
 struct Woken(AtomicBool);
 
@@ -113,7 +113,7 @@ impl Wake for Woken {
     }
 }
 
-/// Polls until nothing moves; the events.
+/// Polls the engine until it is idle and returns its events.
 pub(crate) fn settle(engine: &mut Engine) -> Result<Vec<Event>, EngineError> {
     let mut events = Vec::new();
     let mut context = Context::from_waker(Waker::noop());
@@ -123,7 +123,7 @@ pub(crate) fn settle(engine: &mut Engine) -> Result<Vec<Event>, EngineError> {
     Ok(events)
 }
 
-/// What `Replay` was given.
+/// The position, payload and location of each replayed record.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed(pub(crate) Vec<(u64, Vec<u8>, Location)>);
 
@@ -133,18 +133,18 @@ impl Replay for Replayed {
     }
 }
 
-/// Position and payload of every record; the position is unique over all lives of the log.
+/// The record of all appends. Positions are unique over all runs of the log.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct History {
     pub(crate) payloads: BTreeMap<u64, Vec<u8>>,
-    /// Sequence and position in the order of the log, as far as it must still have them.
+    /// Sequence and position of each record that the log may still hold, in order.
     pub(crate) log: Vec<(u64, u64)>,
-    /// How many of `log` were acknowledged.
+    /// Number of acknowledged entries in `log`.
     pub(crate) acknowledged: usize,
     next: u64,
 }
 
-impl Ledger {
+impl History {
     fn draw(&mut self, random: &mut Random) -> (u64, Vec<u8>) {
         let size = match random.below(8) {
             0 => 0,
@@ -161,19 +161,19 @@ impl Ledger {
     }
 }
 
-/// One life of a log: an engine, what was given to it, and what it said.
-pub(crate) struct Life {
+/// One process run: an engine, and the history of its appends and acknowledgements.
+pub(crate) struct Run {
     pub(crate) engine: Engine,
-    pub(crate) ledger: Ledger,
+    pub(crate) history: History,
     sequences: BTreeMap<u64, usize>,
 }
 
-impl Life {
-    pub(crate) fn new(engine: Engine, ledger: Ledger) -> Life {
-        Life { engine, ledger, sequences: BTreeMap::new() }
+impl Run {
+    pub(crate) fn new(engine: Engine, history: History) -> Run {
+        Run { engine, history, sequences: BTreeMap::new() }
     }
 
-    /// Appends, lets the disk work, ticks now and then; ends when the power fails.
+    /// Runs `steps` rounds of random appends, occasional ticks and disk activity.
     pub(crate) fn work(&mut self, random: &mut Random, steps: u64) -> Result<(), String> {
         for _ in 0..steps {
             for _ in 0..random.below(6) {
@@ -188,14 +188,14 @@ impl Life {
     }
 
     pub(crate) fn append(&mut self, random: &mut Random) -> Result<Location, String> {
-        let (position, payload) = self.ledger.draw(random);
+        let (position, payload) = self.history.draw(random);
         self.append_at(position, &payload)
     }
 
     pub(crate) fn append_payload(&mut self, payload: &[u8]) -> Result<Location, String> {
-        self.ledger.next += 1;
-        self.ledger.payloads.insert(self.ledger.next, payload.to_vec());
-        self.append_at(self.ledger.next, payload)
+        self.history.next += 1;
+        self.history.payloads.insert(self.history.next, payload.to_vec());
+        self.append_at(self.history.next, payload)
     }
 
     fn append_at(&mut self, position: u64, payload: &[u8]) -> Result<Location, String> {
@@ -204,32 +204,32 @@ impl Life {
         let record = Record { kind, stream: 5, position, stamp, commit: position / 2, payload };
         let appended = self.engine.append(&record);
         let (sequence, location) = appended.map_err(|error| format!("append: {error}"))?;
-        self.ledger.log.push((sequence.0, position));
-        self.sequences.insert(sequence.0, self.ledger.log.len());
+        self.history.log.push((sequence.0, position));
+        self.sequences.insert(sequence.0, self.history.log.len());
         Ok(location)
     }
 
-    /// Lets the disk work, and notes what it acknowledged.
+    /// Runs the disk until it is idle and records the acknowledgements.
     pub(crate) fn settle(&mut self) -> Result<Vec<Event>, String> {
         let events = settle(&mut self.engine).map_err(|error| format!("poll: {error}"))?;
         for event in &events {
             if let Event::Durable(Sequence(sequence)) = event {
                 let count = self.sequences.get(sequence);
                 let count = *count.ok_or_else(|| format!("{sequence} was never appended"))?;
-                if count < self.ledger.acknowledged {
+                if count < self.history.acknowledged {
                     return Err("acknowledged backwards".to_owned());
                 }
-                self.ledger.acknowledged = count;
+                self.history.acknowledged = count;
             }
         }
         Ok(events)
     }
 }
 
-/// An engine, what it said when it opened (nothing if it was made just now), and what it replayed.
+/// An engine, its recovery result (`None` for a new log) and the replayed records.
 pub(crate) type Reopened = Result<(Engine, Option<Opened>, Replayed), EngineError>;
 
-/// Opens whatever the disk holds; a disk that never was a log becomes one. `None`: no power.
+/// Opens the log on the disk, or creates one if there is none. Returns `None` if the power fails.
 pub(crate) fn open(disk: &MemoryDisk, options: Options) -> Option<Reopened> {
     let mut replayed = Replayed::default();
     match drive(Engine::open(Box::new(disk.clone()), options.clone(), &mut replayed))? {
@@ -242,38 +242,38 @@ pub(crate) fn open(disk: &MemoryDisk, options: Options) -> Option<Reopened> {
     }
 }
 
-/// After a power cut, and nothing worse: all that was acknowledged is there, in order, and of the rest
-/// a prefix. Notes in the ledger what is left of it.
-pub(crate) fn check_prefix(ledger: &mut Ledger, replayed: &Replayed) -> Result<(), String> {
+/// Checks the state after a power loss without corruption: the log is a prefix of the appends and
+/// includes all acknowledged ones. Truncates the history to that prefix.
+pub(crate) fn check_prefix(history: &mut History, replayed: &Replayed) -> Result<(), String> {
     let found: Vec<u64> = replayed.0.iter().map(|(position, ..)| *position).collect();
-    if found.len() < ledger.acknowledged {
+    if found.len() < history.acknowledged {
         return Err(format!(
             "{} records were acknowledged, {} are left",
-            ledger.acknowledged,
+            history.acknowledged,
             found.len()
         ));
     }
-    let appended: Vec<u64> = ledger.log.iter().map(|(_, position)| *position).collect();
+    let appended: Vec<u64> = history.log.iter().map(|(_, position)| *position).collect();
     if appended.get(..found.len()) != Some(&found[..]) {
         return Err(format!("the log has {found:?}, not a prefix of {appended:?}"));
     }
-    check_payloads(ledger, replayed)?;
-    ledger.log.truncate(found.len());
-    ledger.acknowledged = found.len(); // The engine flushed them when it opened.
+    check_payloads(history, replayed)?;
+    history.log.truncate(found.len());
+    history.acknowledged = found.len(); // Opening flushed them.
     Ok(())
 }
 
-/// Nothing is there that was not appended.
-pub(crate) fn check_payloads(ledger: &Ledger, replayed: &Replayed) -> Result<(), String> {
+/// Checks that every replayed record has the payload that was appended.
+pub(crate) fn check_payloads(history: &History, replayed: &Replayed) -> Result<(), String> {
     for (position, payload, _) in &replayed.0 {
-        if ledger.payloads.get(position) != Some(payload) {
-            return Err(format!("record {position} came back with other bytes"));
+        if history.payloads.get(position) != Some(payload) {
+            return Err(format!("record {position} was replayed with a different payload"));
         }
     }
     Ok(())
 }
 
-/// Reads every replayed record back, each with its own device read.
+/// Reads every replayed record with its own device read.
 pub(crate) fn check_reads(
     engine: &mut Engine,
     replayed: &Replayed,
@@ -282,14 +282,14 @@ pub(crate) fn check_reads(
     let tickets: Vec<_> =
         replayed.0.iter().map(|(_, _, location)| engine.read(*location)).collect();
     let events = settle(engine).map_err(|error| format!("poll: {error}"))?;
-    let mut answers = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for event in events {
         if let Event::Read { ticket, result } = event {
-            answers.insert(ticket, result);
+            results.insert(ticket, result);
         }
     }
     for (ticket, (position, payload, _)) in tickets.iter().zip(&replayed.0) {
-        match answers.get(ticket) {
+        match results.get(ticket) {
             Some(Ok(bytes)) if bytes == payload => (),
             Some(Err(_)) if damaged => (),
             other => return Err(format!("record {position} was read as {other:?}")),

@@ -27,11 +27,11 @@ fn a_payload_is_compressed_from_256_bytes_on_if_that_saves_an_eighth() {
     assert_eq!(pack(&mut packer, &[7; 255]), None);
     for size in [256, 65_534, 65_535, 65_536, RECORD_PAYLOAD_SIZE_MAX] {
         let payload: Vec<u8> = b"name, rank, number; ".iter().copied().cycle().take(size).collect();
-        let packed = pack(&mut packer, &payload).expect("it repeats itself");
+        let packed = pack(&mut packer, &payload).expect("repetitive data compresses");
         assert!(packed.len() <= size - size / 8);
         assert_eq!(expand(&packed, size).as_deref(), Some(&payload[..]));
     }
-    // One part repeats, the rest does not: what is saved decides.
+    // Only a prefix is compressible, so the result depends on how much it saves.
     let mut saved = Vec::new();
     for same in 0..16 {
         let mut payload = noise(1024);
@@ -54,31 +54,31 @@ fn several_values_in_one_record_are_not_compressed() {
             let packed = packer.compress(&record(kind, &payload)).is_some();
             assert_eq!(packed, count == 1, "{kind:?} with {count} values");
         }
-        // These are not values.
+        // Pages do not hold values, so the rule does not apply.
         assert!(packer.compress(&record(RecordKind::Page, &payload)).is_some());
     }
 }
 
 #[test]
-fn what_does_not_compress_is_soon_hardly_tried_any_more() {
+fn compression_is_only_sampled_after_repeated_failures() {
     let mut packer = Packer::new(true, None);
     let noise = noise(1024);
     for _ in 0..164 {
         assert_eq!(pack(&mut packer, &noise), None);
     }
-    assert_eq!(packer.counts.futile, 14);
+    assert_eq!(packer.counts.incompressible, 14);
     let mut tries = 0;
     while pack(&mut packer, &[7; 1024]).is_none() {
         tries += 1;
     }
-    assert!(tries < TRIED_ONE_IN, "it looks again after {tries}");
-    assert!(pack(&mut packer, &[7; 1024]).is_some(), "and from then on all are tried");
+    assert!(tries < TRIED_ONE_IN, "compression resumed after {tries} payloads");
+    assert!(pack(&mut packer, &[7; 1024]).is_some(), "every payload is tried after a success");
 }
 
 #[test]
-fn a_stream_that_is_none_expands_to_nothing() {
+fn invalid_compressed_data_is_rejected() {
     let mut packer = Packer::new(true, None);
-    let packed = pack(&mut packer, &[7; 1024]).expect("it repeats itself");
+    let packed = pack(&mut packer, &[7; 1024]).expect("repetitive data compresses");
     assert_eq!(expand(&packed, 1023), None);
     assert_eq!(expand(&packed, 1025), None);
     assert_eq!(expand(&packed[..packed.len() - 1], 1024), None);

@@ -1,4 +1,5 @@
-//! Logs that are drawn block by block, each with what recovery makes of it: `testdata/recovery.txt`.
+//! Table-driven recovery tests. `testdata/recovery.txt` describes logs block by block, each with
+//! its expected result.
 
 use std::fmt::Write as _;
 
@@ -7,43 +8,44 @@ use crate::disk::Operation;
 use crate::disk::memory::{MemoryDisk, finish};
 use crate::format::SECTOR_SIZE;
 use crate::format::pack::Packer;
-use crate::format::superblock::Reach;
-use crate::log::gather::{Author, Gather};
+use crate::format::superblock::HighWaterMark;
+use crate::log::write_buffer::{WriteBuffer, WriterInfo};
 use crate::record::{Record, RecordKind};
-use crate::{Folded, Identity};
+use crate::{Identity, StoredPayload};
 
-const STORIES: &str = include_str!("../../../testdata/recovery.txt");
+const CASES: &str = include_str!("../../../testdata/recovery.txt");
 const BLOCK: u64 = BLOCK_SIZE as u64;
 
-/// Goal: torn tails, damage and remains are told apart, and each is reported with its exact place. Method: see the file.
+/// Checks that torn tails, corruption and obsolete chunks are distinguished and reported at their
+/// exact positions.
 #[test]
-fn logs_are_recovered_as_their_stories_say() {
-    let mut wrong = String::new();
-    for (picture, expected) in STORIES.lines().filter_map(|line| line.split_once("=>")) {
-        let mut log = Drawing::new();
-        picture.split_whitespace().for_each(|word| log.draw(word));
+fn recovery_matches_the_test_table() {
+    let mut failures = String::new();
+    for (layout, expected) in CASES.lines().filter_map(|line| line.split_once("=>")) {
+        let mut log = LogBuilder::new();
+        layout.split_whitespace().for_each(|word| log.add(word));
         let found = log.recover();
         if found != expected.trim() {
-            writeln!(wrong, "{picture}=> {found}, not{expected}").unwrap();
+            writeln!(failures, "{layout}=> {found}, not{expected}").unwrap();
         }
     }
-    assert!(wrong.is_empty(), "\n{wrong}");
+    assert!(failures.is_empty(), "\n{failures}");
 }
 
-struct Drawing {
+struct LogBuilder {
     segments: Vec<Vec<u8>>,
     superblock: Superblock,
-    author: Author,
+    writer: WriterInfo,
     is_recycled: bool,
-    /// Behind the last chunk.
+    /// The position after the last chunk.
     cursor: Cursor,
     wanted: Vec<Location>,
 }
 
-impl Drawing {
-    fn new() -> Drawing {
+impl LogBuilder {
+    fn new() -> LogBuilder {
         let (cluster, node, incarnation, incarnation_start) = (7, 3, 1, 1);
-        Drawing {
+        LogBuilder {
             segments: vec![Vec::new()],
             superblock: Superblock {
                 generation: 1,
@@ -54,14 +56,14 @@ impl Drawing {
                 tail: None,
                 start: None,
                 wrap: None,
-                reach: None,
+                high_water: None,
             },
-            author: Author {
+            writer: WriterInfo {
                 cluster,
                 node,
                 incarnation,
                 incarnation_start,
-                aside: false,
+                cold: false,
                 salt: None,
             },
             is_recycled: false,
@@ -75,23 +77,23 @@ impl Drawing {
         Cursor { segment: self.segments.len() as u32, offset, ..self.cursor }
     }
 
-    fn draw(&mut self, word: &str) {
+    fn add(&mut self, word: &str) {
         let tail @ Tail { segment, offset, .. } = tail_of(self.here());
         let number: u64 =
             word.trim_matches(|sign: char| !sign.is_ascii_digit()).parse().unwrap_or(0);
-        let (superblock, author) = (&mut self.superblock, &mut self.author);
+        let (superblock, writer) = (&mut self.superblock, &mut self.writer);
         match word.split('=').next().unwrap() {
             "|" => {
                 self.segments.push(Vec::new());
-                (self.is_recycled, author.aside) = (false, false);
+                (self.is_recycled, writer.cold) = (false, false);
             }
             "recycled" => self.is_recycled = true,
             "nothing" => self.wanted.push(Location { segment, offset, size: 0 }),
-            "aside" => author.aside = true,
+            "aside" => writer.cold = true,
             "life" => {
-                (author.incarnation, author.incarnation_start) = (author.incarnation + 1, number);
+                (writer.incarnation, writer.incarnation_start) = (writer.incarnation + 1, number);
                 (superblock.incarnation, superblock.incarnation_start) =
-                    (author.incarnation, number);
+                    (writer.incarnation, number);
             }
             "durable" => superblock.durable_upto = number,
             "stop" => {
@@ -99,8 +101,8 @@ impl Drawing {
             }
             "start" => superblock.start = Some(Start { segment, offset, sequence: number }),
             "reach" => {
-                superblock.reach =
-                    Some(Reach { frontier: segment, segment, offset, fresh: number as u32 })
+                superblock.high_water =
+                    Some(HighWaterMark { frontier: segment, segment, offset, fresh: number as u32 })
             }
             _ => {
                 let blocks = self.blocks(word, number);
@@ -123,27 +125,28 @@ impl Drawing {
     }
 
     fn chunk(&mut self, sequence: u64, has: impl Fn(char) -> bool) -> Vec<u8> {
-        let (mut author, mut cursor) =
-            (self.author, Cursor { sequence: sequence - 1, ..self.here() });
-        author.node += u64::from(has('n'));
-        author.cluster += u64::from(has('c'));
-        author.incarnation += u64::from(has('i'));
+        let (mut writer, mut cursor) =
+            (self.writer, Cursor { sequence: sequence - 1, ..self.here() });
+        writer.node += u64::from(has('n'));
+        writer.cluster += u64::from(has('c'));
+        writer.incarnation += u64::from(has('i'));
         cursor.checksum ^= u32::from(has('x'));
         cursor.segment -= u32::from(has('s'));
-        let mut gather = Gather::new(author, Packer::new(false, None), BLOCK_SIZE, cursor);
-        gather.open_chunk(cursor.segment);
+        let mut write_buffer =
+            WriteBuffer::new(writer, Packer::new(false, None), BLOCK_SIZE, cursor);
+        write_buffer.open_chunk(cursor.segment);
         let payload = &vec![1; if has('+') || has('/') { 5_000 } else { 1_500 }];
         let (kind, stamp) = (RecordKind::Item, [0, 0]);
         let record =
             Record { kind, stream: sequence as u32, position: 0, stamp, commit: 0, payload };
-        let location = gather.push(&record);
+        let location = write_buffer.push(&record);
         self.wanted.extend(has('w').then_some(location));
         let (durable, mut writes) = (if has('?') { 0 } else { sequence - 1 }, Vec::new());
-        gather.start_group(durable, self.is_recycled, u64::MAX, &mut writes);
-        if !author.aside {
-            self.cursor = gather.cursor();
+        write_buffer.start_group(durable, self.is_recycled, u64::MAX, &mut writes);
+        if !writer.cold {
+            self.cursor = write_buffer.cursor();
         }
-        let [Operation::Write { buffer, .. }] = &writes[..] else { panic!("it is one chunk") };
+        let [Operation::Write { buffer, .. }] = &writes[..] else { panic!("expected one chunk") };
         let mut bytes = buffer[..if has('/') { BLOCK_SIZE } else { buffer.len() }].to_vec();
         bytes[SECTOR_SIZE] ^= u8::from(has('#'));
         if has('~') {
@@ -159,15 +162,14 @@ impl Drawing {
             disk.overwrite(Area::Segment(segment), 0, bytes);
             sizes.push((segment, bytes.len() as u64));
         }
-        let mut conversation = Conversation::new(Box::new(disk));
-        let mut told = Told { wanted: self.wanted.clone(), ..Told::default() };
+        let mut disk_io = DiskIo::new(Box::new(disk));
+        let mut recorder = Recorder { wanted: self.wanted.clone(), ..Recorder::default() };
         let keyring = Keyring::open(&self.superblock, None).unwrap();
-        let recovery =
-            Recovery::new(&mut conversation, &self.superblock, sizes, keyring, &mut told);
+        let recovery = Recovery::new(&mut disk_io, &self.superblock, sizes, keyring, &mut recorder);
         let found = finish(recovery.run()).unwrap();
-        assert_eq!(found.records, told.replayed_count);
+        assert_eq!(found.records, recorder.replayed_count);
         let Cursor { segment, offset, sequence, .. } = found.cursor;
-        let mut text = format!("{:?} {sequence} at {segment}:{}", told.records, offset / BLOCK);
+        let mut text = format!("{:?} {sequence} at {segment}:{}", recorder.records, offset / BLOCK);
         for DamagedRange { segment, offset, size, first, last, acknowledged } in found.damaged {
             let what = if acknowledged { "lost" } else { "unexplained" };
             let (block, count) = (offset / BLOCK, size / BLOCK);
@@ -177,19 +179,19 @@ impl Drawing {
         text.extend(found.clean.then_some(", clean"));
         text.extend(found.recycled.iter().map(|segment| format!(", {segment} recycled")));
         text.extend(found.blank.iter().map(|segment| format!(", {segment} free")));
-        text.extend(found.asides.iter().map(|segment| format!(", {segment} aside")));
+        text.extend(found.cold_segments.iter().map(|segment| format!(", {segment} aside")));
         text
     }
 }
 
 #[derive(Default)]
-struct Told {
+struct Recorder {
     wanted: Vec<Location>,
     records: Vec<u32>,
     replayed_count: u64,
 }
 
-impl Replay for Told {
+impl Replay for Recorder {
     fn record(&mut self, record: &Record<'_>, _: Location) {
         self.records.push(record.stream);
         self.replayed_count += 1;
@@ -199,7 +201,7 @@ impl Replay for Told {
         std::mem::take(&mut self.wanted)
     }
 
-    fn fetched(&mut self, _: RecordKind, stream: u32, _: Folded, _: Location) {
+    fn fetched(&mut self, _: RecordKind, stream: u32, _: StoredPayload, _: Location) {
         self.records.push(stream);
     }
 }

@@ -5,13 +5,13 @@ use super::*;
 fn any_header() -> impl Strategy<Value = (Header, Vec<u8>, Vec<u8>)> {
     let key = prop_oneof![0_usize..70, 60_usize..66, Just(4096)];
     let value = prop_oneof![0_usize..300, Just(20_000)];
-    let place = any::<[u32; 4]>();
+    let location = any::<[u32; 4]>();
     let policy = (0_u8..0x80, any::<bool>());
-    (key, value, any::<u64>(), prop_oneof![Just(0), any::<u64>()], place, policy).prop_map(
+    (key, value, any::<u64>(), prop_oneof![Just(0), any::<u64>()], location, policy).prop_map(
         |(key, value, version, expires_at_ms, [segment, offset, size, operation], policy)| {
             let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
-            let home = Home { location: Location { segment, offset, size }, operation };
-            let header = Header::new(&key, value.len(), version, expires_at_ms, home);
+            let pointer = ValuePointer { location: Location { segment, offset, size }, operation };
+            let header = Header::new(&key, value.len(), version, expires_at_ms, pointer);
             let (usage, is_changed) = policy;
             (Header { usage, is_changed, ..header }, key, value)
         },
@@ -20,7 +20,7 @@ fn any_header() -> impl Strategy<Value = (Header, Vec<u8>, Vec<u8>)> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again((header, key, value) in any_header(), resident: bool) {
+    fn items_round_trip((header, key, value) in any_header(), resident: bool) {
         for tier in [Tier::MemoryOnly, Tier::BackedByLog] {
             let value = if resident { &value[..] } else { &[] };
             let mut item = vec![1, 2, 3];
@@ -35,7 +35,7 @@ proptest! {
             match tier {
                 Tier::MemoryOnly => prop_assert_eq!(read.version, header.version & 0xffff_ffff),
                 Tier::BackedByLog => {
-                    prop_assert_eq!((read.version, read.home), (header.version, header.home));
+                    prop_assert_eq!((read.version, read.pointer), (header.version, header.pointer));
                 }
             }
             if resident {
@@ -52,7 +52,7 @@ proptest! {
     }
 
     #[test]
-    fn an_item_is_written_over_only_where_it_fits_exactly(
+    fn an_item_is_overwritten_only_if_the_sizes_match(
         (old, key, value) in any_header(),
         version: u64,
         size_change in 0_usize..2,
@@ -63,7 +63,7 @@ proptest! {
             let before = item.clone();
             let old = Header::read(tier, &item);
             let new_value = vec![b'n'; value.len() + size_change];
-            let new = Header::new(&key, new_value.len(), version, old.expires_at_ms, old.home);
+            let new = Header::new(&key, new_value.len(), version, old.expires_at_ms, old.pointer);
             let fits = new.item_size(tier, true) == item.len()
                 && new.encode(tier).1 == old.key_at as usize;
             prop_assert_eq!(new.write_over(tier, &old, &new_value, &mut item), fits);
@@ -78,7 +78,7 @@ proptest! {
 }
 
 #[test]
-fn a_small_item_in_memory_has_seven_bytes_beside_its_own() {
-    let header = Header::new(b"key", 100, 1, 0, Home::default());
+fn a_small_item_has_a_seven_byte_header() {
+    let header = Header::new(b"key", 100, 1, 0, ValuePointer::default());
     assert_eq!(header.item_size(Tier::MemoryOnly, true), 7 + 3 + 100);
 }

@@ -7,7 +7,7 @@ use super::*;
 
 const SHARDS: [Range<u16>; 2] = [0..100, 100..SLOT_COUNT];
 
-/// A few slots at the seams of buckets and shards.
+/// Maps keys to a few slots at the boundaries of buckets and shards.
 fn slot_of(key: &[u8]) -> u16 {
     [0, 63, 64, 99, 100, 163, 164, SLOT_COUNT - 1][usize::from(key[0]) % 8]
 }
@@ -24,7 +24,7 @@ fn new(hash_mask: u64) -> Store {
     store
 }
 
-fn place(number: u64) -> (Location, u32) {
+fn pointer_at(number: u64) -> (Location, u32) {
     let segment = 1 + (number / 7) as u32;
     (Location { segment, offset: number as u32 * 300, size: 40 }, number as u32 % 3)
 }
@@ -40,13 +40,13 @@ enum Step {
     Move,
     Fill,
     Clear(usize),
-    /// The log takes so many pages before it refuses one.
+    /// Writes pages; the log accepts `taken` pages and then fails.
     Write {
         taken: usize,
         rebase: u64,
     },
-    /// The same, after slices of one key each, before each of which something else happens; some are refused. Whether
-    /// all bases are due.
+    /// Writes one-key slices, some of which fail, with another step before each, and then writes
+    /// the rest. The flag makes all bases due.
     Slices(Vec<(u8, Step)>, bool),
 }
 
@@ -72,7 +72,7 @@ fn any_change() -> impl Strategy<Value = (u8, Step)> {
     (any::<u8>(), step)
 }
 
-/// A log in which pages lie.
+/// A fake log that stores pages.
 #[derive(Default)]
 struct Pages(BTreeMap<(u32, u32), Vec<u8>>);
 
@@ -101,7 +101,7 @@ impl Pages {
         let mut write = |size_min| {
             SHARDS.iter().all(|slots| store.write_pages(slots, size_min, &mut append).is_ok())
         };
-        write(rebase) && write(0) // What is large first, then what it left.
+        write(rebase) && write(0) // Large buckets first, then the rest.
     }
 
     fn restore(&self, store: &Store) -> Store {
@@ -116,14 +116,14 @@ impl Pages {
     }
 }
 
-/// Version, deadline, home and size.
+/// Version, expiry time, value pointer and value size.
 type Known = (u64, u64, (Location, u32), u32);
 
 fn everything(store: &Store) -> BTreeMap<Vec<u8>, Known> {
     let keys = (0..SLOT_COUNT).flat_map(|slot| store.keys_in(slot).map(move |key| (slot, key)));
     let keys = keys.map(|(slot, (key, found))| {
-        let home = store.home(slot, key).unwrap();
-        (key.to_vec(), (found.version, found.expires_at_ms, home, found.size))
+        let pointer = store.value_pointer(slot, key).unwrap();
+        (key.to_vec(), (found.version, found.expires_at_ms, pointer, found.size))
     });
     keys.collect()
 }
@@ -133,7 +133,7 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
     match step {
         Step::Put { size, expires_at_ms } => {
             let value = vec![number as u8; size];
-            store.put(slot, key, &value, number, expires_at_ms, Some(place(number)));
+            store.put(slot, key, &value, number, expires_at_ms, Some(pointer_at(number)));
         }
         Step::Remove => {
             store.remove(slot, key);
@@ -142,14 +142,19 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
             store.expire(now_ms, 3);
         }
         Step::Move => {
-            if let Some(from) = store.home(slot, key) {
+            if let Some(from) = store.value_pointer(slot, key) {
                 let before = store.peek(slot, key).unwrap();
                 let (version, size) = (before.version, before.size);
-                assert!(!store.move_home(slot, key, place(9_999), place(number)));
-                assert!(store.move_home(slot, key, from, place(number)));
+                assert!(!store.move_value_pointer(
+                    slot,
+                    key,
+                    pointer_at(9_999),
+                    pointer_at(number)
+                ));
+                assert!(store.move_value_pointer(slot, key, from, pointer_at(number)));
                 let after = store.peek(slot, key).unwrap();
                 assert_eq!((after.version, after.size), (version, size));
-                assert_eq!(store.home(slot, key), Some(place(number)));
+                assert_eq!(store.value_pointer(slot, key), Some(pointer_at(number)));
             }
         }
         Step::Fill => {
@@ -169,7 +174,7 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
                 }
             }
             let is_empty = |slot| store.keys_in(slot).next().is_none();
-            assert!(SHARDS[shard].clone().all(is_empty), "they are all gone");
+            assert!(SHARDS[shard].clone().all(is_empty), "the shard is empty");
         }
         Step::Write { taken, rebase } => {
             if pages.write(store, taken, rebase) {
@@ -197,11 +202,10 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
-    /// Goal: pages, however the changes came about and however often writing them failed in between,
-    /// say what the store says. Method: after every complete writing, a store made of the pages alone
-    /// is compared with it.
+    /// After every completed write, a store restored from the pages equals the original, for any
+    /// changes and any failed writes in between.
     #[test]
-    fn a_store_made_of_its_pages_is_the_same_store(
+    fn a_store_restored_from_its_pages_equals_the_original(
         mask in prop_oneof![Just(0), Just(3 << 62), Just(u64::MAX)],
         steps in prop::collection::vec(any_step(), 0..400),
     ) {
@@ -214,28 +218,30 @@ proptest! {
     }
 }
 
-/// Goal: a key that is written again and again is noted once, and counts once.
 #[test]
 fn a_key_that_changes_often_is_one_change() {
     let (mut store, mut pages) = (new(u64::MAX), Pages::default());
     let put = |store: &mut Store, number| {
-        store.put(0, b"\0", b"value", number, 0, Some(place(number)));
+        store.put(0, b"\0", b"value", number, 0, Some(pointer_at(number)));
     };
     (1..100).for_each(|number| put(&mut store, number));
     assert_eq!(store.change_count(), 1);
     store.remove(0, b"\0");
-    assert_eq!(store.change_count(), 2, "that it is gone is a change of its own");
+    assert_eq!(store.change_count(), 2, "the deletion is a separate change");
     assert!(pages.write(&mut store, 10, 0));
     assert_eq!((store.change_count(), pages.0.len()), (0, 1));
     assert!(pages.write(&mut store, 10, 0));
     assert_eq!(pages.0.len(), 1, "nothing has changed");
 }
 
-/// Goal: a slice that is written needs no room any more, and one that has rotted becomes no part of a base.
+/// A written slice no longer counts towards the checkpoint size, and a corrupt slice does not
+/// become part of a base.
 #[test]
 fn a_slice_counts_until_it_is_lost() {
     let (mut store, mut pages) = (new(u64::MAX), Pages::default());
-    (1..4).for_each(|number| store.put(0, &[0, number as u8], b"", number, 0, Some(place(number))));
+    (1..4).for_each(|number| {
+        store.put(0, &[0, number as u8], b"", number, 0, Some(pointer_at(number)))
+    });
     assert!(pages.write(&mut store, 10, 0));
     store.replace_pages(1_000_000, |_| false);
     store.choose_bases(Allowance { room: u64::MAX, usual: 0, is_short: false });
@@ -248,38 +254,39 @@ fn a_slice_counts_until_it_is_lost() {
     pages.check(&store);
 }
 
-/// Goal: slices of changes come to an end however fast keys change, and what they have told needs no room any more.
-/// Method: between two of them more keys come than a page has.
+/// Slicing ends even if more than a page of keys is added between slices, and written changes stop
+/// being counted.
 #[test]
-fn slices_outrun_those_who_write() {
+fn slices_outpace_concurrent_writes() {
     let (mut store, mut pages) = (new(u64::MAX), Pages::default());
     let mut numbers = 0_u32..;
     let mut put = |store: &mut Store, count| {
         for number in numbers.by_ref().take(count) {
-            store.put_away(0, &(number << 8).to_le_bytes(), 0, 1, 0, place(1));
+            store.put_pointer(0, &(number << 8).to_le_bytes(), 0, 1, 0, pointer_at(1));
         }
     };
     put(&mut store, 40_000);
     let mut slice_count = 0;
     while store.write_slice(&SHARDS[0], 1, &mut |page| Ok(pages.add(page))).unwrap().is_some() {
-        // Of keys with one tag, all are told with the first.
-        let count = store.change_bytes() / census::entry_size(4);
+        // Keys with the same tag are all written with the first.
+        let count = store.change_bytes() / segment_usage::entry_size(4);
         assert!(store.change_count().abs_diff(count as usize) < 100, "{count} are counted");
         put(&mut store, 5_000);
         slice_count += 1;
-        assert!(slice_count < 20, "there is no end to it");
+        assert!(slice_count < 20, "slicing does not terminate");
     }
     assert!(store.change_count() <= 10_000, "{} are left", store.change_count());
     assert!(pages.write(&mut store, usize::MAX, 0));
     pages.check(&store);
 }
 
-/// Goal: nobody waits long while a shard goes, however many keys one hash slot has, and no page says that they are gone.
+/// Clearing a shard takes bounded steps even if one hash slot has all keys, and writes no
+/// tombstones.
 #[test]
 fn a_large_slot_is_cleared_in_steps() {
     let mut store = new(u64::MAX);
     for number in 0..20_000_u32 {
-        store.put_away(0, &(number << 8).to_le_bytes(), 0, 1, 0, place(1));
+        store.put_pointer(0, &(number << 8).to_le_bytes(), 0, 1, 0, pointer_at(1));
     }
     let (mut slots, mut lens) = (SHARDS[0].clone(), Vec::new());
     while !slots.is_empty() {
@@ -289,18 +296,18 @@ fn a_large_slot_is_cleared_in_steps() {
     assert_eq!((lens, store.change_count()), (vec![11_808, 3_616, 0, 0], 0));
 }
 
-/// Goal: the keys of a shard that wakes late push out values of those that woke before (seed 23 of `rot`).
+/// The keys of a shard that is loaded late evict values of shards loaded earlier.
 #[test]
 fn restored_keys_are_within_the_budget() {
     let (mut store, mut pages) = (new(u64::MAX), Pages::default());
     for number in 0..30 {
-        store.put(0, &[0, number], b"", 1, 0, Some(place(1)));
+        store.put(0, &[0, number], b"", 1, 0, Some(pointer_at(1)));
     }
     assert!(pages.write(&mut store, 10, 0));
     let mut restored = new(u64::MAX);
     let wanted = restored.adopt_pages(&SHARDS[0], &store.page_list(&SHARDS[0])).unwrap();
     for number in 0..30 {
-        restored.put(100, &[4, number], &[0; 100], 1, 0, Some(place(2)));
+        restored.put(100, &[4, number], &[0; 100], 1, 0, Some(pointer_at(2)));
     }
     for at in wanted {
         restored.restore_page(&pages.0[&(at.segment, at.offset)]).unwrap();
@@ -310,9 +317,9 @@ fn restored_keys_are_within_the_budget() {
 }
 
 #[test]
-fn a_list_or_a_page_that_is_none_is_refused() {
+fn a_malformed_list_or_page_is_rejected() {
     let (mut store, mut pages) = (new(u64::MAX), Pages::default());
-    store.put(0, b"\0", b"value", 1, 9, Some(place(1)));
+    store.put(0, b"\0", b"value", 1, 9, Some(pointer_at(1)));
     assert!(pages.write(&mut store, 10, 0));
     let (list, page) = (store.page_list(&SHARDS[0]), pages.0.pop_first().unwrap().1);
     for size in 0..list.len() {

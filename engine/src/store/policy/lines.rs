@@ -1,15 +1,15 @@
-//! Cache lines that many keys share, growing one at a time.
+//! A table of cache lines shared by many keys, which grows one line at a time.
 //!
-//! A key's line is found by linear hashing (Litwin, 1980): `len` lines need not be a power of two. A new
-//! line begins as a copy of the one that its keys had before, so nothing that a key had is lost, and
-//! growing costs the same however many there are.
+//! Keys are mapped to lines by linear hashing (Litwin, 1980), so `len` need not be a power of two.
+//! A new line starts as a copy of the line that it splits from, so no key loses its state and
+//! growth takes constant time.
 //!
-//! Invariant: a key that had line `i` before a growth has afterwards line `i`, or its copy.
+//! Invariant: a key in line `i` is afterwards in line `i` or in its copy.
 
-/// Lines that are allocated together.
+/// Number of lines per allocation.
 const PAGE_LEN: usize = 64;
 
-/// See the module's text.
+/// A linear hash table of lines of type `L`.
 pub(super) struct Lines<L> {
     pages: Vec<Vec<L>>,
     len: usize,
@@ -29,14 +29,14 @@ impl<L: Copy> Lines<L> {
         self.bytes
     }
 
-    /// One line more; `empty` is the first.
+    /// Adds one line. `empty` is used for the first.
     pub(super) fn grow(&mut self, empty: L) {
         let line = match self.len {
             0 => empty,
             len => *self.line(parent(len)),
         };
         if self.len.is_multiple_of(PAGE_LEN) {
-            // The first page begins small: so do many keyspaces.
+            // The first page starts small, because many keyspaces stay small.
             let page = Vec::with_capacity(if self.len == 0 { 1 } else { PAGE_LEN });
             self.bytes += (page.capacity() * size_of::<L>()) as u64;
             self.pages.push(page);
@@ -48,17 +48,17 @@ impl<L: Copy> Lines<L> {
         self.len += 1;
     }
 
-    /// The line of a key, by its hash; `None` if there is no line at all.
+    /// Returns the line for a hash, or `None` if the table is empty.
     pub(super) fn get(&self, hash: u64) -> Option<&L> {
         (0 < self.len).then(|| self.line(self.index(hash)))
     }
 
-    /// The same, to change it.
+    /// The mutable version of `get`.
     pub(super) fn get_mut(&mut self, hash: u64) -> Option<&mut L> {
         (0 < self.len).then(|| self.line_mut(self.index(hash)))
     }
 
-    /// A line by its number.
+    /// Returns a line by index.
     pub(super) fn line_mut(&mut self, index: usize) -> &mut L {
         &mut self.pages[index / PAGE_LEN][index % PAGE_LEN]
     }
@@ -74,7 +74,7 @@ impl<L: Copy> Lines<L> {
     }
 }
 
-/// The line whose keys a new one shares: the same number without its highest bit.
+/// Returns the line that line `index` splits from: the same index without its highest bit.
 fn parent(index: usize) -> usize {
     index & ((index + 1).next_power_of_two() / 2 - 1)
 }

@@ -1,18 +1,19 @@
-//! What would another policy hit? A cache of hashes and sizes only, ruled by the real policy's code.
+//! A shadow cache: runs the real policy code on hashes and sizes only, to measure that policy's hit
+//! ratio.
 //!
-//! Invariant: every hash inside stands in one queue, once.
+//! Invariant: every cached hash is in exactly one queue, once.
 
 use std::collections::VecDeque;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use super::{Filled, Policy, Rule, Verdict};
+use super::{Decision, Policy, QueueSizes, Rule};
 use crate::store::arena::Queue;
 
-/// Once an item was given so many chances in one call, the next one has to go.
+/// Maximum number of second chances per call. After that, the next item is evicted.
 const CHANCES_MAX: usize = 64;
-/// What one item takes, in bytes: in the table, two thirds full, and in a queue.
+/// Memory per item in bytes: an entry in a table that is two thirds full, and one in a queue.
 pub(super) const ITEM_BYTES: u64 = 48;
 
 struct Item {
@@ -22,13 +23,13 @@ struct Item {
     queue: Queue,
 }
 
-/// See the module's text.
+/// A simulated cache for one candidate policy.
 pub(super) struct Shadow {
     policy: Policy,
     budget: u64,
     items: HashTable<Item>,
     queues: [VecDeque<u64>; 2],
-    filled: Filled,
+    sizes: QueueSizes,
 }
 
 impl Shadow {
@@ -38,24 +39,24 @@ impl Shadow {
             budget,
             items: HashTable::new(),
             queues: [VecDeque::new(), VecDeque::new()],
-            filled: Filled::default(),
+            sizes: QueueSizes::default(),
         }
     }
 
-    /// How many items it has.
+    /// Returns the number of items.
     pub(super) fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// What it takes, in bytes.
+    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.items.len() as u64 * ITEM_BYTES + self.policy.bytes()
     }
 
-    /// A key was asked for. Whether it would have been there; `size` is what it takes, if the real
-    /// cache has it: then no `store` will follow, as it would have here.
-    pub(super) fn ask(&mut self, hash: u64, size: Option<u32>) -> bool {
-        self.policy.seen(hash);
+    /// Simulates a lookup and returns whether it hits. `size` is set if the real cache hit. No
+    /// `store` follows in that case, so a miss here inserts the item itself.
+    pub(super) fn lookup(&mut self, hash: u64, size: Option<u32>) -> bool {
+        self.policy.record_access(hash);
         let rule = self.policy.rule();
         if let Some(item) = self.items.find_mut(hash, |item| item.hash == hash) {
             item.usage = rule.used(item.usage);
@@ -67,7 +68,7 @@ impl Shadow {
         false
     }
 
-    /// A key was stored. If it is there already, then its `ask` was a hit here.
+    /// Simulates a write. If the key is already present, its lookup was a hit in this cache.
     pub(super) fn store(&mut self, hash: u64, size: u32) {
         if let Some(item) = self.items.find_mut(hash, |item| item.hash == hash) {
             let old = std::mem::replace(&mut item.size, size);
@@ -75,20 +76,20 @@ impl Shadow {
             *self.bytes_in(queue) -= u64::from(old);
             *self.bytes_in(queue) += u64::from(size);
         } else if u64::from(size) <= self.budget {
-            let queue = self.policy.admit(hash, self.items.len(), self.filled, self.budget);
+            let queue = self.policy.admit(hash, self.items.len(), self.sizes, self.budget);
             let item = Item { hash, size, usage: 0, queue };
             self.items.insert_unique(hash, item, |item| item.hash);
             self.queues[queue as usize].push_back(hash);
             *self.bytes_in(queue) += u64::from(size);
         }
         let mut chances = CHANCES_MAX;
-        while self.budget < self.filled.young + self.filled.main {
-            self.judge(&mut chances);
+        while self.budget < self.sizes.young + self.sizes.main {
+            self.examine(&mut chances);
         }
     }
 
-    fn judge(&mut self, chances: &mut usize) {
-        let mut queue = self.policy.next(self.filled, self.budget);
+    fn examine(&mut self, chances: &mut usize) {
+        let mut queue = self.policy.next(self.sizes, self.budget);
         if self.queues[queue as usize].is_empty() {
             queue = if queue == Queue::Main { Queue::Young } else { Queue::Main };
         }
@@ -102,32 +103,32 @@ impl Shadow {
                 queue = Queue::Main;
             }
         }
-        let hash = self.queues[queue as usize].pop_front().expect("somebody is there");
+        let hash = self.queues[queue as usize].pop_front().expect("a queue is not empty");
         let len = self.items.len();
         let Entry::Occupied(mut entry) =
             self.items.entry(hash, |item| item.hash == hash, |item| item.hash)
         else {
-            unreachable!("who stands in a queue is inside");
+            unreachable!("a queued hash is in the table");
         };
         let item = entry.get_mut();
         let size = u64::from(item.size);
-        let verdict = self.policy.judge(queue, item.usage, hash, rival, len);
-        match verdict {
-            Verdict::Again(to, usage) if 0 < *chances => {
+        let decision = self.policy.examine(queue, item.usage, hash, rival, len);
+        match decision {
+            Decision::Reinsert(to, usage) if 0 < *chances => {
                 *chances -= 1;
                 (item.queue, item.usage) = (to, usage);
                 self.queues[to as usize].push_back(hash);
                 *self.bytes_in(to) += size;
             }
-            Verdict::Again(..) | Verdict::Out => drop(entry.remove()),
+            Decision::Reinsert(..) | Decision::Evict => drop(entry.remove()),
         }
         *self.bytes_in(queue) -= size;
     }
 
     fn bytes_in(&mut self, queue: Queue) -> &mut u64 {
         match queue {
-            Queue::Young => &mut self.filled.young,
-            Queue::Main | Queue::Keys | Queue::Volatile => &mut self.filled.main,
+            Queue::Young => &mut self.sizes.young,
+            Queue::Main | Queue::Keys | Queue::Volatile => &mut self.sizes.main,
         }
     }
 }

@@ -1,27 +1,27 @@
-//! How often, about: counters of four bits that many keys share.
+//! A frequency sketch of shared 4-bit counters.
 //!
-//! A count-min sketch with conservative bounds, as in Caffeine: each key has four counters within one
-//! cache line; its estimate is the least of them. Lines are halved in turn, each once while eight times
-//! as many uses are counted as there are items: what was popular long ago is forgotten, and no single
-//! use pays for it (after Einziger et al., "TinyLFU", 2017).
+//! This is a count-min sketch as in Caffeine: each key has four counters in one cache line, and its
+//! estimate is their minimum. Lines are halved in turn, each once per eight uses per item. Old
+//! popularity thus decays without any single access paying for a full reset (after Einziger et al.,
+//! "TinyLFU", 2017).
 //!
-//! Invariant: an estimate is never below the number of uses since the last halving, up to 15.
+//! Invariant: an estimate is at least the number of uses since the last halving, up to 15.
 
 use super::lines::Lines;
 
-/// Words of one line: a cache line, 128 counters.
+/// Number of words per line: one cache line of 128 counters.
 const LINE_LEN: usize = 8;
-/// One line serves so many items: eight counters each.
+/// Number of items per line, which gives eight counters per item.
 const ITEMS_PER_LINE: usize = 16;
-/// How many uses an item has on average before all is halved.
+/// Average number of uses per item between two halvings of a line.
 const USES_PER_ITEM: u32 = 8;
 const COUNT_MAX: u64 = 15;
 const LOW_THREE_BITS: u64 = 0x7777_7777_7777_7777;
 
-/// See the module's text.
+/// Estimates how often keys were used recently.
 pub(super) struct Sketch {
     lines: Lines<[u64; LINE_LEN]>,
-    /// Uses since the last halving of a line, and which one is next.
+    /// Number of uses since a line was last halved. `next` rotates through the lines.
     uses: u32,
     next: usize,
 }
@@ -31,19 +31,19 @@ impl Sketch {
         Sketch { lines: Lines::new(), uses: 0, next: 0 }
     }
 
-    /// What it takes, in bytes.
+    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.lines.bytes()
     }
 
-    /// There are so many items: grows, if that is too many.
+    /// Adds a line if the sketch is too small for this many items.
     pub(super) fn fit(&mut self, items: usize) {
         if self.lines.len() * ITEMS_PER_LINE < items.max(1) {
             self.lines.grow([0; LINE_LEN]);
         }
     }
 
-    /// One use of a key.
+    /// Records one use of a key.
     pub(super) fn add(&mut self, hash: u64) {
         let Some(line) = self.lines.get_mut(hash) else { return };
         for (word, shift) in counters(hash) {
@@ -61,7 +61,7 @@ impl Sketch {
         }
     }
 
-    /// About how often a key was used lately, 15 for that or more.
+    /// Returns the estimated number of recent uses of a key, capped at 15.
     pub(super) fn estimate(&self, hash: u64) -> u8 {
         let Some(line) = self.lines.get(hash) else { return 0 };
         let counts = counters(hash).map(|(word, shift)| line[word] >> shift & COUNT_MAX);
@@ -69,7 +69,7 @@ impl Sketch {
     }
 }
 
-/// A key's four counters: word of the line, and shift within it.
+/// Returns the word index and bit offset of each of a key's four counters.
 fn counters(hash: u64) -> [(usize, u32); 4] {
     let spread = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     [0, 1, 2, 3].map(|row| {

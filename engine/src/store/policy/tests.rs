@@ -6,14 +6,14 @@ use super::shadow::Shadow;
 use super::*;
 use crate::store::{Store, StoreOptions, Tier};
 
-/// Policies as their authors describe them, over keys of one size: slow, short and obvious.
+/// A simple reference implementation of the published policies, for items of equal size.
 struct Reference {
     rule: Rule,
     capacity: usize,
-    /// (key, usage), the oldest first.
+    /// (key, usage) pairs, oldest first.
     young: VecDeque<(u64, u8)>,
     main: VecDeque<(u64, u8)>,
-    /// The youngest first.
+    /// Evicted keys, newest first.
     ghost: Vec<u64>,
     remembered: usize,
     was_full: bool,
@@ -25,8 +25,8 @@ impl Reference {
         Reference { rule, capacity, young, main, ghost, remembered: 0, was_full: false }
     }
 
-    /// Whether a key was there; afterwards it is.
-    fn ask(&mut self, key: u64) -> bool {
+    /// Returns whether the key was cached, and inserts it if not.
+    fn lookup(&mut self, key: u64) -> bool {
         let mut items = self.young.iter_mut().chain(&mut self.main);
         if let Some((_, usage)) = items.find(|(other, _)| *other == key) {
             *usage = match self.rule {
@@ -70,25 +70,25 @@ impl Reference {
     }
 }
 
-/// As a hash would.
+/// Hashes a key.
 fn spread(key: u64) -> u64 {
     crate::index::hash(&key.to_le_bytes())
 }
 
 fn any_keys() -> impl Strategy<Value = Vec<u64>> {
-    // Some keys are asked for often, others now and then.
+    // Some keys are hot, the others occasional.
     prop::collection::vec(prop_oneof![0_u64..8, 0_u64..60], 0..600)
 }
 
 proptest! {
     #[test]
-    fn policies_do_what_their_descriptions_say(keys in any_keys(), capacity in 10_usize..31) {
+    fn policies_match_the_reference_implementation(keys in any_keys(), capacity in 10_usize..31) {
         for rule in [Rule::Fifo, Rule::Lru, Rule::S3Fifo(10)] {
             let mut shadow = Shadow::new(rule, capacity as u64);
             let mut reference = Reference::new(rule, capacity);
             for (index, key) in keys.iter().enumerate() {
-                let hit = shadow.ask(spread(*key), Some(1));
-                prop_assert_eq!(hit, reference.ask(*key), "{:?}, request {}", rule, index);
+                let hit = shadow.lookup(spread(*key), Some(1));
+                prop_assert_eq!(hit, reference.lookup(*key), "{:?}, request {}", rule, index);
             }
         }
     }
@@ -104,17 +104,17 @@ proptest! {
 }
 
 #[test]
-fn names_are_those_that_an_operator_writes() {
+fn names_match_the_configuration_values() {
     let names: Vec<&str> = Eviction::ALL.iter().map(|eviction| eviction.name()).collect();
     assert_eq!(names, ["fifo", "lru", "lfu", "s3-fifo", "none", "auto"]);
 }
 
-/// Hits of the real store, with room for about `capacity` keys.
+/// Returns the hits of a real store with capacity for about `capacity` keys.
 fn hits(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) -> u64 {
-    played(eviction, capacity, keys).stats().hits
+    run_workload(eviction, capacity, keys).stats().hits
 }
 
-fn played(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) -> Store {
+fn run_workload(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) -> Store {
     let slot_of = |_: &[u8]| 0;
     let memory_bytes_max = capacity * 1024;
     let options = StoreOptions { tier: Tier::MemoryOnly, memory_bytes_max, eviction, slot_of };
@@ -128,7 +128,7 @@ fn played(eviction: Eviction, capacity: u64, keys: impl Iterator<Item = u64>) ->
     store
 }
 
-/// Keys that are popular by a power law, and now and then a scan of keys that nobody asks for again.
+/// Keys with power-law popularity, mixed with a scan of keys that are never requested again.
 fn popular_keys_and_scans() -> impl Iterator<Item = u64> {
     let mut state = 1_u64;
     (0..200_000_u64).map(move |index| {
@@ -142,7 +142,7 @@ fn popular_keys_and_scans() -> impl Iterator<Item = u64> {
     })
 }
 
-/// Each key is asked for a few times within a while, and then never more: only recency helps.
+/// Keys that are each requested a few times in a short period, so only recency predicts hits.
 fn passing_keys() -> impl Iterator<Item = u64> {
     let mut state = 1_u64;
     (0..200_000_u64).map(move |index| {
@@ -153,7 +153,7 @@ fn passing_keys() -> impl Iterator<Item = u64> {
 }
 
 #[test]
-fn who_is_used_once_only_pushes_nobody_out() {
+fn s3_fifo_and_lfu_resist_scans() {
     let keys = popular_keys_and_scans;
     let of = |eviction| hits(eviction, 1000, keys());
     let (fifo, lru) = (of(Eviction::Fifo), of(Eviction::Lru));
@@ -162,8 +162,8 @@ fn who_is_used_once_only_pushes_nobody_out() {
     }
 }
 
-/// Goal: `auto` follows whoever hits most. Method: two workloads, each best served by another policy; two
-/// points of the hit ratio are what it may cost to find out.
+/// On two workloads with different best policies, `auto` is within two percentage points of the
+/// best hit ratio.
 #[test]
 fn auto_is_about_as_good_as_the_best() {
     let workloads: [(&str, Vec<u64>); 2] = [
@@ -180,25 +180,25 @@ fn auto_is_about_as_good_as_the_best() {
         assert!(best <= auto + keys.len() as u64 / 50, "{name}: {auto}, {winner:?} {best}");
         winners.push(winner);
     }
-    assert!(winners[0] != winners[1], "{winners:?}: one policy would do");
-    assert_eq!(played(Eviction::Auto, 1000, passing_keys()).eviction_now(), Eviction::Lru);
+    assert!(winners[0] != winners[1], "{winners:?}: the workloads must differ");
+    assert_eq!(run_workload(Eviction::Auto, 1000, passing_keys()).eviction_now(), Eviction::Lru);
 }
 
 #[test]
-fn newcomers_are_judged_once_they_have_more_than_their_share() {
-    let next = |young| Policy::of(Eviction::Lfu).next(Filled { young, main: 1 }, 1_050);
+fn young_is_examined_once_it_exceeds_its_share() {
+    let next = |young| Policy::of(Eviction::Lfu).next(QueueSizes { young, main: 1 }, 1_050);
     assert_eq!([210, 211].map(next), [Queue::Main, Queue::Young]);
 }
 
 #[test]
-fn of_newcomer_and_rival_the_one_stays_that_is_asked_for_more_often() {
-    let (newcomer, rival) = (spread(1), spread(2));
-    let verdict = |count| {
+fn lfu_keeps_the_more_frequent_of_candidate_and_rival() {
+    let (candidate, rival) = (spread(1), spread(2));
+    let decision = |count| {
         let mut policy = Policy::of(Eviction::Lfu);
-        policy.admit(newcomer, 100, Filled::default(), 1_000);
-        (0..count).for_each(|_| policy.seen(newcomer));
-        (0..3).for_each(|_| policy.seen(rival));
-        policy.judge(Queue::Young, 0, newcomer, Some(rival), 100)
+        policy.admit(candidate, 100, QueueSizes::default(), 1_000);
+        (0..count).for_each(|_| policy.record_access(candidate));
+        (0..3).for_each(|_| policy.record_access(rival));
+        policy.examine(Queue::Young, 0, candidate, Some(rival), 100)
     };
-    assert_eq!([3, 4].map(verdict), [Verdict::Out, Verdict::Again(Queue::Main, 0)]);
+    assert_eq!([3, 4].map(decision), [Decision::Evict, Decision::Reinsert(Queue::Main, 0)]);
 }

@@ -5,7 +5,7 @@ fn spread(number: u64) -> u64 {
 }
 
 #[test]
-fn who_left_lately_is_remembered_and_who_left_long_ago_is_not() {
+fn only_recent_evictions_are_remembered() {
     let mut ghost = Ghost::new();
     assert!(!ghost.remembers(spread(1)));
     let count = 100_000;
@@ -16,13 +16,13 @@ fn who_left_lately_is_remembered_and_who_left_long_ago_is_not() {
     };
     assert!(0.99 < remembered(count - 5000..count));
     assert!(remembered(0..count - 20_000) < 0.01);
-    assert!(remembered(count..2 * count) < 0.0005, "strangers");
-    // Two bytes for each of 10,000, whole lines and pages.
+    assert!(remembered(count..2 * count) < 0.0005, "false positives");
+    // Two bytes for each of 10,000 keys, rounded up to lines and pages.
     assert!(ghost.bytes() < 26_000, "{}", ghost.bytes());
 }
 
 #[test]
-fn growing_forgets_nobody() {
+fn growth_keeps_fingerprints() {
     let mut ghost = Ghost::new();
     for number in 0..3000_u64 {
         ghost.remember(spread(number), number as usize + 1);

@@ -1,0 +1,258 @@
+//! Key spilling: drops a key's bytes from memory after its value was evicted, leaving only its
+//! index word.
+//!
+//! ```text
+//! key and value ──evict──► key ──`spill`───► index word: tag and approximate location
+//!               ◄─`fill`──     ◄─`reload`──  one device read, or the bucket's pages
+//! ```
+//!
+//! A tag alone never identifies a key. Before reading or changing a key that `may_be_spilled`, the
+//! caller reloads all spilled keys with its tag. Before iterating, it reloads the whole bucket. The
+//! rest of the store handles only unspilled keys and asserts this.
+//!
+//! Invariant: an index page holds the current state of every spilled key. The log therefore holds
+//! the key twice, in the page and with its value, and a checkpoint has no change to record for it.
+
+use std::ops::Range;
+
+use super::arena::Queue;
+use super::item::{Header, ValuePointer};
+use super::pages::{self, Entry};
+use super::segment_usage::Live;
+use super::{Rank, Store};
+use crate::Location;
+use crate::bugs::{Bug, planted};
+use crate::index::{ItemAddress, Tag};
+use crate::location::ApproximateLocation;
+
+/// Keys are not spilled while they take at most this many bytes.
+const KEY_BYTES_MIN: u64 = 1024 * 1024;
+/// All keys of a bucket are reloaded at once, so its spilled keys are limited to this count or to
+/// one part in `BUCKET_PARTS` of all keys, whichever is larger. That is four times a bucket's even
+/// share, to allow for hash tags.
+const BUCKET_COUNT_MIN: usize = 64 * 1024;
+const BUCKET_PARTS: usize = 64;
+
+/// The information that remains about a spilled key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Spilled {
+    /// The approximate location of its record, for `Engine::locate`.
+    pub vicinity: ApproximateLocation,
+    /// The index of its operation in that record's batch.
+    pub operation: u32,
+    /// Upper bound on the size of its value, in bytes.
+    pub value_size_max: u32,
+    /// Its hash slot.
+    pub slot: u16,
+    /// Its position within the hash slot.
+    pub rank: Rank,
+}
+
+impl Store {
+    /// Returns whether keys should be spilled: the budget is nearly full, and keys without values
+    /// use more than half of the memory left after the index and expiring keys. Always `false` with
+    /// an ordered index or without change tracking.
+    pub fn wants_spill(&self) -> bool {
+        let key_bytes = self.arena.bytes(Queue::Keys);
+        KEY_BYTES_MIN.max(self.spare_bytes() / 2) < key_bytes
+            && self.memory_bytes_max / 8 * 7 <= self.bytes_used()
+            && self.may_spill()
+    }
+
+    /// Returns whether spilling is wanted but many keys must first be written by a checkpoint.
+    pub fn wants_pages(&self) -> bool {
+        KEY_BYTES_MIN.max(self.spare_bytes() / 4) < self.change_bytes() && self.wants_spill()
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        let volatile = self.deadlines.bytes() + self.arena.bytes(Queue::Volatile);
+        self.memory_bytes_max.saturating_sub(self.index_bytes() + volatile)
+    }
+
+    fn may_spill(&self) -> bool {
+        self.segment_usage.is_tracking() && !self.is_ordered()
+    }
+
+    /// Examines up to `count_max` keys without values, oldest first, and spills them. Skips keys
+    /// that have an expiry time, have changed since the last checkpoint, or are in a slot that
+    /// `is_held`. Returns the number spilled.
+    pub fn spill(&mut self, count_max: usize, is_held: impl Fn(u16) -> bool) -> usize {
+        let before = self.spill_table.len();
+        let count = if self.may_spill() { count_max.min(self.key_only_len()) } else { 0 };
+        for _ in 0..count {
+            let address =
+                self.arena.oldest(Queue::Keys).expect("the queue has at least `count` keys");
+            let (key, header) = (self.key(address), self.header(address));
+            let (slot, tag) = ((self.slot_of)(key), Tag::of(self.hash(key)));
+            let spilled = if is_held(slot) { None } else { self.try_spill(slot, &header) };
+            let new = match spilled {
+                Some(spilled) => {
+                    self.arena.kill(address);
+                    spilled
+                }
+                None => self.arena.requeue(address, Queue::Keys, 0),
+            };
+            let found = self.index.replace(slot, tag, address, new);
+            assert!(found, "every item is in the index");
+        }
+        self.evict(); // A group with a single key takes more memory than the key did.
+        self.spill_table.len() - before
+    }
+
+    fn try_spill(&mut self, slot: u16, header: &Header) -> Option<ItemAddress> {
+        assert!(header.expires_at_ms == 0, "expiring keys are never spilled");
+        let count_max = BUCKET_COUNT_MIN.max(self.len() / BUCKET_PARTS);
+        let bucket = self.segment_usage.bucket_at(slot)?;
+        // Writing a base needs the keys, and corrupt pages may not hold this one.
+        let needs_keys = bucket.selected.is_some() || bucket.is_corrupt;
+        let is_in_page = !header.is_changed || planted(Bug::ChangedKeySpilled);
+        if needs_keys || count_max <= bucket.spilled || !is_in_page {
+            return None;
+        }
+        let address = self.spill_table.put(header)?;
+        *self.segment_usage.spilled_mut(slot) += 1;
+        Some(address)
+    }
+
+    /// Reloads a spilled key from its record, which supplies `value_size` and `version`. Returns
+    /// `false` if no spilled key has this pointer.
+    pub fn reload(
+        &mut self,
+        slot: u16,
+        key: &[u8],
+        value_size: usize,
+        version: u64,
+        (location, operation): (Location, u32),
+    ) -> bool {
+        let header = Header::new(key, value_size, version, 0, ValuePointer { location, operation });
+        let is_reloaded = self.restore_key(slot, key, &header);
+        if is_reloaded {
+            self.evict();
+        }
+        is_reloaded
+    }
+
+    /// Reloads all spilled keys that a page lists. The page may be outdated, because a pointer
+    /// always identifies one value. Returns `None` if the page is malformed.
+    pub fn reload_page(&mut self, mut page: &[u8]) -> Option<()> {
+        while !page.is_empty() {
+            if let Entry { slot, key, header: Some(header) } =
+                pages::entry(&mut page, self.slot_of)?
+            {
+                self.restore_key(slot, key, &header);
+            }
+        }
+        self.evict();
+        Some(())
+    }
+
+    fn restore_key(&mut self, slot: u16, key: &[u8], header: &Header) -> bool {
+        if self.spill_table.len() == 0 {
+            return false;
+        }
+        let tag = Tag::of(self.hash(key));
+        let is_match = |address: &ItemAddress| {
+            self.spill_table.has_pointer(*address, header.pointer) || planted(Bug::StaleKeyReloaded)
+        };
+        let Some(address) = self.spilled_addresses(slot, tag).find(is_match) else { return false };
+        self.remove_spilled(slot, address, Some(Live::of(header)));
+        self.segment_usage.add_value(header);
+        let new = self.push(Queue::Keys, header, key, None);
+        let found = self.index.replace(slot, tag, address, new);
+        assert!(found, "checked above");
+        true
+    }
+
+    /// Removes a key from the spill table. The caller then removes or replaces its index word.
+    pub(super) fn remove_spilled(&mut self, slot: u16, address: ItemAddress, live: Option<Live>) {
+        let (segment, taken) = self.spill_table.take(address, live);
+        self.segment_usage.subtract(segment, taken);
+        *self.segment_usage.spilled_mut(slot) -= 1;
+    }
+
+    /// Returns the number of keys without an expiry time that are in memory without their values.
+    pub fn key_only_len(&self) -> usize {
+        self.arena.len(Queue::Keys)
+    }
+
+    /// Returns the number of spilled keys.
+    pub fn spilled_len(&self) -> usize {
+        self.spill_table.len()
+    }
+
+    /// Returns the number of spill groups that can still be created. A group covers records of
+    /// similar size in 64 MiB of the log, at one operation index. Keys that get no group stay in
+    /// memory.
+    pub fn spill_groups_left(&self) -> usize {
+        self.spill_table.left()
+    }
+
+    /// Returns whether a spilled key has this key's tag. Each other spilled key in the slot causes
+    /// a false positive with probability 2^-24.
+    #[inline]
+    pub fn may_be_spilled(&self, slot: u16, key: &[u8]) -> bool {
+        self.spill_table.len() != 0 && self.spilled_at(slot, self.rank(key)).next().is_some()
+    }
+
+    /// Returns the spilled keys with this rank.
+    pub fn spilled_at(&self, slot: u16, rank: Rank) -> impl Iterator<Item = Spilled> {
+        self.spilled_addresses(slot, rank.tag())
+            .map(move |address| self.spilled(slot, rank, address))
+    }
+
+    /// Returns the number of spilled keys in the bucket of `slot`. The bucket's keys can be
+    /// iterated only if this is zero.
+    pub fn spilled_in_bucket(&self, slot: u16) -> usize {
+        let bucket = (self.spill_table.len() != 0).then(|| self.segment_usage.bucket_at(slot));
+        bucket.flatten().map_or(0, |bucket| bucket.spilled)
+    }
+
+    /// Returns the slots of the bucket of `slot`. Their keys share index pages.
+    pub fn bucket_slots(&self, slot: u16) -> Range<u16> {
+        self.segment_usage.bucket_at(slot).map_or(slot..slot + 1, |bucket| bucket.slots.clone())
+    }
+
+    /// Returns the index pages of the bucket of `slot`, for `reload_page`.
+    pub fn bucket_pages(&self, slot: u16) -> Vec<Location> {
+        let bucket = self.segment_usage.bucket_at(slot);
+        bucket.map_or(Vec::new(), |bucket| [&bucket.base[..], &bucket.deltas].concat())
+    }
+
+    /// Returns a slot in `slots` whose bucket the next checkpoint rewrites and must first be
+    /// reloaded.
+    pub fn base_needing_reload(&self, slots: &Range<u16>) -> Option<u16> {
+        let mut buckets =
+            self.segment_usage.buckets_of(slots).map(|number| self.segment_usage.bucket(number));
+        let bucket = buckets.find(|bucket| bucket.selected.is_some() && bucket.spilled != 0)?;
+        Some(bucket.slots.start)
+    }
+
+    /// Returns whether the key, spilled or not, has this value pointer.
+    pub fn refers_to(&self, slot: u16, key: &[u8], (location, operation): (Location, u32)) -> bool {
+        let has_pointer =
+            |address| self.spill_table.has_pointer(address, ValuePointer { location, operation });
+        match self.value_pointer(slot, key) {
+            Some(pointer) => pointer == (location, operation),
+            None => self.spilled_addresses(slot, Tag::of(self.hash(key))).any(has_pointer),
+        }
+    }
+
+    /// Asserts that a key without an item is absent, that is, no spilled key has its tag.
+    pub(super) fn assert_absent(&self, slot: u16, tag: Tag) {
+        let is_sure =
+            self.spill_table.len() == 0 || self.spilled_addresses(slot, tag).next().is_none();
+        assert!(is_sure, "a spilled key must be reloaded first");
+    }
+
+    pub(super) fn spilled(&self, slot: u16, rank: Rank, address: ItemAddress) -> Spilled {
+        let (vicinity, operation, value_size_max) = self.spill_table.locate(address);
+        Spilled { vicinity, operation, value_size_max, slot, rank }
+    }
+
+    fn spilled_addresses(&self, slot: u16, tag: Tag) -> impl Iterator<Item = ItemAddress> {
+        self.index.candidates(slot, tag).filter(|address| !self.arena.has(*address))
+    }
+}
+
+#[cfg(test)]
+mod tests;
