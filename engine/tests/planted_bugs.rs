@@ -1,12 +1,13 @@
 //! Verifies that some check detects every planted bug. A planted bug affects the whole process, so
 //! this is a separate binary with a single test.
-#![cfg(feature = "planted-bugs")]
 
-#[path = "flash/check.rs"]
+#[allow(dead_code, reason = "this test runs only the checks in `CHECKS`")]
+#[path = "engine/flash/check.rs"]
 mod flash;
-#[path = "memory/check.rs"]
+#[path = "engine/memory/check.rs"]
 mod memory;
 #[allow(dead_code, reason = "this test skips the slowest checks")]
+#[path = "engine/model/mod.rs"]
 mod model;
 
 use std::panic::catch_unwind;

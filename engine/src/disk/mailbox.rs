@@ -2,7 +2,7 @@
 //! completions from it.
 //!
 //! **Invariant.** No wake-up is lost: a consumer never sleeps forever while its queue is non-empty.
-//! `tests/threads.rs` compiles this file with loom's mutex to check every interleaving, so
+//! `tests/engine/threads.rs` compiles this file with loom's mutex to check every interleaving, so
 //! the file must not depend on the rest of the crate.
 
 use std::mem;

@@ -10,7 +10,7 @@ use crate::model::{Encoding, History, Random, Run, open, settle};
 
 /// A format 2 log after a crash and then a clean stop: records 1 to 3 in the first segment, record
 /// 4 in the second, and one cold record.
-const FORMAT_2: &str = include_str!("../../testdata/format-2.txt");
+const FORMAT_2: &str = include_str!("../../../testdata/format-2.txt");
 
 const COLD_RECORD: Location = Location { segment: 3, offset: 128, size: 17 };
 

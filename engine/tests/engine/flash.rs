@@ -1,8 +1,6 @@
 //! Tests of the disk tier through its public interface: reads, invalidation and restarts.
 
-#[allow(dead_code, reason = "most of it is about the log")]
-#[path = "../model/mod.rs"]
-mod model;
+use crate::model;
 
 mod check;
 mod disk_errors;

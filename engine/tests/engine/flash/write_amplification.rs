@@ -4,7 +4,7 @@ use evenkeel_engine::disk::BLOCK_SIZE;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::flash::{Candidate, Event, Flash, Found, Options};
 
-use crate::check::{self, settle};
+use super::check::{self, settle};
 
 /// The smallest segment size that the server uses.
 const SEGMENT_SIZE: u64 = 4 << 20;

@@ -11,7 +11,7 @@ use loom::thread::{self, JoinHandle};
 
 use self::mailbox::{Inbox, Outbox};
 
-#[path = "../src/disk/mailbox.rs"]
+#[path = "../../src/disk/mailbox.rs"]
 mod mailbox;
 
 /// A model of an eventfd.

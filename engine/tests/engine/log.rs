@@ -1,9 +1,6 @@
 //! Tests of the log through its public interface: its guarantees and its errors.
 #![expect(clippy::print_stdout, reason = "skipped tests and measurements print a line")]
 
-#[path = "../model/mod.rs"]
-mod model;
-
 mod directory;
 mod fault_injection;
 mod faults;

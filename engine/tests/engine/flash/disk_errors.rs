@@ -10,8 +10,8 @@ use evenkeel_engine::disk::{Area, Completion, Disk, Operation, Ticket};
 use evenkeel_engine::flash::{Flash, Options};
 use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 
-use crate::check::{open_on, settle};
-use crate::write_amplification::{admit, open, options, read};
+use super::check::{open_on, settle};
+use super::write_amplification::{admit, open, options, read};
 
 const SEGMENT_SIZE: u64 = 64 << 10;
 
