@@ -1,1 +1,1 @@
-//! The finished binary, from outside: see `tests/black_box/main.rs`.
+//! Black-box tests of the `evenkeel` binary. See `tests/black_box/main.rs`.

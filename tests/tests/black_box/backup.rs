@@ -1,4 +1,4 @@
-//! `snapshot create`, `verify`, `restore`: what was there comes back, and nothing else.
+//! Tests of `snapshot create`, `verify` and `restore`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,26 +8,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
-use crate::binary::{Folder, Said, command, evenkeel, run};
+use crate::binary::{CommandResult, TempDir, command, evenkeel, run};
 use crate::cluster::{Cluster, free_ports, wait_until};
-use crate::resp::{Answer, Resp};
-use crate::serve::{serve, until_it_serves};
+use crate::resp::{Reply, Resp};
+use crate::serve::{serve, wait_until_serving};
 
-/// A writer goes round so many keys, which are all of one shard.
-const ROUND: u64 = 100;
+/// Number of keys that each writer cycles through. They all belong to one shard.
+const KEYS_PER_WRITER: u64 = 100;
 const WRITER_COUNT: usize = 3;
 
-/// One writer: it writes 1, 2, 3, … to the keys of its shard, one after the other.
+/// A thread that writes the numbers 1, 2, 3, … to its keys in turn.
 struct Writer {
-    /// Every number up to this one was acknowledged, or its outcome is unknown.
+    /// Every write up to this number was acknowledged or has an unknown outcome.
     settled: Arc<AtomicU64>,
     thread: JoinHandle<Written>,
 }
 
 struct Written {
-    /// The last number that was sent.
+    /// The last number sent.
     sent: u64,
-    /// Those of which nobody knows.
+    /// The numbers whose outcome is unknown.
     unknown: Vec<u64>,
 }
 
@@ -60,7 +60,7 @@ impl Writers {
 }
 
 fn key_of(writer: usize, number: u64) -> String {
-    format!("{{writer-{writer}}}:{}", number % ROUND)
+    format!("{{writer-{writer}}}:{}", number % KEYS_PER_WRITER)
 }
 
 fn write_until(writer: usize, ports: &[u16], stop: &AtomicBool, settled: &AtomicU64) -> Written {
@@ -76,7 +76,7 @@ fn write_until(writer: usize, ports: &[u16], stop: &AtomicBool, settled: &Atomic
         written.sent = number;
         let (key, value) = (key_of(writer, number), number.to_string());
         match resp.call(&[b"SET", key.as_bytes(), value.as_bytes()]) {
-            Ok(Answer::Simple(text)) if text == "OK" => (),
+            Ok(Reply::Simple(text)) if text == "OK" => (),
             Ok(_) => written.unknown.push(number),
             Err(_) => {
                 written.unknown.push(number);
@@ -88,32 +88,32 @@ fn write_until(writer: usize, ports: &[u16], stop: &AtomicBool, settled: &Atomic
     written
 }
 
-/// What a cluster has of a writer's keys is what it was after one of its writes, not before those that
-/// were settled when the backup began.
+/// Checks that a writer's keys reflect a prefix of its writes, including every write that was
+/// acknowledged before the backup began.
 fn check_prefix(resp: &mut Resp, writer: usize, settled: u64, written: &Written) {
     let mut found = BTreeMap::new();
-    for place in 0..ROUND {
-        match resp.ask(&format!("GET {}", key_of(writer, place))) {
-            Answer::Bulk(bytes) => {
+    for key_index in 0..KEYS_PER_WRITER {
+        match resp.ask(&format!("GET {}", key_of(writer, key_index))) {
+            Reply::Bulk(bytes) => {
                 let number: u64 = String::from_utf8(bytes).unwrap().parse().unwrap();
-                assert_eq!(number % ROUND, place, "a value of another key");
-                found.insert(place, number);
+                assert_eq!(number % KEYS_PER_WRITER, key_index, "the value belongs to another key");
+                found.insert(key_index, number);
             }
-            other => assert_eq!(other, Answer::Null),
+            other => assert_eq!(other, Reply::Null),
         }
     }
-    let last = *found.values().max().expect("something was written");
+    let last = *found.values().max().expect("at least one key exists");
     let is_unknown = |number: u64| written.unknown.contains(&number);
     let missing: Vec<u64> = (last + 1..=settled).filter(|number| !is_unknown(*number)).collect();
     assert!(missing.is_empty(), "acknowledged before the backup began: {missing:?}");
-    assert!(last <= written.sent, "nobody has written {last}");
-    for (place, number) in found {
-        // The last write to this key up to `last`, but for those of which nobody knows.
-        let mut expected = last - (last + ROUND - place) % ROUND;
+    assert!(last <= written.sent, "{last} was never written");
+    for (key_index, number) in found {
+        // Expect the latest write to this key up to `last`, skipping writes with unknown outcome.
+        let mut expected = last - (last + KEYS_PER_WRITER - key_index) % KEYS_PER_WRITER;
         while number < expected && is_unknown(expected) {
-            expected -= ROUND;
+            expected -= KEYS_PER_WRITER;
         }
-        assert_eq!(number, expected, "key {place} of writer {writer}, as of {last}");
+        assert_eq!(number, expected, "key {key_index} of writer {writer}, as of {last}");
     }
 }
 
@@ -121,67 +121,67 @@ fn address(cluster: &Cluster, node: u16) -> String {
     format!("127.0.0.1:{}", cluster.port_of(node))
 }
 
-fn create(cluster: &Cluster, node: u16, file: &Path) -> Said {
+fn create(cluster: &Cluster, node: u16, file: &Path) -> CommandResult {
     let (address, file) = (address(cluster, node), file.to_str().unwrap());
     run(&["snapshot", "create", "--to", file, "--address", &address, "--output", "json"])
 }
 
-fn restore(cluster: &Cluster, file: &Path, more: &[&str]) -> Said {
+fn restore(cluster: &Cluster, file: &Path, more: &[&str]) -> CommandResult {
     let (address, file) = (address(cluster, 1), file.to_str().unwrap());
     let mut words = vec!["snapshot", "restore", file, "--address", &address, "--output", "json"];
     words.extend(more);
     run(&words)
 }
 
-fn json(said: &Said) -> serde_json::Value {
-    assert_eq!(said.code, Some(0), "{}", said.err);
-    serde_json::from_slice(&said.out).unwrap()
+fn json(result: &CommandResult) -> serde_json::Value {
+    assert_eq!(result.code, Some(0), "{}", result.err);
+    serde_json::from_slice(&result.out).unwrap()
 }
 
-/// Values that do not fit into memory: what is left of them there is not all of them.
+/// Returns a 16 kB value. Together these values exceed the memory budget.
 fn large(number: u64) -> Vec<u8> {
     let words = (0..2_000).map(|word: u64| ((word * 31) ^ number).wrapping_mul(number | 1));
     words.flat_map(u64::to_le_bytes).collect()
 }
 
 const LARGE_COUNT: u64 = 600;
-/// Less than a third of the large values fit.
+/// Holds less than a third of the large values.
 const SMALL_MEMORY: &str = "keyspaces.default.memory_max=3 MiB";
 
 fn fill(resp: &mut Resp) {
     for number in 0..LARGE_COUNT {
         let key = format!("large:{number}");
         let set = resp.call(&[b"SET", key.as_bytes(), &large(number)]).unwrap();
-        assert_eq!(set, Answer::Simple("OK".to_owned()));
+        assert_eq!(set, Reply::Simple("OK".to_owned()));
     }
 }
 
 fn check_large(resp: &mut Resp) {
     for number in 0..LARGE_COUNT {
         let found = resp.call(&[b"GET", format!("large:{number}").as_bytes()]).unwrap();
-        assert!(found == Answer::Bulk(large(number)), "large:{number} is not what it was");
+        assert!(found == Reply::Bulk(large(number)), "large:{number} has the wrong value");
     }
 }
 
-fn until_under_way(writers: &Writers) {
-    wait_until("all writers have been round", || {
-        writers.settled().iter().all(|settled| *settled > 2 * ROUND)
+fn wait_for_writers(writers: &Writers) {
+    wait_until("every writer has written all its keys twice", || {
+        writers.settled().iter().all(|settled| *settled > 2 * KEYS_PER_WRITER)
     });
 }
 
 #[test]
-fn a_backup_taken_under_load_comes_back_in_another_cluster() {
-    // Goal: every write that was acknowledged before the backup began is in it, each shard is as of one
-    // moment, and keys, values and deadlines are what they were. Method: writers that count, one shard
-    // each; more values than fit into memory; strange keys; then a cluster of another shape.
-    let folder = Folder::new();
-    let file = folder.path.join("night.backup");
-    let cluster = Cluster::start_with(&folder.path.join("old"), 3, &["--set", SMALL_MEMORY]);
+fn a_backup_taken_under_load_restores_into_another_cluster() {
+    // The backup must contain every write acknowledged before it began, each shard must be a
+    // point-in-time snapshot, and keys, values and expiry times must be preserved. It is restored
+    // into a cluster with different node and shard counts.
+    let temp = TempDir::new();
+    let file = temp.path.join("night.backup");
+    let cluster = Cluster::start_with(&temp.path.join("old"), 3, &["--set", SMALL_MEMORY]);
     let mut resp = cluster.connect(1);
     fill(&mut resp);
-    let strange: [(&[u8], &[u8]); 3] =
+    let binary_pairs: [(&[u8], &[u8]); 3] =
         [(b"line\nfeed\0", b"\r\n\0\xff"), (b"empty", b""), (&[0xff; 300], b"$-1\r\n")];
-    for (key, value) in strange {
+    for (key, value) in binary_pairs {
         resp.call(&[b"SET", key, value]).unwrap();
     }
     resp.ask("SET soon 1 PX 1");
@@ -192,37 +192,37 @@ fn a_backup_taken_under_load_comes_back_in_another_cluster() {
     resp.ask("SELECT 0");
     let ports: Vec<u16> = (1..=3).map(|node| cluster.port_of(node)).collect();
     let writers = Writers::start(&ports);
-    until_under_way(&writers);
+    wait_for_writers(&writers);
 
     let settled = writers.settled();
     let report = json(&create(&cluster, 2, &file));
     let written = writers.stop();
     assert_eq!(report["shards"].as_array().unwrap().len(), 64);
-    let least = LARGE_COUNT + 3 + 1 + WRITER_COUNT as u64 * ROUND;
-    assert_eq!(report["keys"], least, "neither what had expired nor the keyspace `cache`");
+    let least = LARGE_COUNT + 3 + 1 + WRITER_COUNT as u64 * KEYS_PER_WRITER;
+    assert_eq!(report["keys"], least, "expired keys and the `cache` keyspace are excluded");
     assert_eq!(report["keys_volatile"], 1);
     assert!(report["entry_bytes"].as_u64().unwrap() > LARGE_COUNT * 16_000);
-    let held = resp.ask("INFO");
+    let info = resp.ask("INFO");
     assert!(
-        matches!(held, Answer::Bulk(text) if text.windows(18).any(|it| it == b"snapshots_held:0\r\n"))
+        matches!(info, Reply::Bulk(text) if text.windows(18).any(|it| it == b"snapshots_held:0\r\n"))
     );
     let verified = json(&run(&["snapshot", "verify", file.to_str().unwrap(), "--output", "json"]));
-    assert_eq!(verified, report, "what is read is what was written");
-    let residue = fs::read_dir(&folder.path).unwrap().count();
+    assert_eq!(verified, report, "`verify` and `create` report the same contents");
+    let entry_count = fs::read_dir(&temp.path).unwrap().count();
     assert_eq!(cluster.stop().code(), Some(0));
-    assert_eq!(residue, 3, "the file, and the cluster's folder and log");
+    assert_eq!(entry_count, 3, "expected the backup, the cluster directory and its stderr file");
 
     let other = ["--set", "cluster.shards=5"];
-    let cluster = Cluster::start_with(&folder.path.join("new"), 1, &other);
+    let cluster = Cluster::start_with(&temp.path.join("new"), 1, &other);
     let report = json(&restore(&cluster, &file, &[]));
     assert_eq!((&report["restored"], &report["refused"]), (&least.into(), &0.into()));
     let mut resp = cluster.connect(1);
     check_large(&mut resp);
-    for (key, value) in strange {
-        assert_eq!(resp.call(&[b"GET", key]).unwrap(), Answer::Bulk(value.to_vec()));
+    for (key, value) in binary_pairs {
+        assert_eq!(resp.call(&[b"GET", key]).unwrap(), Reply::Bulk(value.to_vec()));
     }
     assert_eq!(resp.ask("PEXPIRETIME later"), deadline);
-    assert_eq!(resp.ask("DBSIZE"), Answer::Integer(least as i64));
+    assert_eq!(resp.ask("DBSIZE"), Reply::Integer(least as i64));
     for (writer, (settled, written)) in settled.iter().zip(&written).enumerate() {
         assert!(written.unknown.is_empty());
         check_prefix(&mut resp, writer, *settled, written);
@@ -231,19 +231,19 @@ fn a_backup_taken_under_load_comes_back_in_another_cluster() {
 }
 
 #[test]
-fn a_leader_that_dies_in_the_middle_costs_a_backup_nothing() {
-    // Goal: the shards of a node that is killed are fetched from those that lead them then. Method: the
-    // very node that was asked is killed when a part of the file is there.
-    let folder = Folder::new();
-    let file = folder.path.join("night.backup");
-    let cluster = Cluster::start_with(&folder.path.join("old"), 3, &["--set", SMALL_MEMORY]);
+fn backup_and_restore_survive_a_leader_failure() {
+    // The node that the backup is connected to is killed midway. Its shards must be fetched from
+    // their new leaders.
+    let temp = TempDir::new();
+    let file = temp.path.join("night.backup");
+    let cluster = Cluster::start_with(&temp.path.join("old"), 3, &["--set", SMALL_MEMORY]);
     fill(&mut cluster.connect(1));
     let ports: Vec<u16> = (1..=2).map(|node| cluster.port_of(node)).collect();
     let writers = Writers::start(&ports);
-    until_under_way(&writers);
+    wait_for_writers(&writers);
 
     let settled = writers.settled();
-    let creation = command()
+    let backup = command()
         .args(["snapshot", "create", "--address", &address(&cluster, 3), "--to"])
         .arg(&file)
         .stdin(Stdio::null())
@@ -252,22 +252,22 @@ fn a_leader_that_dies_in_the_middle_costs_a_backup_nothing() {
         .spawn()
         .unwrap();
     wait_until("some shards are in the file", || {
-        let files = fs::read_dir(&folder.path).unwrap().flatten();
+        let files = fs::read_dir(&temp.path).unwrap().flatten();
         let mut parts = files.filter(|file| file.file_name().to_string_lossy().contains(".part-"));
         parts.any(|part| part.metadata().is_ok_and(|part| part.len() > 1 << 20))
     });
     cluster.kill_node(3);
-    assert!(!file.exists(), "it is not finished");
-    let output = creation.wait_with_output().unwrap();
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{told}");
+    assert!(!file.exists(), "the backup finished before the kill");
+    let output = backup.wait_with_output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{stderr}");
     let written = writers.stop();
     let is_part = |file: fs::DirEntry| file.file_name().to_string_lossy().contains(".part-");
-    assert!(!fs::read_dir(&folder.path).unwrap().flatten().any(is_part));
+    assert!(!fs::read_dir(&temp.path).unwrap().flatten().any(is_part));
     drop(cluster);
 
-    // And so is a restore through the death of a node, where clients have to follow the leaders.
-    let cluster = restore_while_a_node_dies(&folder, &file);
+    // A restore must also survive a node failure, here in redirect mode.
+    let cluster = restore_while_a_node_dies(&temp, &file);
     let mut resp = cluster.connect(1);
     check_large(&mut resp);
     for (writer, (settled, written)) in settled.iter().zip(&written).enumerate() {
@@ -276,38 +276,37 @@ fn a_leader_that_dies_in_the_middle_costs_a_backup_nothing() {
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
-fn restore_while_a_node_dies(folder: &Folder, file: &Path) -> Cluster {
-    let dir = folder.path.join("new");
+fn restore_while_a_node_dies(temp: &TempDir, file: &Path) -> Cluster {
+    let dir = temp.path.join("new");
     let cluster = Cluster::start_with(&dir, 3, &["--mode", "redirect"]);
-    let restoration = command()
+    let restore_process = command()
         .args(["snapshot", "restore", "--output", "json", "--address", &address(&cluster, 3)])
         .arg(file)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    // Each node counts what it leads.
+    // In redirect mode, each node counts only the shards it leads.
     let mut nodes: Vec<Resp> = (1..=3).map(|node| cluster.connect(node)).collect();
     let count = |resp: &mut Resp| match resp.ask("DBSIZE") {
-        Answer::Integer(count) => count,
+        Reply::Integer(count) => count,
         _ => 0,
     };
-    wait_until("some keys are there", || 20 < nodes.iter_mut().map(count).sum::<i64>());
+    wait_until("some keys are restored", || 20 < nodes.iter_mut().map(count).sum::<i64>());
     cluster.kill_node(3);
-    let output = restoration.wait_with_output().unwrap();
+    let output = restore_process.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0));
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!((&report["refused"], &report["restored"]), (&0.into(), &report["keys"]));
     drop(cluster);
-    // With a proxy's answers, so that any node can be asked for all of it.
+    // Restart in proxy mode, so that any node serves all keys.
     Cluster::start(&dir, 3)
 }
 
 #[test]
-fn whoever_restores_says_what_wins() {
-    // Goal: nothing in a cluster is overwritten by accident. Method: the same file, with every option.
-    let folder = Folder::new();
-    let file = folder.path.join("small.backup");
-    let cluster = Cluster::start(&folder.path.join("cluster"), 1);
+fn restoring_into_a_non_empty_cluster_requires_merge_or_replace() {
+    let temp = TempDir::new();
+    let file = temp.path.join("small.backup");
+    let cluster = Cluster::start(&temp.path.join("cluster"), 1);
     let mut resp = cluster.connect(1);
     for (key, value) in [("a", "old"), ("b", "old")] {
         resp.ask(&format!("SET {key} {value}"));
@@ -316,20 +315,20 @@ fn whoever_restores_says_what_wins() {
     assert_eq!(json(&create(&cluster, 1, &file))["keys"], 3);
     let again = create(&cluster, 1, &file);
     assert_eq!(again.code, Some(2), "{}", again.err);
-    assert!(again.err.contains("exists already"), "{}", again.err);
-    wait_until("a key has expired", || resp.ask("GET short") == Answer::Null);
+    assert!(again.err.contains("already exists"), "{}", again.err);
+    wait_until("a key has expired", || resp.ask("GET short") == Reply::Null);
 
     resp.ask("SET a new EX 100");
     resp.ask("DEL b");
     resp.ask("SET c new");
     let refused = restore(&cluster, &file, &[]);
     assert_eq!(refused.code, Some(2), "{}", refused.err);
-    assert!(refused.err.contains("for one; nothing was written"), "{}", refused.err);
+    assert!(refused.err.contains("nothing was written"), "{}", refused.err);
     assert_eq!(restore(&cluster, &file, &["--merge", "--replace"]).code, Some(2));
-    assert_eq!(resp.ask("GET b"), Answer::Null);
+    assert_eq!(resp.ask("GET b"), Reply::Null);
 
     let mut values = || ["a", "b", "c"].map(|key| resp.ask(&format!("GET {key}")));
-    let text = |text: &str| Answer::Bulk(text.as_bytes().to_vec());
+    let text = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
     let report = json(&restore(&cluster, &file, &["--merge"]));
     assert_eq!([&report["restored"], &report["kept"], &report["expired"]], [1, 1, 1]);
     assert_eq!(values(), [text("new"), text("old"), text("new")]);
@@ -338,9 +337,10 @@ fn whoever_restores_says_what_wins() {
         assert_eq!([&report["restored"], &report["kept"], &report["expired"]], [2, 0, 1]);
         assert_eq!(values(), [text("old"), text("old"), text("new")]);
     }
-    assert_eq!(resp.ask("TTL a"), Answer::Integer(-1), "a deadline is part of what was");
+    assert_eq!(resp.ask("TTL a"), Reply::Integer(-1), "`--replace` also restores the expiry");
 
-    // Asked of another file's place, a backup is taken with --force only. (The rate is 2⁶⁴ bytes.)
+    // `--force` overwrites an existing file. The rate is 2⁶⁴ bytes per second, to test for
+    // overflow.
     let words = ["snapshot", "create", "--rate=17592186044416", "--force", "--to"];
     let mut words: Vec<&str> = words.to_vec();
     let address = address(&cluster, 1);
@@ -350,42 +350,46 @@ fn whoever_restores_says_what_wins() {
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
-/// Goal: a cluster that cannot say what it has is not taken for an empty one. Method: where clients follow the leaders,
-/// a node that is left alone leads nothing, and counts no keys.
+/// In redirect mode, a node without a quorum leads no shards and reports zero keys. A restore must
+/// not take that for an empty cluster.
 #[test]
 fn a_cluster_without_leaders_is_not_empty() {
-    let folder = Folder::new();
-    let file = folder.path.join("old.backup");
-    let cluster = Cluster::start_with(&folder.path.join("cluster"), 3, &["--mode", "redirect"]);
+    let temp = TempDir::new();
+    let file = temp.path.join("old.backup");
+    let cluster = Cluster::start_with(&temp.path.join("cluster"), 3, &["--mode", "redirect"]);
     assert_eq!(run(&["set", "a", "old", "--address", &address(&cluster, 1)]).code, Some(0));
     assert_eq!(json(&create(&cluster, 1, &file))["keys"], 1);
     [2, 3].into_iter().for_each(|node| cluster.kill_node(node));
-    wait_until("no key is counted", || cluster.connect(1).ask("DBSIZE") == Answer::Integer(0));
-    let said = restore(&cluster, &file, &["--timeout-s", "1"]);
-    assert_eq!(said.code, Some(69), "{}", said.err);
-    assert!(!said.err.contains("have been restored"), "it has begun to write: {}", said.err);
-    let said = run(&["scan", "--address", &address(&cluster, 1), "--timeout-ms", "1000"]);
-    assert_eq!(said.code, Some(69), "nor is it for who scans: {}", said.err);
+    wait_until("DBSIZE is 0", || cluster.connect(1).ask("DBSIZE") == Reply::Integer(0));
+    let result = restore(&cluster, &file, &["--timeout-s", "1"]);
+    assert_eq!(result.code, Some(69), "{}", result.err);
+    assert!(
+        !result.err.contains("have been restored"),
+        "the restore started writing: {}",
+        result.err
+    );
+    let result = run(&["scan", "--address", &address(&cluster, 1), "--timeout-ms", "1000"]);
+    assert_eq!(result.code, Some(69), "`scan` must fail too: {}", result.err);
 }
 
-/// Goal: nothing is written to whoever happens to be at an address that a node gives. Method: a node says that clients
-/// find it where another cluster is, as behind a tunnel, and hangs up on whoever restores a backup to it.
+/// The target node advertises the client address of a different cluster, as can happen behind a
+/// tunnel, and drops the restore's connection. The restore must not write to the other cluster.
 #[test]
-fn a_backup_is_restored_to_the_cluster_that_was_named_only() {
-    let (folder, port) = (Folder::new(), free_ports(1));
-    let file = folder.path.join("large.backup");
-    let other = Cluster::start(&folder.path.join("other"), 1);
+fn a_restore_writes_only_to_the_target_cluster() {
+    let (temp, port) = (TempDir::new(), free_ports(1));
+    let file = temp.path.join("large.backup");
+    let other = Cluster::start(&temp.path.join("other"), 1);
     fill(&mut other.connect(1));
     json(&create(&other, 1, &file));
     other.connect(1).ask("FLUSHALL");
     let (peer, client) = (port + 10_000, address(&other, 1));
     let nodes = format!("[{{name: node-1, peer: '127.0.0.1:{peer}', client: '{client}'}}]");
-    // A longer value ends the connection.
+    // A value above `limits.bulk_max` makes the node close the connection.
     let settings = [("EVENKEEL_CLUSTER_NODES", &nodes[..]), ("EVENKEEL_LIMITS_BULK_MAX", "4 KiB")];
-    let mut named = serve(&folder, port, &settings);
-    until_it_serves(port);
+    let mut named = serve(&temp, port, &settings);
+    wait_until_serving(port);
     let address = format!("--address=127.0.0.1:{port}");
-    let said = run(&[
+    let result = run(&[
         "snapshot",
         "restore",
         file.to_str().unwrap(),
@@ -395,64 +399,63 @@ fn a_backup_is_restored_to_the_cluster_that_was_named_only() {
     ]);
     named.kill().unwrap();
     named.wait().unwrap();
-    assert_eq!(other.connect(1).ask("DBSIZE"), Answer::Integer(0));
-    assert_eq!(said.code, Some(69), "{}", said.err);
+    assert_eq!(other.connect(1).ask("DBSIZE"), Reply::Integer(0));
+    assert_eq!(result.code, Some(69), "{}", result.err);
 }
 
 #[test]
 fn a_damaged_backup_is_refused_before_anything_is_written() {
-    // Goal: a backup is right or it is refused, with the place. Method: damage of each kind.
-    let folder = Folder::new();
-    let good = folder.path.join("good.backup");
-    let cluster = Cluster::start(&folder.path.join("cluster"), 1);
+    // Each kind of corruption must be rejected with its byte offset.
+    let temp = TempDir::new();
+    let good = temp.path.join("good.backup");
+    let cluster = Cluster::start(&temp.path.join("cluster"), 1);
     let mut resp = cluster.connect(1);
     (0..50).for_each(|number| drop(resp.ask(&format!("SET key:{number} value"))));
     json(&create(&cluster, 1, &good));
     resp.ask("FLUSHALL");
-    let whole = fs::read(&good).unwrap();
-    let place = whole.windows(5).position(|bytes| bytes == b"value").unwrap();
-    let mut flipped = whole.clone();
-    flipped[place] ^= 1;
+    let intact = fs::read(&good).unwrap();
+    let offset = intact.windows(5).position(|bytes| bytes == b"value").unwrap();
+    let mut flipped = intact.clone();
+    flipped[offset] ^= 1;
     for (name, bytes, expected) in [
         ("flipped", &flipped[..], "checksum does not match"),
-        ("short", &whole[..whole.len() - 1], "it was cut off"),
-        ("long", &[&whole[..], b"x"].concat()[..], "something follows the end"),
+        ("short", &intact[..intact.len() - 1], "it was cut off"),
+        ("long", &[&intact[..], b"x"].concat()[..], "something follows the end"),
         ("empty", b"", "this is not a backup"),
         ("other", b"REDIS0011 and more", "this is not a backup"),
     ] {
-        let file = folder.path.join(name);
+        let file = temp.path.join(name);
         fs::write(&file, bytes).unwrap();
-        for said in
+        for result in
             [run(&["snapshot", "verify", file.to_str().unwrap()]), restore(&cluster, &file, &[])]
         {
-            assert_eq!(said.code, Some(1), "{name}: {}", said.err);
-            assert!(said.err.contains(expected), "{name}: {}", said.err);
-            assert!(said.err.contains("at byte "), "{name}: {}", said.err);
+            assert_eq!(result.code, Some(1), "{name}: {}", result.err);
+            assert!(result.err.contains(expected), "{name}: {}", result.err);
+            assert!(result.err.contains("at byte "), "{name}: {}", result.err);
         }
     }
-    assert_eq!(resp.ask("DBSIZE"), Answer::Integer(0));
-    for path in [folder.path.join("none"), folder.path.clone()] {
+    assert_eq!(resp.ask("DBSIZE"), Reply::Integer(0));
+    for path in [temp.path.join("none"), temp.path.clone()] {
         assert_eq!(run(&["snapshot", "verify", path.to_str().unwrap()]).code, Some(2));
     }
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
-fn a_disk_that_is_full_or_a_folder_that_is_not_there_leaves_no_file() {
-    // Goal: there is never half a backup. Method: a folder that does not exist; then a limit on the size of
-    // files, which the kernel refuses to exceed as it does on a full disk.
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path.join("cluster"), 1);
+fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
+    // A file size limit stands in for a full disk.
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path.join("cluster"), 1);
     let mut resp = cluster.connect(1);
     for number in 0..100 {
         resp.call(&[b"SET", format!("large:{number}").as_bytes(), &large(number)]).unwrap();
     }
-    let nowhere = folder.path.join("nowhere").join("night.backup");
-    let said = create(&cluster, 1, &nowhere);
-    assert_eq!(said.code, Some(70), "{}", said.err);
-    assert!(said.err.contains("it must exist"), "{}", said.err);
+    let nowhere = temp.path.join("nowhere").join("night.backup");
+    let result = create(&cluster, 1, &nowhere);
+    assert_eq!(result.code, Some(70), "{}", result.err);
+    assert!(result.err.contains("must exist and be writable"), "{}", result.err);
 
-    let kept = folder.path.join("kept");
+    let kept = temp.path.join("kept");
     fs::create_dir(&kept).unwrap();
     let file = kept.join("night.backup");
     let limited = |file: &Path| -> (Option<i32>, String) {
@@ -466,21 +469,21 @@ fn a_disk_that_is_full_or_a_folder_that_is_not_there_leaves_no_file() {
             .unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
-    let (code, told) = limited(&file);
-    assert_eq!(code, Some(70), "{told}");
-    assert!(told.contains("cannot write the backup"), "{told}");
+    let (code, stderr) = limited(&file);
+    assert_eq!(code, Some(70), "{stderr}");
+    assert!(stderr.contains("cannot write the backup"), "{stderr}");
     let names = || -> Vec<PathBuf> {
         fs::read_dir(&kept).unwrap().map(|entry| entry.unwrap().path()).collect()
     };
     assert!(names().is_empty(), "{:?}", names());
 
-    // What was there before stays what it was.
+    // A failed backup must leave the existing file unchanged.
     json(&create(&cluster, 1, &file));
     let before = fs::read(&file).unwrap();
     assert_eq!(limited(&file).0, Some(70));
     assert!(names().iter().eq([&file]), "{:?}", names());
-    assert!(fs::read(&file).unwrap() == before, "the last good backup is gone");
+    assert!(fs::read(&file).unwrap() == before, "the previous backup was modified");
     assert_eq!(cluster.stop().code(), Some(0));
-    let said = run(&["snapshot", "create", "--address", "127.0.0.1:1", "--timeout-s", "1"]);
-    assert_eq!(said.code, Some(69), "{}", said.err);
+    let result = run(&["snapshot", "create", "--address", "127.0.0.1:1", "--timeout-s", "1"]);
+    assert_eq!(result.code, Some(69), "{}", result.err);
 }

@@ -1,4 +1,4 @@
-//! The binary under test, and how to run it.
+//! Helpers that build and run the binary under test.
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -7,15 +7,16 @@ use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Builds `evenkeel` once per test run and returns where it is.
+/// Builds `evenkeel` once per test run and returns its path.
 pub(crate) fn evenkeel() -> &'static PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
         let output = Command::new(env!("CARGO"))
             .args(["build", "--quiet", "--bin", "evenkeel", "--message-format=json"])
-            // With a test among the targets, dependencies have the features of `cargo test`: nothing is built twice.
+            // Including a test target gives dependencies the same features as `cargo test`, which
+            // avoids a rebuild.
             .args(["--test", "repository"])
-            .current_dir("..") // Cargo runs a test in its package's folder.
+            .current_dir("..") // Cargo runs tests in the package directory.
             .stderr(Stdio::inherit())
             .output()
             .unwrap();
@@ -26,24 +27,24 @@ pub(crate) fn evenkeel() -> &'static PathBuf {
             .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
             .filter(|message| message["target"]["name"] == "evenkeel")
             .find_map(|message| message["executable"].as_str().map(PathBuf::from))
-            .expect("cargo names the executable that it built")
+            .expect("cargo reports the executable's path")
     })
 }
 
-/// What a finished command said.
+/// Exit code, stdout and stderr of a finished command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandResult {
     pub code: Option<i32>,
     pub out: Vec<u8>,
     pub err: String,
 }
 
-/// Runs `evenkeel` with these arguments to its end.
-pub(crate) fn run(arguments: &[impl AsRef<OsStr>]) -> Said {
+/// Runs `evenkeel` with these arguments and waits for it to exit.
+pub(crate) fn run(arguments: &[impl AsRef<OsStr>]) -> CommandResult {
     run_with_input(arguments, b"")
 }
 
-pub(crate) fn run_with_input(arguments: &[impl AsRef<OsStr>], input: &[u8]) -> Said {
+pub(crate) fn run_with_input(arguments: &[impl AsRef<OsStr>], input: &[u8]) -> CommandResult {
     let mut process = command()
         .args(arguments)
         .stdin(Stdio::piped())
@@ -51,12 +52,12 @@ pub(crate) fn run_with_input(arguments: &[impl AsRef<OsStr>], input: &[u8]) -> S
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // A command that reads nothing closes the pipe: not our concern.
+    // Ignore write errors: a command that does not read stdin closes the pipe.
     process.stdin.take().unwrap().write_all(input).ok();
-    said(process.wait_with_output().unwrap())
+    to_result(process.wait_with_output().unwrap())
 }
 
-/// `evenkeel`, without any variable of ours that the developer may have set.
+/// Returns an `evenkeel` command with all `EVENKEEL_` variables removed from its environment.
 pub(crate) fn command() -> Command {
     let mut command = Command::new(evenkeel());
     for (name, _) in std::env::vars_os() {
@@ -67,35 +68,35 @@ pub(crate) fn command() -> Command {
     command
 }
 
-fn said(output: Output) -> Said {
+fn to_result(output: Output) -> CommandResult {
     let err = String::from_utf8(output.stderr).unwrap();
-    Said { code: output.status.code(), out: output.stdout, err }
+    CommandResult { code: output.status.code(), out: output.stdout, err }
 }
 
-/// Sends a signal by the shell's own `kill`, so that nothing has to be installed.
+/// Sends a signal with the shell's built-in `kill`, which needs no extra dependency.
 pub(crate) fn signal(process_id: u32, name: &str) {
     let status = Command::new("sh").arg("-c").arg(format!("kill -{name} {process_id}")).status();
     assert!(status.unwrap().success(), "cannot send {name} to {process_id}");
 }
 
-/// A folder of this test's own, removed at its end unless it fails.
+/// A temporary directory for one test. It is removed on drop unless the test failed.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub(crate) struct TempDir {
     pub path: PathBuf,
 }
 
-impl Folder {
-    pub(crate) fn new() -> Folder {
+impl TempDir {
+    pub(crate) fn new() -> TempDir {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("black-box-{}-{number}", std::process::id());
         let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         std::fs::create_dir_all(&path).unwrap();
-        Folder { path }
+        TempDir { path }
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             std::fs::remove_dir_all(&self.path).ok();
@@ -104,8 +105,8 @@ impl Drop for Folder {
     }
 }
 
-/// So many bytes, a multiple of eight, that nothing could store in less, and other ones for each number
-/// (SplitMix64).
+/// Returns `size` pseudo-random bytes seeded by `number` (SplitMix64). `size` must be a multiple of
+/// eight.
 pub(crate) fn incompressible(number: u64, size: usize) -> Vec<u8> {
     let mixed = |word: u64| {
         let mut mixed = (number << 32 | word).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -1,28 +1,28 @@
-//! What a node takes of the machine's memory, under everything that clients do to it at once.
+//! Checks a node's peak memory usage under a mixed client load.
 
 use std::fs;
 use std::thread;
 
-use crate::binary::{Folder, signal};
+use crate::binary::{TempDir, signal};
 use crate::cluster::free_ports;
-use crate::resp::{Answer, Resp};
-use crate::serve::{serve, until_it_serves};
+use crate::resp::{Reply, Resp};
+use crate::serve::{serve, wait_until_serving};
 
-/// What each of the two keyspaces may have.
+/// Memory budget of each of the two keyspaces.
 const BUDGET: &str = "32 MiB";
 const BUDGETS_BYTES: u64 = 2 * (32 << 20);
-/// What a node may take beside its budgets while it serves a load such as this one: its program, the last
-/// entries of each shard's log, what is on its way to clients and to the disk, and what the allocator cannot
-/// give back. (90 MiB were measured.)
-const BESIDE_BYTES: u64 = 160 << 20;
+/// Allowed memory beyond the budgets under this load: the executable, the tail of each shard's
+/// replication log, network and disk buffers, and allocator fragmentation. The measured overhead is
+/// about 90 MiB.
+const OVERHEAD_BYTES: u64 = 160 << 20;
 
 const CLIENT_COUNT: u64 = 8;
 const PIPELINE_COUNT: u64 = 300;
 const PIPELINE_SIZE: u64 = 64;
-/// Per client: with their values, several times the budget.
+/// Keys per client. With their values they total several times the budget.
 const KEY_COUNT: u64 = 60_000;
 
-/// Numbers that look random (SplitMix64).
+/// A pseudo-random number generator (SplitMix64).
 struct Random(u64);
 
 impl Random {
@@ -34,7 +34,7 @@ impl Random {
     }
 }
 
-/// Small values, some large ones, some that expire, deletes, reads.
+/// Returns a random command: a small, large or expiring write, a delete, or a read.
 fn command(random: &mut Random, client: u64) -> Vec<Vec<u8>> {
     let key = format!("client-{client}-key-{}", random.below(KEY_COUNT)).into_bytes();
     let small = vec![b's'; 20 + random.below(500) as usize];
@@ -50,42 +50,41 @@ fn command(random: &mut Random, client: u64) -> Vec<Vec<u8>> {
 fn work(port: u16, client: u64) {
     let mut random = Random(client);
     let mut resp = Resp::connect(port).unwrap();
-    assert_eq!(resp.ask(&format!("SELECT {}", client % 2)), Answer::Simple("OK".to_owned()));
+    assert_eq!(resp.ask(&format!("SELECT {}", client % 2)), Reply::Simple("OK".to_owned()));
     for _ in 0..PIPELINE_COUNT {
         let commands: Vec<_> = (0..PIPELINE_SIZE).map(|_| command(&mut random, client)).collect();
-        for answer in resp.pipeline(&commands).unwrap() {
-            assert!(!matches!(answer, Answer::Error(_)), "{answer:?}");
+        for reply in resp.pipeline(&commands).unwrap() {
+            assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
         }
     }
 }
 
-/// The most that a process ever had in memory, in bytes, its program included.
+/// Returns the peak resident set size of a process, in bytes.
 fn peak(process_id: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process_id}/status")).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() * 1024
 }
 
-/// Goal: a machine's memory can be planned. Method: two keyspaces of 32 MiB, and clients that write several
-/// times as much, in pipelines, values of all sizes, with deletes and deadlines.
+/// Pipelining clients write several times the budget of both keyspaces.
 #[test]
-fn a_node_stays_within_its_budgets_and_a_constant() {
-    let folder = Folder::new();
+fn peak_memory_stays_within_the_budgets_plus_a_fixed_overhead() {
+    let temp = TempDir::new();
     let port = free_ports(1);
     let budgets = [
         ("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", BUDGET),
         ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", BUDGET),
     ];
-    let mut node = serve(&folder, port, &budgets);
-    until_it_serves(port);
+    let mut node = serve(&temp, port, &budgets);
+    wait_until_serving(port);
     thread::scope(|scope| {
         for client in 0..CLIENT_COUNT {
             scope.spawn(move || work(port, client));
         }
     });
     let peak = peak(node.id());
-    assert!(BUDGETS_BYTES / 2 < peak, "{peak} bytes: that was no load");
-    assert!(peak <= BUDGETS_BYTES + BESIDE_BYTES, "{} MiB", peak >> 20);
+    assert!(BUDGETS_BYTES / 2 < peak, "{peak} bytes: the load was too small");
+    assert!(peak <= BUDGETS_BYTES + OVERHEAD_BYTES, "{} MiB", peak >> 20);
     signal(node.id(), "TERM");
     assert_eq!(node.wait().unwrap().code(), Some(0));
 }

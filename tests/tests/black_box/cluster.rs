@@ -1,4 +1,4 @@
-//! `evenkeel up` as a child process of a test.
+//! Runs `evenkeel up` as a child process of a test.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -12,22 +12,22 @@ use std::time::{Duration, Instant};
 use crate::binary::{command, signal};
 use crate::resp::Resp;
 
-/// One cluster at a time; held by every `Cluster`.
-static MACHINE: Mutex<()> = Mutex::new(());
+/// Held by every `Cluster`, so that only one runs at a time.
+static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
-/// Peers listen so far above clients.
+/// A node's peer port is its client port plus this offset.
 const PEER_PORT_OFFSET: u16 = 10_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster that serves. Stopped by `stop`, or killed when dropped.
+/// A running cluster. `stop` shuts it down cleanly; dropping it kills it.
 pub(crate) struct Cluster {
     pub dir: PathBuf,
     pub port: u16,
     pub nodes: u16,
-    /// The line that begins with `ready`.
+    /// The `ready:` line that `up` printed.
     pub ready: String,
     process: Child,
-    _machine: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
@@ -35,19 +35,19 @@ impl Cluster {
         Cluster::start_with(dir, nodes, &[])
     }
 
-    /// Starts `up`, with more arguments, and waits for its `ready`. On free ports, or on those with
-    /// which the folder was made.
+    /// Starts `up` with extra arguments and waits for its `ready:` line. Reuses the ports recorded
+    /// in `dir`, if any, and otherwise picks free ports.
     pub(crate) fn start_with(dir: &Path, nodes: u16, arguments: &[&str]) -> Cluster {
-        let port = port_of_folder(dir).unwrap_or_else(|| free_ports(nodes));
+        let port = recorded_port(dir).unwrap_or_else(|| free_ports(nodes));
         Cluster::start_on(port, dir, nodes, arguments)
     }
 
-    /// As `start_with`, on these ports.
+    /// Like `start_with`, with `port` as the first client port.
     pub(crate) fn start_on(port: u16, dir: &Path, nodes: u16, arguments: &[&str]) -> Cluster {
         Cluster::start_by(command(), port, dir, nodes, arguments)
     }
 
-    /// As `start_on`, by a command that may have an environment of its own.
+    /// Like `start_on`, with a caller-supplied command, for example to set environment variables.
     pub(crate) fn start_by(
         mut command: Command,
         port: u16,
@@ -55,8 +55,8 @@ impl Cluster {
         nodes: u16,
         arguments: &[&str],
     ) -> Cluster {
-        // A test that failed with a cluster has nothing left that could hurt the next one.
-        let machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+        // Ignore poisoning: a failed test leaves no state that affects the next one.
+        let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let mut process = command
             .arg("up")
             .args(["--nodes", &nodes.to_string(), "--port", &port.to_string()])
@@ -65,7 +65,7 @@ impl Cluster {
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(fs::File::create(told_path(dir)).unwrap())
+            .stderr(fs::File::create(stderr_path(dir)).unwrap())
             .spawn()
             .unwrap();
         let mut ready = String::new();
@@ -73,13 +73,13 @@ impl Cluster {
         output.read_line(&mut ready).unwrap();
         if !ready.starts_with("ready") {
             let status = process.wait().unwrap();
-            panic!("`up` said {:?} and ended with {status}; {}", told(dir), logs(dir));
+            panic!("`up` printed {:?} and exited with {status}; {}", stderr(dir), logs(dir));
         }
         let dir = dir.to_owned();
-        Cluster { dir, port, nodes, ready, process, _machine: machine }
+        Cluster { dir, port, nodes, ready, process, _guard: guard }
     }
 
-    /// The client port of a node, counted from 1.
+    /// Returns the client port of a node. Nodes are numbered from 1.
     pub(crate) fn port_of(&self, node: u16) -> u16 {
         assert!((1..=self.nodes).contains(&node));
         self.port + node - 1
@@ -89,16 +89,16 @@ impl Cluster {
         Resp::connect(self.port_of(node)).unwrap()
     }
 
-    /// What `up` said on the standard error output so far.
-    pub(crate) fn told(&self) -> String {
-        told(&self.dir)
+    /// Returns what `up` has written to stderr so far.
+    pub(crate) fn stderr(&self) -> String {
+        stderr(&self.dir)
     }
 
     pub(crate) fn process_id(&self) -> u32 {
         self.process.id()
     }
 
-    /// The process that runs a node now, whoever started it.
+    /// Returns the ID of the node's current process, even if `up` did not start it.
     pub(crate) fn node_process_id(&self, node: u16) -> Option<u32> {
         let config = self.config_of(node);
         processes_with_argument(&config).first().copied()
@@ -108,13 +108,13 @@ impl Cluster {
         self.dir.join(format!("node-{node}")).join("evenkeel.yaml")
     }
 
-    /// `kill -9` of one node.
+    /// Kills a node with SIGKILL and waits until it has exited.
     pub(crate) fn kill_node(&self, node: u16) {
         signal(self.node_process_id(node).expect("the node runs"), "KILL");
-        wait_until("the node is gone", || self.node_process_id(node).is_none());
+        wait_until("the node has exited", || self.node_process_id(node).is_none());
     }
 
-    /// Asks `up` to stop and waits until it has.
+    /// Sends SIGTERM to `up` and waits for it to exit.
     pub(crate) fn stop(self) -> ExitStatus {
         self.stop_by("TERM")
     }
@@ -127,35 +127,35 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // The nodes notice that their parent is gone. After `stop` there is nothing to kill.
+        // The nodes stop when their parent exits. After `stop`, the kill has no effect.
         self.process.kill().ok();
         self.process.wait().ok();
-        wait_until("all nodes are gone", || {
+        wait_until("all nodes have exited", || {
             (1..=self.nodes).all(|node| self.node_process_id(node).is_none())
         });
     }
 }
 
-/// Waits for a condition, never for a time; gives up loudly.
+/// Polls until `condition` holds. Panics on timeout.
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain until {what}");
+        assert!(start.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// The first of `count` client ports that are free now, as are the peer ports above them. No two calls
-/// of one run return the same.
+/// Returns the first of `count` consecutive client ports that are free, together with their peer
+/// ports. Each call in a test run returns a different range.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    // Below the kernel's own range (32768 and above), peer ports included.
+    // Client and peer ports stay below the kernel's ephemeral range, which starts at 32768.
     const PORTS: std::ops::Range<u16> = 12_000..22_000;
     const STEP: u16 = 10;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     assert!(count < STEP);
     let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let block_count = (PORTS.end - PORTS.start) / STEP;
-    // Another run, in another checkout, starts somewhere else.
+    // Start at an offset that depends on the process, to avoid concurrent test runs.
     let start = (std::process::id() % u32::from(block_count)) as u16;
     for _ in 0..block_count {
         let block = (start + NEXT.fetch_add(1, Ordering::Relaxed)) % block_count;
@@ -168,28 +168,29 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     panic!("no {count} ports in a row are free");
 }
 
-/// The port that `up` noted in a folder of its own.
-pub(crate) fn port_of_folder(dir: &Path) -> Option<u16> {
-    let mark = fs::read_to_string(dir.join("cluster.yaml")).ok()?;
-    mark.lines().find_map(|line| line.strip_prefix("port: ")?.parse().ok())
+/// Returns the first client port that `up` recorded in `dir`.
+pub(crate) fn recorded_port(dir: &Path) -> Option<u16> {
+    let manifest = fs::read_to_string(dir.join("cluster.yaml")).ok()?;
+    manifest.lines().find_map(|line| line.strip_prefix("port: ")?.parse().ok())
 }
 
-/// Beside the folder, which is `up`'s alone.
-fn told_path(dir: &Path) -> PathBuf {
+/// Returns the path of the file for `up`'s stderr. It is outside `dir`, which must contain only
+/// `up`'s files.
+fn stderr_path(dir: &Path) -> PathBuf {
     dir.with_extension("stderr")
 }
 
-fn told(dir: &Path) -> String {
-    fs::read_to_string(told_path(dir)).unwrap_or_default()
+fn stderr(dir: &Path) -> String {
+    fs::read_to_string(stderr_path(dir)).unwrap_or_default()
 }
 
-/// The processes that have this very argument on their command line.
+/// Returns the IDs of the processes that have exactly this command-line argument.
 fn processes_with_argument(argument: &Path) -> Vec<u32> {
     let argument = argument.to_str().unwrap().as_bytes();
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
         let Ok(process_id) = entry.file_name().to_string_lossy().parse() else { continue };
-        // A process may end while we look; a zombie has no command line.
+        // The process may have exited, and a zombie has no command line.
         let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         if line.split(|&byte| byte == 0).any(|part| part == argument) {
             found.push(process_id);

@@ -1,57 +1,57 @@
-//! The commands that look at a cluster from outside.
+//! Tests of the data and administration commands of the CLI.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-use crate::binary::{Folder, Said, run, run_with_input};
+use crate::binary::{CommandResult, TempDir, run, run_with_input};
 use crate::cluster::{Cluster, free_ports, wait_until};
 
-/// `evenkeel COMMAND... --address` of a node.
-fn at(cluster: &Cluster, arguments: &[&OsStr], input: &[u8]) -> Said {
+/// Runs `evenkeel ARGUMENTS` against node 2.
+fn run_on_node(cluster: &Cluster, arguments: &[&OsStr], input: &[u8]) -> CommandResult {
     let address = format!("127.0.0.1:{}", cluster.port_of(2));
     let mut all: Vec<OsString> = arguments.iter().map(|&argument| argument.to_owned()).collect();
     all.extend(["--address".into(), address.into()]);
     run_with_input(&all, input)
 }
 
-fn words(cluster: &Cluster, line: &str) -> Said {
+fn run_line(cluster: &Cluster, line: &str) -> CommandResult {
     let arguments: Vec<&OsStr> = line.split(' ').map(OsStr::new).collect();
-    at(cluster, &arguments, b"")
+    run_on_node(cluster, &arguments, b"")
 }
 
 #[track_caller]
-fn check(said: &Said, code: i32, out: &[u8]) {
-    assert_eq!((said.code, said.out.as_slice()), (Some(code), out), "{}", said.err);
+fn check(result: &CommandResult, code: i32, out: &[u8]) {
+    assert_eq!((result.code, result.out.as_slice()), (Some(code), out), "{}", result.err);
 }
 
 #[test]
 fn keys_and_values_are_any_bytes() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
     let key = OsStr::from_bytes(b"k\xff\n key");
     let value: Vec<u8> = (0..=255).cycle().take(100_000).collect();
-    check(&at(&cluster, &[OsStr::new("set"), key], &value), 0, b"");
-    check(&at(&cluster, &[OsStr::new("get"), key], b""), 0, &value);
-    let endless = at(&cluster, &[OsStr::new("set"), key], &vec![0; 4 << 20]);
-    check(&endless, 1, b"");
-    assert!(endless.err.contains("input has more than the 1048576 bytes"), "{}", endless.err);
-    check(&words(&cluster, "set short v\u{e4}lue --ttl 1000"), 0, b"");
-    check(&words(&cluster, "get short"), 0, "v\u{e4}lue".as_bytes());
+    check(&run_on_node(&cluster, &[OsStr::new("set"), key], &value), 0, b"");
+    check(&run_on_node(&cluster, &[OsStr::new("get"), key], b""), 0, &value);
+    let oversized = run_on_node(&cluster, &[OsStr::new("set"), key], &vec![0; 4 << 20]);
+    check(&oversized, 1, b"");
+    assert!(oversized.err.contains("value size limit of 1048576 bytes"), "{}", oversized.err);
+    check(&run_line(&cluster, "set short v\u{e4}lue --ttl 1000"), 0, b"");
+    check(&run_line(&cluster, "get short"), 0, "v\u{e4}lue".as_bytes());
 
-    let scanned = words(&cluster, "scan --null");
+    let scanned = run_line(&cluster, "scan --null");
     let mut keys: Vec<&[u8]> = scanned.out.split(|&byte| byte == 0).collect();
     keys.sort_unstable();
     assert_eq!(keys, [b"".as_slice(), b"k\xff\n key", b"short"]);
-    check(&words(&cluster, "scan --match s*t"), 0, b"short\n");
-    assert_eq!(words(&cluster, "scan --limit 1 -0").out.iter().filter(|&&b| b == 0).count(), 1);
-    check(&words(&cluster, "scan --keyspace cache"), 0, b"");
+    check(&run_line(&cluster, "scan --match s*t"), 0, b"short\n");
+    assert_eq!(run_line(&cluster, "scan --limit 1 -0").out.iter().filter(|&&b| b == 0).count(), 1);
+    check(&run_line(&cluster, "scan --keyspace cache"), 0, b"");
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
-fn what_is_missing_is_said_and_exits_with_1() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 1);
+fn a_missing_key_exits_with_1() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
     let at_first = |line: &str| {
         let line = format!("{line} --address 127.0.0.1:{}", cluster.port);
         run(&line.split(' ').collect::<Vec<_>>())
@@ -75,35 +75,35 @@ fn what_is_missing_is_said_and_exits_with_1() {
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
-/// Goal: `del` takes keys of any nodes also where a node answers for its own only.
+/// In redirect mode, `del` must split its keys across the leaders.
 #[test]
 fn keys_of_several_leaders_are_deleted_together() {
-    let folder = Folder::new();
-    let cluster = Cluster::start_with(&folder.path, 3, &["--mode", "redirect"]);
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
     for key in ["a", "b", "c", "{a}d"] {
-        check(&words(&cluster, &format!("set {key} 1")), 0, b"");
+        check(&run_line(&cluster, &format!("set {key} 1")), 0, b"");
     }
-    check(&words(&cluster, "del a b c {a}d e"), 0, b"4\n");
-    check(&words(&cluster, "get b"), 1, b"");
+    check(&run_line(&cluster, "del a b c {a}d e"), 0, b"4\n");
+    check(&run_line(&cluster, "get b"), 1, b"");
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
-fn nobody_there_is_exit_69_with_advice() {
-    let said = run(&["get", "a", "--address", &format!("127.0.0.1:{}", free_ports(1))]);
-    check(&said, 69, b"");
-    assert_eq!(said.err.lines().count(), 1, "{}", said.err);
-    assert!(said.err.contains("Connection refused"), "{}", said.err);
-    assert!(said.err.contains("`evenkeel up`"), "{}", said.err);
+fn a_refused_connection_exits_with_69_and_a_hint() {
+    let result = run(&["get", "a", "--address", &format!("127.0.0.1:{}", free_ports(1))]);
+    check(&result, 69, b"");
+    assert_eq!(result.err.lines().count(), 1, "{}", result.err);
+    assert!(result.err.contains("Connection refused"), "{}", result.err);
+    assert!(result.err.contains("`evenkeel up`"), "{}", result.err);
 }
 
 #[test]
-fn status_shows_nodes_shards_and_leaders_for_people_and_for_programs() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
-    let said = words(&cluster, "status --output json");
-    assert_eq!(said.code, Some(0), "{}", said.err);
-    let status: serde_json::Value = serde_json::from_slice(&said.out).unwrap();
+fn status_shows_nodes_shards_and_leaders_as_text_and_json() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let result = run_line(&cluster, "status --output json");
+    assert_eq!(result.code, Some(0), "{}", result.err);
+    let status: serde_json::Value = serde_json::from_slice(&result.out).unwrap();
     let nodes = status["nodes"].as_array().unwrap();
     assert_eq!(nodes.len(), 3);
     let led: u64 = nodes.iter().map(|node| node["shards_led"].as_u64().unwrap()).sum();
@@ -121,16 +121,16 @@ fn status_shows_nodes_shards_and_leaders_for_people_and_for_programs() {
     });
     assert_eq!(slots.sum::<u64>(), 16_384);
 
-    let said = words(&cluster, "status");
-    let text = String::from_utf8(said.out).unwrap();
+    let result = run_line(&cluster, "status");
+    let text = String::from_utf8(result.out).unwrap();
     for word in ["node-1", "node-2", "node-3", "64 shards"] {
         assert!(text.contains(word), "{text}");
     }
 
-    // A node that is gone is shown as gone, and that is worth an exit code.
+    // A dead node is reported as unreachable, with exit code 69.
     cluster.kill_node(3);
-    let said = words(&cluster, "status --output json");
-    let status: serde_json::Value = serde_json::from_slice(&said.out).unwrap();
+    let result = run_line(&cluster, "status --output json");
+    let status: serde_json::Value = serde_json::from_slice(&result.out).unwrap();
     let reachable: Vec<bool> = status["nodes"]
         .as_array()
         .unwrap()
@@ -138,42 +138,44 @@ fn status_shows_nodes_shards_and_leaders_for_people_and_for_programs() {
         .map(|node| node["reachable"].as_bool().unwrap())
         .collect();
     assert_eq!(reachable, [true, true, false]);
-    assert_eq!(said.code, Some(69), "{}", said.err);
+    assert_eq!(result.code, Some(69), "{}", result.err);
 }
 
-/// Goal: a healthy cluster is called so though no node votes on every shard; and a node is not given up for one that is
-/// dead, when a `replace` is asked for again.
+/// With five nodes, no node is a voter of every shard, yet `status` must report a healthy cluster.
+/// `replace` and `join` must refuse a new node that is already a member but is down.
 #[test]
-fn five_nodes_are_seen_as_they_are() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 5);
+fn status_and_membership_commands_work_with_five_nodes() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 5);
     let mut status = serde_json::Value::Null;
-    wait_until("all is well", || {
-        let said = words(&cluster, "status --output json");
-        status = serde_json::from_slice(&said.out).unwrap();
-        said.code == Some(0) && status["ranges"][0].is_object()
+    wait_until("the cluster is healthy", || {
+        let result = run_line(&cluster, "status --output json");
+        status = serde_json::from_slice(&result.out).unwrap();
+        result.code == Some(0) && status["ranges"][0].is_object()
     });
     for range in status["ranges"].as_array().unwrap() {
         assert_eq!(range["replicas"].as_array().unwrap().len(), 2, "{range:#}");
     }
     cluster.kill_node(5);
-    wait_until("it is missed", || words(&cluster, "cluster nodes").code == Some(69));
+    wait_until("the node is reported as disconnected", || {
+        run_line(&cluster, "cluster nodes").code == Some(69)
+    });
     for line in ["cluster replace node-4 node-5 --timeout-s 1", "cluster join node-5"] {
-        let said = words(&cluster, line);
-        assert_eq!(said.code, Some(69), "{}", said.err);
-        assert!(said.err.contains("`node-5` is not connected"), "{}", said.err);
+        let result = run_line(&cluster, line);
+        assert_eq!(result.code, Some(69), "{}", result.err);
+        assert!(result.err.contains("`node-5` is not connected"), "{}", result.err);
     }
 }
 
 #[test]
-fn inspect_describes_a_data_folder_and_changes_nothing() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 1);
+fn inspect_describes_a_data_directory_without_modifying_it() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
     for index in 0..50 {
         cluster.connect(1).ask(&format!("SET key:{index} value"));
     }
     assert_eq!(cluster.stop().code(), Some(0));
-    let data = folder.path.join("node-1/data");
+    let data = temp.path.join("node-1/data");
     let sizes = || -> Vec<_> {
         let entries = std::fs::read_dir(&data).unwrap().flatten();
         let mut files: Vec<_> = entries
@@ -183,22 +185,22 @@ fn inspect_describes_a_data_folder_and_changes_nothing() {
         files
     };
     let before = sizes();
-    let said = run(&["inspect".as_ref(), data.as_os_str()]);
-    assert_eq!(said.code, Some(0), "{}", said.err);
-    let text = String::from_utf8(said.out).unwrap();
+    let result = run(&["inspect".as_ref(), data.as_os_str()]);
+    assert_eq!(result.code, Some(0), "{}", result.err);
+    let text = String::from_utf8(result.out).unwrap();
     assert!(text.contains("node-1"), "{text}");
     assert!(sizes() == before, "inspect changed {}", data.display());
 
-    let said = run(&["inspect".as_ref(), folder.path.join("nothing").as_os_str()]);
-    assert_eq!(said.code, Some(2), "{}", said.err);
+    let result = run(&["inspect".as_ref(), temp.path.join("nothing").as_os_str()]);
+    assert_eq!(result.code, Some(2), "{}", result.err);
 }
 
 #[test]
 fn the_configuration_is_printed_and_checked() {
-    let folder = Folder::new();
+    let temp = TempDir::new();
     let printed = run(&["config", "default"]);
     assert_eq!(printed.code, Some(0));
-    let file = folder.path.join("node.yaml");
+    let file = temp.path.join("node.yaml");
     std::fs::write(&file, &printed.out).unwrap();
     let checked = run(&["config".as_ref(), "check".as_ref(), file.as_os_str()]);
     assert_eq!(checked.code, Some(0), "{}", checked.err);
@@ -207,17 +209,17 @@ fn the_configuration_is_printed_and_checked() {
     let checked = run(&["config".as_ref(), "check".as_ref(), file.as_os_str()]);
     assert_eq!(checked.code, Some(2));
     assert!(checked.err.contains("did you mean `cluster.shards`?"), "{}", checked.err);
-    let missing = folder.path.join("missing.yaml");
+    let missing = temp.path.join("missing.yaml");
     let checked = run(&["config".as_ref(), "check".as_ref(), missing.as_os_str()]);
     assert_eq!(checked.code, Some(2));
 }
 
 #[test]
-fn help_and_sim_say_where_to_go_on() {
-    let said = run(&["sim"]);
-    assert_eq!(said.code, Some(0));
-    assert!(String::from_utf8(said.out).unwrap().contains("cargo sim"));
-    let said = run(&["--help"]);
-    assert!(String::from_utf8(said.out).unwrap().contains("69 unavailable"));
+fn help_and_sim_print_usage() {
+    let result = run(&["sim"]);
+    assert_eq!(result.code, Some(0));
+    assert!(String::from_utf8(result.out).unwrap().contains("cargo sim"));
+    let result = run(&["--help"]);
+    assert!(String::from_utf8(result.out).unwrap().contains("69 unavailable"));
     assert_eq!(run(&["fly"]).code, Some(2));
 }

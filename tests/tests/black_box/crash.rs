@@ -1,4 +1,5 @@
-//! `kill -9` under load, with a ledger of what was acknowledged.
+//! Durability tests: nodes are killed under load, and the data is compared with a record of
+//! acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -7,30 +8,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::binary::{Folder, command, run, signal};
+use crate::binary::{TempDir, command, run, signal};
 use crate::cluster::{Cluster, wait_until};
-use crate::resp::{Answer, Resp};
+use crate::resp::{Reply, Resp};
 
 const WRITER_COUNT: u64 = 4;
 
-/// What a writer knows of one key: the last number that was acknowledged, and the last one sent.
-/// What lies between is unknown, and may be there or not.
+/// The last acknowledged and the last sent number of one key. The writes in between have an unknown
+/// outcome.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Entry {
     acknowledged: u64,
     sent: u64,
 }
 
-pub(crate) type Ledger = BTreeMap<String, Entry>;
+pub(crate) type WriteHistory = BTreeMap<String, Entry>;
 
-/// Threads that write growing numbers to keys of their own until told to stop.
+/// Threads that write increasing numbers to their own keys until stopped.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
-    writers: Vec<JoinHandle<Ledger>>,
+    writers: Vec<JoinHandle<WriteHistory>>,
 }
 
 impl Load {
-    /// Writers that connect to any of `ports`, and to the next one when a connection fails.
+    /// Starts the writers. Each connects to one of `ports` and moves to the next when its
+    /// connection fails.
     pub(crate) fn start(ports: &[u16]) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let writers = (0..WRITER_COUNT)
@@ -42,14 +44,14 @@ impl Load {
         Load { stop, writers }
     }
 
-    pub(crate) fn stop(self) -> Ledger {
+    pub(crate) fn stop(self) -> WriteHistory {
         self.stop.store(true, Ordering::Relaxed);
         self.writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
     }
 }
 
-fn write_until(writer: u64, ports: &[u16], stop: &AtomicBool) -> Ledger {
-    let mut ledger = Ledger::new();
+fn write_until(writer: u64, ports: &[u16], stop: &AtomicBool) -> WriteHistory {
+    let mut history = WriteHistory::new();
     let mut ports = ports.iter().copied().cycle().skip(writer as usize);
     let mut connection: Option<Resp> = None;
     for number in 1.. {
@@ -63,27 +65,27 @@ fn write_until(writer: u64, ports: &[u16], stop: &AtomicBool) -> Ledger {
             thread::sleep(Duration::from_millis(10));
             continue;
         };
-        let key = format!("ledger:{writer}:{}", number % 50);
-        let entry = ledger.entry(key.clone()).or_default();
+        let key = format!("written:{writer}:{}", number % 50);
+        let entry = history.entry(key.clone()).or_default();
         entry.sent = number;
         match resp.call(&[b"SET", key.as_bytes(), number.to_string().as_bytes()]) {
-            Ok(Answer::Simple(text)) if text == "OK" => entry.acknowledged = number,
-            // Refused, or unknown: neither is a promise.
+            Ok(Reply::Simple(text)) if text == "OK" => entry.acknowledged = number,
+            // After an error reply, the write may or may not have been applied.
             Ok(_) => {}
             Err(_) => connection = None,
         }
     }
-    ledger
+    history
 }
 
-/// Every key holds the last acknowledged number, or a later one of unknown outcome.
-pub(crate) fn check_ledger(ledger: &Ledger, resp: &mut Resp) {
-    let acknowledged = ledger.values().filter(|entry| entry.acknowledged > 0).count();
-    assert!(acknowledged > 0, "a load that writes nothing shows nothing");
-    for (key, entry) in ledger {
+/// Checks that every key holds its last acknowledged number, or a later one with unknown outcome.
+pub(crate) fn check_history(history: &WriteHistory, resp: &mut Resp) {
+    let acknowledged = history.values().filter(|entry| entry.acknowledged > 0).count();
+    assert!(acknowledged > 0, "no write was acknowledged");
+    for (key, entry) in history {
         let found = match resp.ask(&format!("GET {key}")) {
-            Answer::Bulk(bytes) => String::from_utf8(bytes).unwrap().parse().unwrap(),
-            Answer::Null => 0,
+            Reply::Bulk(bytes) => String::from_utf8(bytes).unwrap().parse().unwrap(),
+            Reply::Null => 0,
             other => panic!("GET {key} answered {other:?}"),
         };
         let Entry { acknowledged, sent } = *entry;
@@ -94,15 +96,15 @@ pub(crate) fn check_ledger(ledger: &Ledger, resp: &mut Resp) {
     }
 }
 
-/// Waits until a new write through this node is acknowledged; returns how long that took.
-fn until_served(port: u16) -> Duration {
+/// Waits until writes through this node succeed, and returns how long that took.
+fn wait_for_writes(port: u16) -> Duration {
     let start = Instant::now();
     wait_until("a write is acknowledged again", || {
-        // One key per shard or so: all shards must serve.
+        // Use enough keys to reach most shards.
         Resp::connect(port).is_ok_and(|mut resp| {
             (0..64).all(|index| {
                 let key = format!("alive:{index}");
-                matches!(resp.call(&[b"SET", key.as_bytes(), b"yes"]), Ok(Answer::Simple(_)))
+                matches!(resp.call(&[b"SET", key.as_bytes(), b"yes"]), Ok(Reply::Simple(_)))
             })
         })
     });
@@ -110,18 +112,18 @@ fn until_served(port: u16) -> Duration {
 }
 
 #[test]
-fn the_cluster_serves_on_after_kill_9_of_any_node_and_loses_nothing_acknowledged() {
-    // Goal: the promise of the `default` keyspace. Method: writers on all nodes; each node in turn is
-    // killed, the others must serve, the node comes back; at the end every node is asked.
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
+fn the_cluster_survives_kill_9_of_any_node_without_losing_acknowledged_writes() {
+    // With writers on all nodes, each node in turn is killed and restarted. The others must keep
+    // serving, and at the end every node must return all acknowledged writes.
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
     let ports: Vec<u16> = (1..=3).map(|node| cluster.port_of(node)).collect();
     let load = Load::start(&ports);
     let mut restarted = Vec::new();
     for victim in 1..=3 {
         cluster.kill_node(victim);
         let survivor = cluster.port_of(victim % 3 + 1);
-        let outage = until_served(survivor);
+        let outage = wait_for_writes(survivor);
         assert!(
             outage < Duration::from_secs(20),
             "no service for {outage:?} without node-{victim}"
@@ -135,14 +137,14 @@ fn the_cluster_serves_on_after_kill_9_of_any_node_and_loses_nothing_acknowledged
             .stderr(Stdio::null())
             .spawn();
         restarted.push(node.unwrap());
-        until_served(cluster.port_of(victim));
-        let told = cluster.told();
-        assert!(told.contains(&format!("node-{victim} ended (signal 9)")), "{told}");
-        assert!(told.contains("starts it again"), "{told}");
+        wait_for_writes(cluster.port_of(victim));
+        let stderr = cluster.stderr();
+        assert!(stderr.contains(&format!("node-{victim} exited (signal 9)")), "{stderr}");
+        assert!(stderr.contains("restart this one with"), "{stderr}");
     }
-    let ledger = load.stop();
+    let history = load.stop();
     for node in 1..=3 {
-        check_ledger(&ledger, &mut cluster.connect(node));
+        check_history(&history, &mut cluster.connect(node));
     }
     for mut node in restarted {
         signal(node.id(), "TERM");
@@ -152,23 +154,22 @@ fn the_cluster_serves_on_after_kill_9_of_any_node_and_loses_nothing_acknowledged
 }
 
 #[test]
-fn a_drained_node_may_go_for_good_and_a_second_one_may_die() {
-    // Goal: a drained node has no copy that anybody needs. Method: five nodes, so that every shard is on
-    // three of them; one is drained under load and killed, then another is killed. Had the first one
-    // kept its votes, shards of both would have lost their majority.
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 5);
+fn the_cluster_survives_losing_a_drained_node_and_one_more() {
+    // One of five nodes is drained under load and killed, and then a second node is killed. If the
+    // first had kept any replicas, the shards on both would lose their quorum.
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 5);
     let ports: Vec<u16> = (1..=3).map(|node| cluster.port_of(node)).collect();
     let load = Load::start(&ports);
     let mut resp = cluster.connect(1);
     wait_until("the load is under way", || match resp.ask("DBSIZE") {
-        Answer::Integer(count) => count >= 100,
+        Reply::Integer(count) => count >= 100,
         _ => false,
     });
     let address = format!("127.0.0.1:{}", cluster.port_of(2));
-    let said = run(&["cluster", "drain", "node-5", "--address", &address, "--output", "json"]);
-    assert_eq!(said.code, Some(0), "{}", said.err);
-    let report: serde_json::Value = serde_json::from_slice(&said.out).unwrap();
+    let result = run(&["cluster", "drain", "node-5", "--address", &address, "--output", "json"]);
+    assert_eq!(result.code, Some(0), "{}", result.err);
+    let report: serde_json::Value = serde_json::from_slice(&result.out).unwrap();
     assert_eq!(report["settled"], true);
     assert!(0 < report["votes_moved"].as_u64().unwrap());
     assert_eq!(report["votes_moved"], report["lower_bound"]);
@@ -179,79 +180,78 @@ fn a_drained_node_may_go_for_good_and_a_second_one_may_die() {
     }
     cluster.kill_node(5);
     cluster.kill_node(4);
-    let outage = until_served(cluster.port_of(1));
+    let outage = wait_for_writes(cluster.port_of(1));
     assert!(outage < Duration::from_secs(20), "no service for {outage:?}");
-    let ledger = load.stop();
+    let history = load.stop();
     for node in 1..=3 {
-        check_ledger(&ledger, &mut cluster.connect(node));
+        check_history(&history, &mut cluster.connect(node));
     }
     drop(cluster);
 }
 
 #[test]
 fn kill_9_of_all_nodes_at_once_loses_nothing_acknowledged() {
-    // Goal: "acknowledged" means on disk. Method: all processes die in the middle of a load; only
-    // the folder is left.
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
+    // An acknowledged write must be on disk, since no process survives.
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
     let ports: Vec<u16> = (1..=3).map(|node| cluster.port_of(node)).collect();
     let load = Load::start(&ports);
     let mut resp = cluster.connect(1);
     wait_until("the load is under way", || match resp.ask("DBSIZE") {
-        Answer::Integer(count) => count >= 100,
+        Reply::Integer(count) => count >= 100,
         _ => false,
     });
     for node in 1..=3 {
         signal(cluster.node_process_id(node).expect("the node runs"), "KILL");
     }
-    let ledger = load.stop();
+    let history = load.stop();
     drop(cluster);
 
-    let cluster = Cluster::start(&folder.path, 3);
-    check_ledger(&ledger, &mut cluster.connect(2));
+    let cluster = Cluster::start(&temp.path, 3);
+    check_history(&history, &mut cluster.connect(2));
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
-fn one_node_alone_keeps_what_it_acknowledged_through_kill_9() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 1);
+fn a_single_node_keeps_acknowledged_writes_after_kill_9() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
     let load = Load::start(&[cluster.port]);
     let mut resp = cluster.connect(1);
     wait_until("the load is under way", || match resp.ask("DBSIZE") {
-        Answer::Integer(count) => count >= 100,
+        Reply::Integer(count) => count >= 100,
         _ => false,
     });
     cluster.kill_node(1);
-    let ledger = load.stop();
+    let history = load.stop();
     drop(cluster);
 
-    let cluster = Cluster::start(&folder.path, 1);
-    check_ledger(&ledger, &mut cluster.connect(1));
+    let cluster = Cluster::start(&temp.path, 1);
+    check_history(&history, &mut cluster.connect(1));
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
-/// Goal: the same two hundred times in a row, on the disk of one life after another, in so little room that
-/// files are written again. Method: a kill at another moment of each round; then what was acknowledged is
-/// asked for, and forgotten.
+/// Kills a single node 200 times, each at a different point of the load, with a disk limit small
+/// enough that segment files are reused. Each round verifies the acknowledged writes and then
+/// deletes all keys.
 #[test]
-#[ignore = "takes minutes; run it to count"]
-fn one_node_alone_keeps_what_it_acknowledged_through_two_hundred_kills() {
-    let folder = Folder::new();
+#[ignore = "takes minutes"]
+fn a_single_node_keeps_acknowledged_writes_after_two_hundred_kills() {
+    let temp = TempDir::new();
     let small = ["--set", "storage.disk_bytes_max=64 MiB"];
-    let mut cluster = Cluster::start_with(&folder.path, 1, &small);
+    let mut cluster = Cluster::start_with(&temp.path, 1, &small);
     let mut acknowledged = 0;
     for round in 0..200 {
         let load = Load::start(&[cluster.port]);
         thread::sleep(Duration::from_millis(50 + round * 37 % 400));
         cluster.kill_node(1);
-        let ledger = load.stop();
+        let history = load.stop();
         drop(cluster);
-        acknowledged += ledger.values().map(|entry| entry.acknowledged).sum::<u64>();
-        cluster = Cluster::start_with(&folder.path, 1, &small);
+        acknowledged += history.values().map(|entry| entry.acknowledged).sum::<u64>();
+        cluster = Cluster::start_with(&temp.path, 1, &small);
         let mut resp = cluster.connect(1);
-        check_ledger(&ledger, &mut resp);
-        assert_eq!(resp.ask("FLUSHALL"), Answer::Simple("OK".to_owned()), "round {round}");
+        check_history(&history, &mut resp);
+        assert_eq!(resp.ask("FLUSHALL"), Reply::Simple("OK".to_owned()), "round {round}");
     }
     println!("200 kills, acknowledged numbers add up to {acknowledged}");
     assert_eq!(cluster.stop().code(), Some(0));

@@ -1,27 +1,27 @@
-//! A node whose disk is full: it refuses, reads on, and frees itself.
+//! Tests of a node at its disk limit: it rejects writes, serves reads and reclaims space.
 
 use std::fs;
 use std::process::Child;
 
-use crate::binary::{Folder, incompressible, signal};
+use crate::binary::{TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
-use crate::resp::{Answer, Resp};
-use crate::serve::{serve, until_it_serves};
+use crate::resp::{Reply, Resp};
+use crate::serve::{serve, wait_until_serving};
 
 const VALUE_SIZE: usize = 100_000;
-/// The least that may be set.
+/// The smallest allowed disk limit.
 const SMALL: (&str, &str) = ("EVENKEEL_STORAGE_DISK_BYTES_MAX", "64 MiB");
 
 fn value(number: u64) -> Vec<u8> {
     incompressible(number, VALUE_SIZE)
 }
 
-fn set(resp: &mut Resp, number: u64) -> Answer {
+fn set(resp: &mut Resp, number: u64) -> Reply {
     resp.call(&[b"SET", format!("key-{number}").as_bytes(), &value(number)]).unwrap()
 }
 
-fn ok() -> Answer {
-    Answer::Simple("OK".to_owned())
+fn ok() -> Reply {
+    Reply::Simple("OK".to_owned())
 }
 
 fn stop(mut node: Child) {
@@ -29,143 +29,145 @@ fn stop(mut node: Child) {
     assert_eq!(node.wait().unwrap().code(), Some(0));
 }
 
-/// Each of these keys has its value.
+/// Checks that each key has its expected value.
 fn check(resp: &mut Resp, keys: impl Iterator<Item = u64>) {
     for number in keys {
-        let answer = resp.call(&[b"GET", format!("key-{number}").as_bytes()]).unwrap();
-        assert!(answer == Answer::Bulk(value(number)), "key-{number} is not what was written");
+        let reply = resp.call(&[b"GET", format!("key-{number}").as_bytes()]).unwrap();
+        assert!(reply == Reply::Bulk(value(number)), "key-{number} has the wrong value");
     }
 }
 
-/// Goal: a full disk is an answer, not an accident. Method: values until one is refused; then reads,
-/// deletes, and writes again until several times the limit has been written; after a restart all is there.
+/// Writes until a write is rejected, then reads, deletes, and writes more than the limit again. All
+/// data must survive a restart.
 #[test]
-fn a_full_disk_refuses_writes_reads_on_and_frees_itself() {
-    let folder = Folder::new();
+fn a_full_disk_rejects_writes_serves_reads_and_reclaims_space() {
+    let temp = TempDir::new();
     let port = free_ports(1);
-    let node = serve(&folder, port, &[SMALL]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[SMALL]);
+    wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     let mut count = 0;
     let refusal = loop {
         match set(&mut resp, count) {
-            answer if answer == ok() => count += 1,
+            reply if reply == ok() => count += 1,
             other => break other,
         }
-        assert!(count < 700, "more than the limit was taken");
+        assert!(count < 700, "the node accepted more than the limit");
     };
-    let Answer::Error(text) = refusal else { panic!("{refusal:?}") };
+    let Reply::Error(text) = refusal else { panic!("{refusal:?}") };
     assert!(text.starts_with("DISKFULL the log of node `node-1` takes "), "{text}");
     assert!(text.contains(" of 67108864 bytes (`disk_bytes_max`)"), "{text}");
-    assert!(300 < count, "{count} values of 100 kB fill no 64 MiB");
+    assert!(300 < count, "full after only {count} values of 100 kB");
     check(&mut resp, 0..count);
 
     for number in (0..count).filter(|number| number % 2 == 1) {
         let key = format!("key-{number}");
-        // While space is being made, what is left may be too little even for deletes.
+        // During compaction, there may be too little free space even for deletes.
         wait_until("a key is deleted", || {
-            resp.call(&[b"DEL", key.as_bytes()]).unwrap() == Answer::Integer(1)
+            resp.call(&[b"DEL", key.as_bytes()]).unwrap() == Reply::Integer(1)
         });
     }
-    // Half as much again as the limit, over and over the same keys: what is overwritten makes room.
+    // Overwrite the same keys with 1.5 times the limit. Compaction must reclaim the old values.
     for number in count..count + 1_000 {
         let key = count + number % 50;
-        wait_until("a write is taken again", || set(&mut resp, key) == ok());
+        wait_until("a write succeeds again", || set(&mut resp, key) == ok());
     }
     let kept = || (0..count).filter(|number| number % 2 == 0).chain(count..count + 50);
     check(&mut resp, kept());
-    let used: u64 = fs::read_dir(folder.path.join("data"))
+    let used: u64 = fs::read_dir(temp.path.join("data"))
         .unwrap()
         .map(|file| file.unwrap().metadata().unwrap().len())
         .sum();
     assert!(used <= (64 << 20) + (1 << 20), "{used} bytes of files");
     stop(node);
 
-    let node = serve(&folder, port, &[SMALL]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[SMALL]);
+    wait_until_serving(port);
     check(&mut Resp::connect(port).unwrap(), kept());
     stop(node);
 }
 
-/// Goal: a folder can be given a limit later, though its segments are as large as all of that. Method: a clean stop
-/// without one; then one and a half times the limit is written over a few keys.
+/// A limit can be added to an existing data directory, even if its segments are as large as the
+/// limit. The node must then accept overwrites of 1.5 times the limit.
 #[test]
-fn a_limit_that_is_set_later_does_not_fill_the_log_for_good() {
-    let folder = Folder::new();
+fn a_disk_limit_added_later_does_not_block_writes_permanently() {
+    let temp = TempDir::new();
     let port = free_ports(1);
-    let node = serve(&folder, port, &[]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[]);
+    wait_until_serving(port);
     assert_eq!(set(&mut Resp::connect(port).unwrap(), 50), ok());
     stop(node);
-    let node = serve(&folder, port, &[SMALL]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[SMALL]);
+    wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     for number in 0..1_000 {
-        wait_until("a write is taken", || set(&mut resp, number % 50) == ok());
+        wait_until("a write succeeds", || set(&mut resp, number % 50) == ok());
     }
     check(&mut resp, 0..=50);
     stop(node);
 }
 
-/// Goal: a backup that somebody has begun and does not finish keeps nobody from writing. Method: a snapshot
-/// whose first part is asked for again and again, while more is overwritten than the disk may take.
+/// An abandoned backup must not block writes. The test keeps requesting the first part of a
+/// snapshot while it overwrites more data than the disk limit.
 #[test]
-fn a_backup_that_is_not_finished_gives_the_disk_back() {
-    let folder = Folder::new();
+fn an_abandoned_backup_releases_its_disk_space() {
+    let temp = TempDir::new();
     let port = free_ports(1);
-    let node = serve(&folder, port, &[SMALL]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[SMALL]);
+    wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     (0..50).for_each(|number| assert_eq!(set(&mut resp, number), ok()));
-    let Answer::Array(begun) = resp.ask("EVENKEEL SNAPSHOT BEGIN 0") else { panic!("no snapshot") };
-    let [_, Answer::Bulk(token), ..] = &begun[..] else { panic!("{begun:?}") };
+    let Reply::Array(begun) = resp.ask("EVENKEEL SNAPSHOT BEGIN 0") else { panic!("no snapshot") };
+    let [_, Reply::Bulk(token), ..] = &begun[..] else { panic!("{begun:?}") };
     let token = String::from_utf8(token.clone()).unwrap();
     let first = resp.ask(&format!("EVENKEEL SNAPSHOT NEXT {token} 0"));
-    assert!(matches!(first, Answer::Bulk(_) | Answer::Null), "{first:?}");
-    let mut gone = None;
+    assert!(matches!(first, Reply::Bulk(_) | Reply::Null), "{first:?}");
+    let mut dropped = None;
     for number in 0..1_500 {
-        wait_until("a write is taken", || set(&mut resp, number % 50) == ok());
+        wait_until("a write succeeds", || set(&mut resp, number % 50) == ok());
         let again = resp.ask(&format!("EVENKEEL SNAPSHOT NEXT {token} 0"));
-        if gone.is_none() && again != first {
-            gone = Some((number, again));
+        if dropped.is_none() && again != first {
+            dropped = Some((number, again));
         }
     }
-    let (number, Answer::Error(text)) = gone.expect("the log is larger than the disk") else {
-        panic!("the same part is another one")
+    let (number, Reply::Error(text)) =
+        dropped.expect("the snapshot is dropped before the disk fills")
+    else {
+        panic!("the same part was returned with different contents")
     };
     assert!(text.starts_with("NOSNAPSHOT it is not held any more"), "{text}");
-    assert!(300 < number, "given up after {number} writes: there was room for more");
+    assert!(300 < number, "snapshot dropped after only {number} writes");
     check(&mut resp, 0..50);
     stop(node);
 }
 
-/// Goal: the log knows a clean stop from a crash, and says which it was. Method: one of each.
+/// Recovery must report whether the previous shutdown was clean.
 #[test]
 fn a_stop_by_signal_is_clean_and_a_kill_is_not() {
-    let folder = Folder::new();
+    let temp = TempDir::new();
     let port = free_ports(1);
-    let lines = |folder: &Folder| -> Vec<String> {
-        let log = fs::read_to_string(folder.path.join("log")).unwrap();
+    let lines = |temp: &TempDir| -> Vec<String> {
+        let log = fs::read_to_string(temp.path.join("log")).unwrap();
         let lines = log.lines().filter(|line| line.contains("the log has been read"));
         lines.map(str::to_owned).collect()
     };
-    let node = serve(&folder, port, &[]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[]);
+    wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     (0..20).for_each(|number| assert_eq!(set(&mut resp, number), ok()));
     stop(node);
 
-    let mut node = serve(&folder, port, &[]);
-    until_it_serves(port);
+    let mut node = serve(&temp, port, &[]);
+    wait_until_serving(port);
     check(&mut Resp::connect(port).unwrap(), 0..20);
     signal(node.id(), "KILL");
     node.wait().unwrap();
 
-    let node = serve(&folder, port, &[]);
-    until_it_serves(port);
+    let node = serve(&temp, port, &[]);
+    wait_until_serving(port);
     check(&mut Resp::connect(port).unwrap(), 0..20);
     stop(node);
-    let [first, second] = &lines(&folder)[..] else { panic!("{:?}", lines(&folder)) };
+    let [first, second] = &lines(&temp)[..] else { panic!("{:?}", lines(&temp)) };
     assert!(first.contains("clean=true"), "{first}");
     assert!(second.contains("clean=false"), "{second}");
 }

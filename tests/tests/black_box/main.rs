@@ -1,10 +1,10 @@
-//! The finished binary, driven as its users drive it: over sockets, by signals, with real clients.
+//! Black-box tests that drive the `evenkeel` binary through sockets, signals and real clients.
 //!
-//! Nothing of ours is linked in here: the RESP client is forty lines of its own, so a mistake in our
-//! codec cannot hide behind the same mistake. Clusters run one at a time, since a machine of two cores
-//! that runs six nodes tests its scheduler. Each has a folder and ports of its own, on loopback.
+//! No Evenkeel crate is linked in. The tests have their own small RESP client, so that a codec bug
+//! cannot cancel itself out. Only one cluster runs at a time, because more would overload a
+//! two-core machine. Each has its own directory and loopback ports.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on says so by ending")]
+#![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 #![expect(clippy::disallowed_methods, reason = "these tests wait for real processes in real time")]
 
 mod backup;
@@ -15,15 +15,15 @@ mod commands;
 mod contention;
 mod crash;
 mod disk_full;
+mod disk_tier;
 mod encryption;
-mod foreign;
 mod lifecycle;
 mod membership;
 mod memory;
-mod overflow;
 mod ranges;
 mod refusals;
 mod replicas;
 mod resp;
 mod scrub;
 mod serve;
+mod third_party_clients;

@@ -1,21 +1,21 @@
-//! A cluster whose nodes come and go, while clients write.
+//! Tests of membership changes under write load.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::binary::{Folder, Said, command, run, signal};
+use crate::binary::{CommandResult, TempDir, command, run, signal};
 use crate::cluster::{Cluster, free_ports, wait_until};
-use crate::crash::{Load, check_ledger};
-use crate::resp::{Answer, Resp};
+use crate::crash::{Load, check_history};
+use crate::resp::{Reply, Resp};
 
-/// Goal: a node joins, takes votes, and a dead one leaves, and no acknowledged write is lost; the one
-/// that was removed ends by itself when it comes back, and may join again as a new one.
+/// A node joins and takes replicas, and a dead node is removed, without losing an acknowledged
+/// write. The removed node exits when it is restarted, and can rejoin with an empty data directory.
 #[test]
 fn nodes_join_and_are_replaced_while_clients_write() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path.join("cluster"), 3);
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path.join("cluster"), 3);
     let address = format!("127.0.0.1:{}", cluster.port_of(1));
     let ask = |words: &[&str]| {
         let target = ["--address", address.as_str()];
@@ -23,10 +23,10 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     };
     let load = Load::start(&[cluster.port_of(1), cluster.port_of(3)]);
 
-    let (config, port) = configure_fourth(&cluster, &folder.path);
-    let mut fourth = serve(&config, &folder.path);
-    let log = folder.path.join("log");
-    wait_until("it says that nobody expects it", || said_in(&log, "expects none"));
+    let (config, port) = configure_fourth(&cluster, &temp.path);
+    let mut fourth = serve(&config, &temp.path);
+    let log = temp.path.join("log");
+    wait_until("the node logs that it is not expected", || log_contains(&log, "expects none"));
     succeeds(&ask(&["join", "node-4"]));
     succeeds(&ask(&["balance"]));
     let nodes = succeeds(&ask(&["nodes"]));
@@ -46,26 +46,26 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     assert!(!nodes.contains("node-2"), "{nodes}");
     assert_eq!(nodes.matches("connected  64").count(), 3, "{nodes}");
 
-    // Its disk is that of a node which is none any more.
-    let mut second = serve(&cluster.config_of(2), &folder.path);
-    assert_eq!(ends(&mut second), Some(2));
-    assert!(said_in(&log, "`node-2` was removed from the cluster"));
+    // Its data directory belongs to a removed member.
+    let mut second = serve(&cluster.config_of(2), &temp.path);
+    assert_eq!(wait_for_exit(&mut second), Some(2));
+    assert!(log_contains(&log, "`node-2` was removed from the cluster"));
     fs::remove_dir_all(cluster.dir.join("node-2/data")).unwrap();
-    let mut second = serve(&cluster.config_of(2), &folder.path);
+    let mut second = serve(&cluster.config_of(2), &temp.path);
     succeeds(&ask(&["replace", "node-4", "node-2"]));
-    assert_eq!(ends(&mut fourth), Some(2), "it was replaced");
+    assert_eq!(wait_for_exit(&mut fourth), Some(2), "it was replaced");
 
-    let ledger = load.stop();
+    let history = load.stop();
     for node in 1..=3 {
-        check_ledger(&ledger, &mut cluster.connect(node));
+        check_history(&history, &mut cluster.connect(node));
     }
-    assert!(Resp::connect(port).is_err(), "nobody serves there any more");
+    assert!(Resp::connect(port).is_err(), "the replaced node still listens");
     signal(second.id(), "TERM");
-    assert_eq!(ends(&mut second), Some(0));
+    assert_eq!(wait_for_exit(&mut second), Some(0));
 }
 
-/// The configuration of a fourth node, and its client port.
-fn configure_fourth(cluster: &Cluster, folder: &Path) -> (PathBuf, u16) {
+/// Writes the configuration of a fourth node, and returns its path and client port.
+fn configure_fourth(cluster: &Cluster, temp: &Path) -> (PathBuf, u16) {
     let port = free_ports(1);
     let (first, first_peer) = (cluster.port_of(1), cluster.port_of(1) + 10_000);
     let text = fs::read_to_string(cluster.config_of(1)).unwrap();
@@ -86,85 +86,88 @@ fn configure_fourth(cluster: &Cluster, folder: &Path) -> (PathBuf, u16) {
             ),
             1,
         );
-    let path = folder.join("node-4.yaml");
+    let path = temp.join("node-4.yaml");
     fs::write(&path, text).unwrap();
     (path, port)
 }
 
-fn serve(config: &Path, folder: &Path) -> Child {
-    let log = fs::File::options().create(true).append(true).open(folder.join("log")).unwrap();
+fn serve(config: &Path, temp: &Path) -> Child {
+    let log = fs::File::options().create(true).append(true).open(temp.join("log")).unwrap();
     command()
         .arg("serve")
         .arg("--config")
         .arg(config)
-        .arg("--until-stdin-ends") // Should this test fail, it leaves nothing behind.
+        .arg("--until-stdin-ends") // Ensures that the node exits if the test fails.
         .stdin(Stdio::piped())
         .stderr(log)
         .spawn()
         .unwrap()
 }
 
-/// Waits until it ends, not for ever; its exit code.
-fn ends(node: &mut Child) -> Option<i32> {
+/// Waits for the node to exit and returns its exit code.
+fn wait_for_exit(node: &mut Child) -> Option<i32> {
     let mut status = None;
-    wait_until("the node ends", || {
+    wait_until("the node exits", || {
         status = node.try_wait().unwrap();
         status.is_some()
     });
     status.unwrap().code()
 }
 
-fn said_in(log: &Path, words: &str) -> bool {
+fn log_contains(log: &Path, words: &str) -> bool {
     fs::read_to_string(log).is_ok_and(|text| text.contains(words))
 }
 
-fn succeeds(said: &Said) -> String {
-    assert_eq!(said.code, Some(0), "{}", said.err);
-    String::from_utf8_lossy(&said.out).into_owned()
+fn succeeds(result: &CommandResult) -> String {
+    assert_eq!(result.code, Some(0), "{}", result.err);
+    String::from_utf8_lossy(&result.out).into_owned()
 }
 
-/// Goal: a node that is started on an earlier copy of its folder does not vote, and the others say why. Method: a copy,
-/// writes, and the copy in the folder's place; then the folder itself again.
+/// A node started on an old copy of its data directory must be fenced, and the other nodes must log
+/// why. It is accepted again with its current directory.
 #[test]
-fn an_earlier_copy_of_a_folder_is_refused() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
-    let own = folder.path.join("node-3");
-    let [data, copy, aside] = ["data", "copy", "aside"].map(|name| own.join(name));
+fn a_node_restored_from_an_old_copy_is_refused() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let own = temp.path.join("node-3");
+    let [data, copy, current] = ["data", "copy", "aside"].map(|name| own.join(name));
     let is_connected = || {
-        let said =
+        let result =
             run(&["cluster", "nodes", "--address", &format!("127.0.0.1:{}", cluster.port_of(1))]);
-        String::from_utf8_lossy(&said.out)
+        String::from_utf8_lossy(&result.out)
             .lines()
             .any(|line| line.split_whitespace().take(2).eq(["node-3", "connected"]))
     };
     let with_third = |meanwhile: &dyn Fn()| {
-        wait_until("it is missed", || !is_connected());
+        wait_until("the node is disconnected", || !is_connected());
         let mut node = serve(&cluster.config_of(3), &own);
         meanwhile();
         node.kill().unwrap();
-        ends(&mut node);
+        wait_for_exit(&mut node);
     };
     cluster.kill_node(3);
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     with_third(&|| {
-        wait_until("it is back", is_connected);
+        wait_until("the node is connected", is_connected);
         for _ in 0..25 {
-            assert!(matches!(cluster.connect(1).ask("INCR count"), Answer::Integer(_)));
+            assert!(matches!(cluster.connect(1).ask("INCR count"), Reply::Integer(_)));
             std::thread::sleep(Duration::from_millis(100));
         }
     });
-    fs::rename(&data, &aside).unwrap();
+    fs::rename(&data, &current).unwrap();
     fs::rename(&copy, &data).unwrap();
     with_third(&|| {
-        wait_until("it is refused", || said_in(&folder.path.join("node-1/log"), "an earlier copy"));
+        wait_until("the node is rejected", || {
+            log_contains(&temp.path.join("node-1/log"), "an earlier copy")
+        });
         assert!(!is_connected());
-        // What it was told it would write down, until its log is long enough.
+        // If peers replicated to the node, its log would catch up and hide the rollback. Check that
+        // it stays disconnected.
         std::thread::sleep(Duration::from_secs(3));
-        let Answer::Bulk(nodes) = cluster.connect(3).ask("CLUSTER NODES") else { panic!() };
+        let Reply::Bulk(nodes) = cluster.connect(3).ask("CLUSTER NODES") else { panic!() };
         assert_eq!(String::from_utf8_lossy(&nodes).matches("disconnected").count(), 2);
     });
     fs::rename(&data, &copy).unwrap();
-    fs::rename(&aside, &data).unwrap();
-    with_third(&|| wait_until("it is back", is_connected));
+    fs::rename(&current, &data).unwrap();
+    with_third(&|| wait_until("the node is connected", is_connected));
 }

@@ -1,24 +1,24 @@
-//! What memory holds, and what it refuses.
+//! Tests of memory limits and eviction.
 
 use std::process::Child;
 
-use crate::binary::{Folder, signal};
+use crate::binary::{TempDir, signal};
 use crate::cluster::free_ports;
-use crate::resp::{Answer, Resp};
-use crate::serve::{serve, until_it_serves};
+use crate::resp::{Reply, Resp};
+use crate::serve::{serve, wait_until_serving};
 
 const KEY_SIZE: usize = 4_000;
-/// Beside its values, `default` may always have so many bytes of keys.
+/// The `default` keyspace always allows this many bytes of keys, in addition to its values.
 const KEYS_BYTES_MIN: usize = 16 << 20;
 
-fn ok() -> Answer {
-    Answer::Simple("OK".to_owned())
+fn ok() -> Reply {
+    Reply::Simple("OK".to_owned())
 }
 
-fn start(folder: &Folder, environment: &[(&str, &str)]) -> (Child, Resp) {
+fn start(temp: &TempDir, environment: &[(&str, &str)]) -> (Child, Resp) {
     let port = free_ports(1);
-    let node = serve(folder, port, environment);
-    until_it_serves(port);
+    let node = serve(temp, port, environment);
+    wait_until_serving(port);
     (node, Resp::connect(port).unwrap())
 }
 
@@ -27,13 +27,13 @@ fn stop(mut node: Child) {
     node.wait().unwrap();
 }
 
-/// A hundred keys in one hash slot.
+/// Returns 100 keys in one hash slot.
 fn keys(number: usize) -> impl Iterator<Item = String> {
     (0..100).map(move |key| format!("{{t}}{:>width$}", number * 100 + key, width = KEY_SIZE))
 }
 
-/// One command about all of them, each with `value` behind it if there is one.
-fn hundred(resp: &mut Resp, command: &str, number: usize, value: Option<&[u8]>) -> Answer {
+/// Sends one command with all 100 keys, each followed by `value` if it is given.
+fn call_with_keys(resp: &mut Resp, command: &str, number: usize, value: Option<&[u8]>) -> Reply {
     let keys: Vec<String> = keys(number).collect();
     let mut arguments = vec![command.as_bytes()];
     for key in &keys {
@@ -43,77 +43,78 @@ fn hundred(resp: &mut Resp, command: &str, number: usize, value: Option<&[u8]>) 
     resp.call(&arguments).unwrap()
 }
 
-/// Sets them with a deadline, so that none is shelved. The first answer that is not `OK`, if any.
-fn set_volatile(resp: &mut Resp, number: usize) -> Answer {
+/// Sets the 100 keys with a TTL, which prevents them from being spilled. Returns the first reply
+/// that is not `OK`, or `OK`.
+fn set_volatile(resp: &mut Resp, number: usize) -> Reply {
     let set = |key: String| ["SET", &key, "1", "EX", "3600"].map(Vec::from).to_vec();
-    let answers = resp.pipeline(&keys(number).map(set).collect::<Vec<_>>()).unwrap();
-    answers.into_iter().find(|answer| *answer != ok()).unwrap_or_else(ok)
+    let replies = resp.pipeline(&keys(number).map(set).collect::<Vec<_>>()).unwrap();
+    replies.into_iter().find(|reply| *reply != ok()).unwrap_or_else(ok)
 }
 
-/// Goal: some keys never leave the memory of `default`, so there must be an end to them before the system ends
-/// the node, and all its replicas. Method: long names until one is refused; then reads, deletes, writes.
+/// Keys that cannot be spilled stay in memory, so the node must reject new ones before it and its
+/// replicas run out of memory. Reads must still work, and deletes must free memory.
 #[test]
-fn keys_that_memory_cannot_hold_are_refused_and_deletes_make_room() {
-    let folder = Folder::new();
-    let (node, mut resp) = start(&folder, &[("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "1 MiB")]);
+fn keys_beyond_the_memory_limit_are_rejected_until_deletes_free_memory() {
+    let temp = TempDir::new();
+    let (node, mut resp) = start(&temp, &[("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "1 MiB")]);
     let mut count = 0;
     let refusal = loop {
         match set_volatile(&mut resp, count) {
-            answer if answer == ok() => count += 1,
+            reply if reply == ok() => count += 1,
             other => break other,
         }
-        assert!(count * 100 * KEY_SIZE < 2 * KEYS_BYTES_MIN, "there is no end");
+        assert!(count * 100 * KEY_SIZE < 2 * KEYS_BYTES_MIN, "no write was rejected");
     };
-    let Answer::Error(text) = refusal else { panic!("{refusal:?}") };
+    let Reply::Error(text) = refusal else { panic!("{refusal:?}") };
     assert!(text.starts_with("OOM command not allowed when used memory > 'maxmemory'"), "{text}");
     assert!(text.contains("`keyspaces.default.memory_max`"), "{text}");
-    assert!(KEYS_BYTES_MIN * 8 / 10 < count * 100 * KEY_SIZE, "{count} hundreds fill no 16 MiB");
-    assert_eq!(hundred(&mut resp, "EXISTS", 0, None), Answer::Integer(100));
+    assert!(KEYS_BYTES_MIN * 8 / 10 < count * 100 * KEY_SIZE, "full after only {count} batches");
+    assert_eq!(call_with_keys(&mut resp, "EXISTS", 0, None), Reply::Integer(100));
     for number in 0..count / 4 {
-        assert_eq!(hundred(&mut resp, "DEL", number, None), Answer::Integer(100));
+        assert_eq!(call_with_keys(&mut resp, "DEL", number, None), Reply::Integer(100));
     }
-    assert_eq!(hundred(&mut resp, "MSET", 0, Some(b"2")), ok());
+    assert_eq!(call_with_keys(&mut resp, "MSET", 0, Some(b"2")), ok());
     stop(node);
 }
 
-/// Goal: whatever reads a value keeps it in memory, and not only `GET`. Method: a few keys are read by
-/// `MGET` while others, ten times as much as there is room for, come and go.
+/// `MGET` must count as an access for eviction, as `GET` does. Three keys are read while ten times
+/// the memory budget is written.
 #[test]
-fn keys_that_are_read_together_stay_in_a_cache() {
-    let folder = Folder::new();
+fn keys_read_by_mget_are_not_evicted() {
+    let temp = TempDir::new();
     let settings = [
         ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", "1 MiB"),
         ("EVENKEEL_KEYSPACES_CACHE_EVICTION", "lru"),
     ];
-    let (node, mut resp) = start(&folder, &settings);
+    let (node, mut resp) = start(&temp, &settings);
     assert_eq!(resp.ask("SELECT 1"), ok());
     assert_eq!(resp.ask("MSET a 1 b 2 c 3"), ok());
     let value = vec![b'x'; 10_000];
     for number in 0..1_000 {
         let key = format!("passing-{number}");
         assert_eq!(resp.call(&[b"SET", key.as_bytes(), &value]).unwrap(), ok());
-        let all = [b"1", b"2", b"3"].map(|value| Answer::Bulk(value.to_vec()));
-        assert_eq!(resp.ask("MGET a b c"), Answer::Array(all.to_vec()), "after {number}");
+        let all = [b"1", b"2", b"3"].map(|value| Reply::Bulk(value.to_vec()));
+        assert_eq!(resp.ask("MGET a b c"), Reply::Array(all.to_vec()), "after {number}");
     }
     stop(node);
 }
 
-/// Goal: a cache that evicts nothing never says OK and drops something. Method: two values that fit alone,
-/// one of them over a value that is there.
+/// With `eviction: none`, an `MSET` whose values fit individually but not together must fail
+/// without changing anything.
 #[test]
-fn a_cache_that_evicts_nothing_takes_several_values_or_none() {
-    let folder = Folder::new();
+fn mset_is_atomic_in_a_full_cache_without_eviction() {
+    let temp = TempDir::new();
     let settings = [
         ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", "1 MiB"),
         ("EVENKEEL_KEYSPACES_CACHE_EVICTION", "none"),
     ];
-    let (node, mut resp) = start(&folder, &settings);
+    let (node, mut resp) = start(&temp, &settings);
     assert_eq!(resp.ask("SELECT 1"), ok());
     let (old, new) = (vec![b'o'; 400_000], vec![b'n'; 400_000]);
     assert_eq!(resp.call(&[b"SET", b"k", &old]).unwrap(), ok());
     let refusal = resp.call(&[b"MSET", b"a", &new, b"k", &new]).unwrap();
-    assert!(matches!(&refusal, Answer::Error(text) if text.starts_with("OOM ")), "{refusal:?}");
-    assert!(resp.ask("GET k") == Answer::Bulk(old), "what was there is there");
-    assert_eq!(resp.ask("EXISTS a"), Answer::Integer(0));
+    assert!(matches!(&refusal, Reply::Error(text) if text.starts_with("OOM ")), "{refusal:?}");
+    assert!(resp.ask("GET k") == Reply::Bulk(old), "the old value was lost");
+    assert_eq!(resp.ask("EXISTS a"), Reply::Integer(0));
     stop(node);
 }

@@ -1,11 +1,11 @@
-//! Keys in order: `KEYRANGE`, and `evenkeel scan` with a range.
+//! Tests of range scans: `KEYRANGE` and `evenkeel scan` with a range.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::binary::{Folder, run};
+use crate::binary::{TempDir, run};
 use crate::cluster::Cluster;
-use crate::resp::{Answer, Resp};
+use crate::resp::{Reply, Resp};
 
 const KEY_COUNT: usize = 400;
 
@@ -13,78 +13,76 @@ fn key(index: usize) -> String {
     format!("stays:{index:04}")
 }
 
-/// All keys of a range, a page at a time; `None`: a node has gone, or knows no leader yet.
-fn walk(talk: &mut Resp, is_reverse: bool) -> Option<Vec<String>> {
+/// Pages through the test range. Returns `None` if the node is down or has no leader yet.
+fn scan_range(resp: &mut Resp, is_reverse: bool) -> Option<Vec<String>> {
     let (mut min, mut max) = ("[stays:".to_owned(), "(stays;".to_owned());
     let mut keys: Vec<String> = Vec::new();
     loop {
         let mut words = vec!["KEYRANGE", &min, &max, "COUNT", "37"];
         words.extend(is_reverse.then_some("REV"));
         let words: Vec<&[u8]> = words.into_iter().map(str::as_bytes).collect();
-        let Ok(Answer::Array(page)) = talk.call(&words) else { return None };
+        let Ok(Reply::Array(page)) = resp.call(&words) else { return None };
         if page.is_empty() {
             return Some(keys);
         }
         let text = |key| match key {
-            Answer::Bulk(key) => String::from_utf8(key).unwrap(),
+            Reply::Bulk(key) => String::from_utf8(key).unwrap(),
             other => panic!("{other:?}"),
         };
         keys.extend(page.into_iter().map(text));
-        let behind = format!("({}", keys[keys.len() - 1]);
-        *(if is_reverse { &mut max } else { &mut min }) = behind;
+        let after = format!("({}", keys[keys.len() - 1]);
+        *(if is_reverse { &mut max } else { &mut min }) = after;
     }
 }
 
-/// Goal: whoever pages through a range sees what stays there exactly once and in order, on every node, though
-/// others write between these keys and a node is killed. Method: writers that put keys in and take them out
-/// again, walks in both directions, and `kill -9` in the middle.
+/// A paged range scan must return every stable key exactly once and in order, in both directions
+/// and on every node, while other keys in the range are written and deleted and a node is killed.
 #[test]
-fn a_walk_misses_nothing_while_others_write() {
-    let folder = Folder::new();
-    let cluster =
-        Cluster::start_with(&folder.path, 3, &["--set", "keyspaces.default.ordered=true"]);
-    let mut talk = cluster.connect(1);
-    let stays: Vec<String> = (0..KEY_COUNT).map(key).collect();
-    for key in &stays {
-        assert_eq!(talk.ask(&format!("SET {key} value")), Answer::Simple("OK".to_owned()));
+fn a_range_scan_misses_no_key_during_concurrent_writes() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "keyspaces.default.ordered=true"]);
+    let mut resp = cluster.connect(1);
+    let stable_keys: Vec<String> = (0..KEY_COUNT).map(key).collect();
+    for key in &stable_keys {
+        assert_eq!(resp.ask(&format!("SET {key} value")), Reply::Simple("OK".to_owned()));
     }
-    let goes_on = AtomicBool::new(true);
+    let is_running = AtomicBool::new(true);
     thread::scope(|scope| {
         for node in 1..=2 {
-            let (mut talk, goes_on) = (cluster.connect(node), &goes_on);
+            let (mut resp, is_running) = (cluster.connect(node), &is_running);
             scope.spawn(move || {
                 for index in (0..KEY_COUNT).cycle() {
                     let name = format!("{}:goes:{node}", key(index * 7 % KEY_COUNT));
                     let words =
                         if index % 3 == 0 { ["DEL", &name, ""] } else { ["SET", &name, "x"] };
-                    talk.ask(words.join(" ").trim_end());
-                    if !goes_on.load(Ordering::Relaxed) {
+                    resp.ask(words.join(" ").trim_end());
+                    if !is_running.load(Ordering::Relaxed) {
                         break;
                     }
                 }
             });
         }
-        let (mut walks, mut passers_by, mut node_count) = (0, 0, 3);
+        let (mut walks, mut transient_count, mut node_count) = (0, 0, 3);
         while walks < 60 {
             if walks == 20 && node_count == 3 {
                 cluster.kill_node(3);
                 node_count = 2;
             }
             let node = walks % node_count + 1;
-            let Ok(mut talk) = Resp::connect(cluster.port_of(node)) else { continue };
-            let Some(mut seen) = walk(&mut talk, walks % 2 == 0) else { continue };
+            let Ok(mut resp) = Resp::connect(cluster.port_of(node)) else { continue };
+            let Some(mut seen) = scan_range(&mut resp, walks % 2 == 0) else { continue };
             if walks % 2 == 0 {
                 seen.reverse();
             }
             assert!(seen.is_sorted_by(|one, next| one < next), "walk {walks}");
             let all = seen.len();
             seen.retain(|key| !key.contains("goes"));
-            assert!(seen == stays, "walk {walks} saw {} of {KEY_COUNT}", seen.len());
-            passers_by += all - seen.len();
+            assert!(seen == stable_keys, "walk {walks} saw {} of {KEY_COUNT}", seen.len());
+            transient_count += all - seen.len();
             walks += 1;
         }
-        goes_on.store(false, Ordering::Relaxed);
-        assert!(0 < passers_by, "somebody wrote meanwhile");
+        is_running.store(false, Ordering::Relaxed);
+        assert!(0 < transient_count, "no concurrent write was observed");
     });
     check_command_line(&cluster);
     assert_eq!(cluster.stop().code(), Some(0));
@@ -93,12 +91,12 @@ fn a_walk_misses_nothing_while_others_write() {
 fn check_command_line(cluster: &Cluster) {
     let address = format!("127.0.0.1:{}", cluster.port_of(2));
     let scan = |arguments: &[&str]| {
-        let said = run(&[&["scan", "--address", &address], arguments].concat());
-        (said.code, String::from_utf8(said.out).unwrap(), said.err)
+        let result = run(&[&["scan", "--address", &address], arguments].concat());
+        (result.code, String::from_utf8(result.out).unwrap(), result.err)
     };
-    let mut talk = cluster.connect(2);
+    let mut resp = cluster.connect(2);
     for key in ["a", "b", "b:1", "b:2", "c"] {
-        talk.ask(&format!("SET {key} value"));
+        resp.ask(&format!("SET {key} value"));
     }
     let ok = |lines: &str| (Some(0), lines.replace(' ', "\n"), String::new());
     assert_eq!(scan(&["--from", "a", "--to", "c"]), ok("a b b:1 b:2 "));
@@ -110,14 +108,14 @@ fn check_command_line(cluster: &Cluster) {
     assert!(code == Some(1) && out.is_empty() && err.contains("keyspaces.cache.ordered"), "{err}");
 }
 
-/// Goal: a walk goes on behind the longest key there can be, though its end of the range has a byte more.
+/// The exclusive bound after a maximum-size key is one byte longer than the key limit, and must be
+/// accepted.
 #[test]
-fn a_range_begins_behind_the_longest_key() {
-    let folder = Folder::new();
-    let cluster =
-        Cluster::start_with(&folder.path, 1, &["--set", "keyspaces.default.ordered=true"]);
-    let (mut talk, longest) = (cluster.connect(1), "a".repeat(4_096));
-    assert_eq!(talk.ask(&format!("MSET {longest} 1 b 2")), Answer::Simple("OK".to_owned()));
-    let behind = talk.ask(&format!("KEYRANGE ({longest} +"));
-    assert_eq!(behind, Answer::Array(vec![Answer::Bulk(b"b".to_vec())]));
+fn a_range_can_start_after_a_maximum_size_key() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 1, &["--set", "keyspaces.default.ordered=true"]);
+    let (mut resp, longest) = (cluster.connect(1), "a".repeat(4_096));
+    assert_eq!(resp.ask(&format!("MSET {longest} 1 b 2")), Reply::Simple("OK".to_owned()));
+    let after = resp.ask(&format!("KEYRANGE ({longest} +"));
+    assert_eq!(after, Reply::Array(vec![Reply::Bulk(b"b".to_vec())]));
 }

@@ -1,28 +1,29 @@
-//! What `up` and `serve` refuse: with a clear line, a stable exit code, and nothing changed.
+//! Tests of invalid input to `up` and `serve`. Each must fail with a one-line error and a stable
+//! exit code, and change nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use crate::binary::{Folder, Said, run};
-use crate::cluster::{Cluster, free_ports, port_of_folder};
-use crate::resp::Answer;
+use crate::binary::{CommandResult, TempDir, run};
+use crate::cluster::{Cluster, free_ports, recorded_port};
+use crate::resp::Reply;
 
 const USAGE: i32 = 2;
 const UNAVAILABLE: i32 = 69;
 const INTERNAL: i32 = 70;
 
-/// Every file below `dir` with its content, every folder with none.
+/// Returns every path under `dir`, with the contents for files and `None` for directories.
 fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let mut all = BTreeMap::new();
-    let mut folders = vec![dir.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
+    let mut pending = vec![dir.to_owned()];
+    while let Some(current) = pending.pop() {
+        for entry in fs::read_dir(&current).into_iter().flatten().flatten() {
             let path = entry.path();
             if path.is_dir() {
                 all.insert(path.clone(), None);
-                folders.push(path);
+                pending.push(path);
             } else {
                 all.insert(path.clone(), fs::read(&path).ok());
             }
@@ -31,30 +32,31 @@ fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     all
 }
 
-fn up(dir: &Path, port: u16, more: &[&str]) -> Said {
+fn up(dir: &Path, port: u16, more: &[&str]) -> CommandResult {
     let port = port.to_string();
     let mut arguments = vec!["up", "--dir", dir.to_str().unwrap(), "--port", &port];
     arguments.extend_from_slice(more);
     run(&arguments)
 }
 
-/// `up` in `dir` must fail with this exit code and these words, and leave everything as it was.
+/// Checks that `up` fails with this exit code and these words in its error, and leaves `dir`
+/// unchanged.
 fn check_refused(dir: &Path, port: u16, more: &[&str], code: i32, words: &[&str]) {
     let before = (dir.exists(), snapshot(dir));
-    let said = up(dir, port, more);
-    assert_eq!(said.code, Some(code), "{}", said.err);
-    assert_eq!(said.err.lines().count(), 1, "one line: {}", said.err);
+    let result = up(dir, port, more);
+    assert_eq!(result.code, Some(code), "{}", result.err);
+    assert_eq!(result.err.lines().count(), 1, "one line: {}", result.err);
     for word in words {
-        assert!(said.err.contains(word), "{:?} lacks {word:?}", said.err);
+        assert!(result.err.contains(word), "{:?} lacks {word:?}", result.err);
     }
     assert!((dir.exists(), snapshot(dir)) == before, "something in {} changed", dir.display());
 }
 
 #[test]
 fn a_busy_port_is_named_and_nothing_is_created() {
-    let folder = Folder::new();
+    let temp = TempDir::new();
     let port = free_ports(3);
-    let dir = folder.path.join("data");
+    let dir = temp.path.join("data");
     for busy in [port, port + 2, port + 10_001] {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, busy)).unwrap();
         let name = format!("port {busy}");
@@ -64,125 +66,123 @@ fn a_busy_port_is_named_and_nothing_is_created() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_refused() {
-    // Root may write anywhere, so the folder is one that nobody can make: below a file.
-    let folder = Folder::new();
-    let file = folder.path.join("file");
-    fs::write(&file, "not a folder").unwrap();
+fn an_unwritable_directory_is_refused() {
+    // Root ignores permissions, so use a path below a regular file, which no user can create.
+    let temp = TempDir::new();
+    let file = temp.path.join("file");
+    fs::write(&file, "not a directory").unwrap();
     check_refused(
         &file.join("data"),
         free_ports(3),
         &[],
         INTERNAL,
-        &["cannot use the folder", "--dir"],
+        &["cannot use the directory", "--dir"],
     );
-    check_refused(&file, free_ports(3), &[], INTERNAL, &["cannot use the folder", "--dir"]);
-    let nobody = Path::new("/proc/evenkeel");
-    check_refused(nobody, free_ports(3), &[], INTERNAL, &["cannot use the folder", "--dir"]);
+    check_refused(&file, free_ports(3), &[], INTERNAL, &["cannot use the directory", "--dir"]);
+    let unwritable = Path::new("/proc/evenkeel");
+    check_refused(unwritable, free_ports(3), &[], INTERNAL, &["cannot use the directory", "--dir"]);
 }
 
 #[test]
-fn a_folder_with_something_else_in_it_is_refused() {
-    let folder = Folder::new();
-    fs::write(folder.path.join("thesis.tex"), "irreplaceable").unwrap();
-    check_refused(&folder.path, free_ports(3), &[], USAGE, &["is not empty", "--dir"]);
-    fs::write(folder.path.join("cluster.yaml"), "something: else\n").unwrap();
-    check_refused(&folder.path, free_ports(3), &[], USAGE, &["is not empty", "--dir"]);
+fn a_directory_with_unrelated_files_is_refused() {
+    let temp = TempDir::new();
+    fs::write(temp.path.join("thesis.tex"), "irreplaceable").unwrap();
+    check_refused(&temp.path, free_ports(3), &[], USAGE, &["is not empty", "--dir"]);
+    fs::write(temp.path.join("cluster.yaml"), "something: else\n").unwrap();
+    check_refused(&temp.path, free_ports(3), &[], USAGE, &["is not empty", "--dir"]);
 }
 
 #[test]
-fn a_folder_of_another_format_is_refused() {
-    let folder = Folder::new();
-    fs::write(folder.path.join("cluster.yaml"), "format: 9\nnewer: things\n").unwrap();
-    check_refused(&folder.path, free_ports(3), &[], USAGE, &["format 9", "this release reads 1"]);
+fn a_directory_of_another_format_is_refused() {
+    let temp = TempDir::new();
+    fs::write(temp.path.join("cluster.yaml"), "format: 9\nnewer: things\n").unwrap();
+    check_refused(&temp.path, free_ports(3), &[], USAGE, &["format 9", "this release reads 1"]);
 }
 
 #[test]
 fn another_number_of_nodes_is_refused() {
-    let folder = Folder::new();
-    assert_eq!(Cluster::start(&folder.path, 1).stop().code(), Some(0));
-    let port = port_of_folder(&folder.path).unwrap();
-    check_refused(&folder.path, port, &["--nodes", "3"], USAGE, &["a cluster of 1 node"]);
+    let temp = TempDir::new();
+    assert_eq!(Cluster::start(&temp.path, 1).stop().code(), Some(0));
+    let port = recorded_port(&temp.path).unwrap();
+    check_refused(&temp.path, port, &["--nodes", "3"], USAGE, &["a cluster of 1 node"]);
 }
 
 #[test]
 fn data_of_another_cluster_is_refused() {
-    // Goal: no node serves data that its cluster did not write. Method: two clusters, and the data
-    // of a node of one put into the other's folder.
-    let (ours, theirs) = (Folder::new(), Folder::new());
+    let (ours, theirs) = (TempDir::new(), TempDir::new());
     assert_eq!(Cluster::start(&ours.path, 1).stop().code(), Some(0));
     assert_eq!(Cluster::start(&theirs.path, 1).stop().code(), Some(0));
     let data = ours.path.join("node-1/data");
     fs::remove_dir_all(&data).unwrap();
     fs::rename(theirs.path.join("node-1/data"), &data).unwrap();
-    let port = port_of_folder(&ours.path).unwrap();
+    let port = recorded_port(&ours.path).unwrap();
     check_refused(&ours.path, port, &["--nodes", "1"], USAGE, &["another cluster"]);
 }
 
 #[test]
 fn data_of_another_node_is_refused() {
-    // Goal: disks that were put into the wrong machines do no harm. Method: two nodes' folders change places;
-    // `up` and `serve` refuse them and change nothing; put right, the cluster has what it had.
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
-    assert_eq!(cluster.connect(1).ask("SET kept yes"), Answer::Simple("OK".to_owned()));
+    // Two nodes' data directories are swapped. `up` and `serve` must refuse them without changes,
+    // and the data must be intact once they are swapped back.
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    assert_eq!(cluster.connect(1).ask("SET kept yes"), Reply::Simple("OK".to_owned()));
     assert_eq!(cluster.stop().code(), Some(0));
-    let [first, second] = ["node-1/data", "node-2/data"].map(|data| folder.path.join(data));
+    let [first, second] = ["node-1/data", "node-2/data"].map(|data| temp.path.join(data));
     let swap = || {
-        let aside = folder.path.join("aside");
-        fs::rename(&first, &aside).unwrap();
+        let swap_dir = temp.path.join("swap");
+        fs::rename(&first, &swap_dir).unwrap();
         fs::rename(&second, &first).unwrap();
-        fs::rename(&aside, &second).unwrap();
+        fs::rename(&swap_dir, &second).unwrap();
     };
     swap();
-    let port = port_of_folder(&folder.path).unwrap();
-    let words = ["holds the data of node-2, not that of node-1"];
-    check_refused(&folder.path, port, &[], USAGE, &words);
-    let (before, config) = (snapshot(&first), folder.path.join("node-1/evenkeel.yaml"));
-    let said = run(&["serve", "--config", config.to_str().unwrap()]);
-    assert_eq!(said.code, Some(USAGE), "{}", said.err);
-    assert!(said.err.contains("belongs to node `node-2`"), "{}", said.err);
-    assert!(snapshot(&first) == before, "the other node's folder has changed");
+    let port = recorded_port(&temp.path).unwrap();
+    let words = ["holds the data of node-2, not of node-1"];
+    check_refused(&temp.path, port, &[], USAGE, &words);
+    let (before, config) = (snapshot(&first), temp.path.join("node-1/evenkeel.yaml"));
+    let result = run(&["serve", "--config", config.to_str().unwrap()]);
+    assert_eq!(result.code, Some(USAGE), "{}", result.err);
+    assert!(result.err.contains("belongs to node `node-2`"), "{}", result.err);
+    assert!(snapshot(&first) == before, "the other node's directory was modified");
 
     swap();
-    let cluster = Cluster::start(&folder.path, 3);
-    assert_eq!(cluster.connect(2).ask("GET kept"), Answer::Bulk(b"yes".to_vec()));
+    let cluster = Cluster::start(&temp.path, 3);
+    assert_eq!(cluster.connect(2).ask("GET kept"), Reply::Bulk(b"yes".to_vec()));
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
 fn data_in_a_newer_format_is_refused() {
-    // Goal: a log of a later release is not touched. Method: the format number in both copies of the
-    // superblock is out of this release's reach.
-    let folder = Folder::new();
-    assert_eq!(Cluster::start(&folder.path, 1).stop().code(), Some(0));
-    let data = folder.path.join("node-1/data");
+    // Both superblock copies are overwritten with bytes that this release cannot read. The
+    // directory must not be modified.
+    let temp = TempDir::new();
+    assert_eq!(Cluster::start(&temp.path, 1).stop().code(), Some(0));
+    let data = temp.path.join("node-1/data");
     let superblock = fs::read_dir(&data)
         .unwrap()
         .flatten()
         .find(|entry| entry.file_name().to_string_lossy().to_lowercase().starts_with("super"))
-        .expect("a data folder has a superblock")
+        .expect("a data directory has a superblock")
         .path();
     let size = fs::metadata(&superblock).unwrap().len() as usize;
     fs::write(&superblock, vec![0xa5; size]).unwrap();
-    let port = port_of_folder(&folder.path).unwrap();
-    check_refused(&folder.path, port, &["--nodes", "1"], INTERNAL, &["superblock"]);
+    let port = recorded_port(&temp.path).unwrap();
+    check_refused(&temp.path, port, &["--nodes", "1"], INTERNAL, &["superblock"]);
 }
 
 #[test]
-fn two_ups_do_not_share_a_folder() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 1);
-    let said = up(&folder.path, free_ports(1), &["--nodes", "1"]);
-    assert_eq!(said.code, Some(UNAVAILABLE), "{}", said.err);
-    assert!(said.err.contains("in use by another `evenkeel up`"), "{}", said.err);
+fn a_second_up_in_the_same_directory_is_refused() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
+    let result = up(&temp.path, free_ports(1), &["--nodes", "1"]);
+    assert_eq!(result.code, Some(UNAVAILABLE), "{}", result.err);
+    assert!(result.err.contains("in use by another `evenkeel up`"), "{}", result.err);
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
 fn wrong_settings_are_refused_before_anything_happens() {
-    let folder = Folder::new();
-    let dir = folder.path.join("data");
+    let temp = TempDir::new();
+    let dir = temp.path.join("data");
     let port = free_ports(3);
     check_refused(&dir, port, &["--set", "log.levle=info"], USAGE, &["did you mean `log.level`?"]);
     check_refused(&dir, port, &["--set", "cluster.shards=0"], USAGE, &["must be 1 to 4096"]);
@@ -193,15 +193,15 @@ fn wrong_settings_are_refused_before_anything_happens() {
 }
 
 #[test]
-fn a_node_does_not_begin_in_the_folder_above_its_own() {
-    // Goal: a wrong `node.dir` makes no empty node, and costs no other its data. Method: the folder above one with data,
-    // which is then called as a node's folder for its cache is.
-    let folder = Folder::new();
-    assert_eq!(Cluster::start(&folder.path, 1).stop().code(), Some(0));
-    let (above, config) = (folder.path.join("above"), folder.path.join("node-1/evenkeel.yaml"));
+fn the_parent_of_a_data_directory_is_refused() {
+    // With `node.dir` set to the parent of a data directory, the node must neither start empty nor
+    // delete that data, even if the subdirectory is named `cache`.
+    let temp = TempDir::new();
+    assert_eq!(Cluster::start(&temp.path, 1).stop().code(), Some(0));
+    let (parent, config) = (temp.path.join("above"), temp.path.join("node-1/evenkeel.yaml"));
     let check = |words: &str| {
-        let (before, dir) = (snapshot(&above), format!("node.dir={}", above.display()));
-        let said = run(&[
+        let (before, dir) = (snapshot(&parent), format!("node.dir={}", parent.display()));
+        let result = run(&[
             "serve",
             "--until-stdin-ends",
             "--config",
@@ -209,13 +209,13 @@ fn a_node_does_not_begin_in_the_folder_above_its_own() {
             "--set",
             &dir,
         ]);
-        assert_eq!(said.code, Some(USAGE), "{}", said.err);
-        assert!(said.err.contains(words), "{}", said.err);
-        assert!(snapshot(&above) == before, "the folder has changed");
+        assert_eq!(result.code, Some(USAGE), "{}", result.err);
+        assert!(result.err.contains(words), "{}", result.err);
+        assert!(snapshot(&parent) == before, "the directory was modified");
     };
-    fs::create_dir(&above).unwrap();
-    fs::rename(folder.path.join("node-1/data"), above.join("data")).unwrap();
-    check("holds no node's data");
-    fs::rename(above.join("data"), above.join("cache")).unwrap();
-    check("has a node's data in `cache`");
+    fs::create_dir(&parent).unwrap();
+    fs::rename(temp.path.join("node-1/data"), parent.join("data")).unwrap();
+    check("is not a data directory");
+    fs::rename(parent.join("data"), parent.join("cache")).unwrap();
+    check("contains a node's data in `cache`");
 }

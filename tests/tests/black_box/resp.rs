@@ -1,23 +1,23 @@
-//! The smallest RESP2 client that can be trusted: written from the specification, not from our code.
+//! A minimal RESP2 client, written from the specification and independent of Evenkeel's codec.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Longer than any request of the tests takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// Longer than any test request takes on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Reply {
     Simple(String),
     Error(String),
     Integer(i64),
     Bulk(Vec<u8>),
     Null,
-    Array(Vec<Answer>),
+    Array(Vec<Reply>),
 }
 
-/// One connection.
+/// A client connection.
 #[derive(Debug)]
 pub(crate) struct Resp {
     reader: BufReader<TcpStream>,
@@ -26,54 +26,54 @@ pub(crate) struct Resp {
 impl Resp {
     pub(crate) fn connect(port: u16) -> io::Result<Resp> {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(Resp { reader: BufReader::new(stream) })
     }
 
-    pub(crate) fn call(&mut self, arguments: &[&[u8]]) -> io::Result<Answer> {
+    pub(crate) fn call(&mut self, arguments: &[&[u8]]) -> io::Result<Reply> {
         self.reader.get_mut().write_all(&encoded(arguments))?;
-        self.answer()
+        self.reply()
     }
 
-    /// All commands in one piece, then all answers.
-    pub(crate) fn pipeline(&mut self, commands: &[Vec<Vec<u8>>]) -> io::Result<Vec<Answer>> {
+    /// Sends all commands in one write, then reads all replies.
+    pub(crate) fn pipeline(&mut self, commands: &[Vec<Vec<u8>>]) -> io::Result<Vec<Reply>> {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(command)).collect();
         self.reader.get_mut().write_all(&bytes)?;
-        commands.iter().map(|_| self.answer()).collect()
+        commands.iter().map(|_| self.reply()).collect()
     }
 
-    /// A command of words, which must be answered.
-    pub(crate) fn ask(&mut self, words: &str) -> Answer {
+    /// Sends a command given as space-separated words. Panics on an I/O error.
+    pub(crate) fn ask(&mut self, words: &str) -> Reply {
         let arguments: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        self.call(&arguments).unwrap_or_else(|error| panic!("`{words}` was not answered: {error}"))
+        self.call(&arguments).unwrap_or_else(|error| panic!("`{words}` failed: {error}"))
     }
 
-    fn answer(&mut self) -> io::Result<Answer> {
+    fn reply(&mut self) -> io::Result<Reply> {
         let line = self.line()?;
         let rest = line.get(1..).unwrap_or_default();
         match line.as_bytes().first() {
-            Some(b'+') => Ok(Answer::Simple(rest.to_owned())),
-            Some(b'-') => Ok(Answer::Error(rest.to_owned())),
-            Some(b':') => Ok(Answer::Integer(number(rest)?)),
+            Some(b'+') => Ok(Reply::Simple(rest.to_owned())),
+            Some(b'-') => Ok(Reply::Error(rest.to_owned())),
+            Some(b':') => Ok(Reply::Integer(number(rest)?)),
             Some(b'$') => self.bulk(number(rest)?),
             Some(b'*') => match number(rest)? {
-                -1 => Ok(Answer::Null),
+                -1 => Ok(Reply::Null),
                 count => {
-                    (0..count).map(|_| self.answer()).collect::<io::Result<_>>().map(Answer::Array)
+                    (0..count).map(|_| self.reply()).collect::<io::Result<_>>().map(Reply::Array)
                 }
             },
             _ => Err(io::Error::other(format!("not RESP2: {line:?}"))),
         }
     }
 
-    fn bulk(&mut self, size: i64) -> io::Result<Answer> {
-        let Ok(size) = usize::try_from(size) else { return Ok(Answer::Null) };
+    fn bulk(&mut self, size: i64) -> io::Result<Reply> {
+        let Ok(size) = usize::try_from(size) else { return Ok(Reply::Null) };
         let mut bytes = vec![0; size + 2];
         self.reader.read_exact(&mut bytes)?;
         bytes.truncate(size);
-        Ok(Answer::Bulk(bytes))
+        Ok(Reply::Bulk(bytes))
     }
 
     fn line(&mut self) -> io::Result<String> {

@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments. The doc comments on the clap types are the `--help` text.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use evenkeel_bench::Experiment;
 
 use crate::config::Mode;
 
-/// A year: clocks count no further than some.
+/// Upper bound for timeouts (one year), so that deadline arithmetic cannot overflow.
 const TIMEOUT_S_MAX: u64 = 365 * 24 * 3_600;
 
 /// A distributed cache and storage engine that speaks the Redis protocol.
@@ -21,63 +21,64 @@ pub(crate) struct Arguments {
     pub command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 ok, 1 the request failed, 2 wrong usage or configuration, \
-                          69 unavailable, 70 internal error or broken disk.";
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 request failed, 2 invalid usage or \
+    configuration, 69 unavailable, 70 internal error or disk failure.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a cluster on this machine, each node a process, until Ctrl-C or SIGTERM.
+    /// Run a local cluster, one process per node, until Ctrl-C or SIGTERM.
     Up(UpArguments),
-    /// Run one node until Ctrl-C or SIGTERM; it hands leadership over before it stops.
+    /// Run one node until Ctrl-C or SIGTERM. The node transfers leadership before it stops.
     Serve(ServeArguments),
-    /// Check a configuration file, or print the default one.
+    /// Validate a configuration file, or print the default configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Write a key's value to the standard output, byte for byte; exit 1 if there is no such key.
+    /// Write a key's value to stdout unchanged. Exits 1 if the key does not exist.
     Get(GetArguments),
-    /// Store a value under a key.
+    /// Set a key to a value.
     Set(SetArguments),
-    /// Delete keys and print how many existed; exit 1 if none did.
+    /// Delete keys and print how many existed. Exits 1 if none existed.
     Del(DelArguments),
-    /// Print how many seconds a key has left, or `never`; exit 1 if there is no such key.
+    /// Print a key's remaining TTL in seconds, or `never`. Exits 1 if the key does not exist.
     Ttl(TtlArguments),
-    /// Print every key, one a line, in no particular order; or those of a range, in order.
+    /// List keys, one per line: all keys in unspecified order, or a range in byte order.
     Scan(ScanArguments),
-    /// Show the nodes, the shards and their leaders, and what they use.
+    /// Show the nodes, their resource usage, and the shard leaders.
     Status(StatusArguments),
-    /// See and change who leads and who votes.
+    /// Manage cluster membership, shard leaders and replica placement.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Back the keyspace `default` up into a file, check such a file, bring it back.
+    /// Create, verify or restore a backup of the `default` keyspace.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Have every node read all that it has on its disk, and mend what is damaged; exit 1 if values are
-    /// damaged that no other node has.
+    /// Verify all data on every node's disk and repair corrupt values from other replicas. Exits 1
+    /// if a corrupt value cannot be repaired.
     Scrub(ScrubArguments),
-    /// Describe a data folder without changing it.
+    /// Describe the contents of a data directory without modifying it.
     Inspect(InspectArguments),
-    /// Make and change the root keys that encrypt data folders, or tell which is which.
+    /// Create, identify or rotate the root keys used for encryption at rest.
     #[command(subcommand)]
     Key(KeyCommand),
-    /// What it costs, beside its peers: load, comparisons, kills, traces.
+    /// Run benchmarks: load generation, comparisons with other systems, failover, trace replay.
     #[command(subcommand)]
     Bench(Experiment),
-    /// How to run the deterministic simulator.
+    /// Show how to run the deterministic simulator.
     Sim,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UpArguments {
-    /// How many nodes, 1 to 7.
+    /// Number of nodes, 1 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: u16,
-    /// Where the data, the configuration and the logs of all nodes live; made if it does not exist.
+    /// Directory for the data, configuration and log files of all nodes. Created if missing.
     #[arg(long, default_value = "./evenkeel-data")]
     pub dir: PathBuf,
-    /// The first node's port; the others follow. Peers use these ports plus 10000.
+    /// Client port of the first node; further nodes use consecutive ports. Each node's peer port is
+    /// its client port plus 10000.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_528))]
     pub port: u16,
-    /// What a node does with a key that another node leads.
+    /// How a node handles a key whose shard is led by another node.
     #[arg(long, value_enum, default_value_t = Mode::Proxy)]
     pub mode: Mode,
     /// Set a configuration key on every node, e.g. `--set keyspaces.default.memory_max=1GiB`.
@@ -87,35 +88,35 @@ pub(crate) struct UpArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
-    /// The YAML configuration; `evenkeel config default` prints one. Without it, the defaults.
+    /// YAML configuration file (see `evenkeel config default`). If omitted, the defaults apply.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Override one configuration key; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub settings: Vec<String>,
-    /// Stop, without handing leadership over, when the standard input ends (`evenkeel up` uses it).
+    /// Stop without transferring leadership when stdin is closed. Used by `evenkeel up`.
     #[arg(long, hide = true)]
     pub until_stdin_ends: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Read a file as `serve` would, the environment included, and say what is wrong with it.
+    /// Validate a configuration file as `serve` would load it, including environment overrides.
     Check {
-        /// The file.
+        /// Configuration file to validate.
         file: PathBuf,
     },
-    /// Print a complete file with every key, its default and its meaning.
+    /// Print a commented configuration file with every key and its default value.
     Default,
 }
 
-/// What every command that talks to a node needs.
+/// Connection options of the commands that send requests to a node.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
-    /// A node's address.
+    /// Client address of a node.
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
-    /// How long to wait for an answer, in milliseconds.
+    /// Request timeout in milliseconds.
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX * 1_000), value_name = "MILLISECONDS")]
     pub timeout_ms: u64,
 }
@@ -126,26 +127,26 @@ impl Target {
     }
 }
 
-/// Which node, and which keyspace.
+/// Connection options and the keyspace to operate on.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Place {
+pub(crate) struct KeyspaceTarget {
     #[command(flatten)]
     pub target: Target,
-    /// The keyspace.
+    /// Keyspace to use.
     #[arg(long, value_enum, default_value_t = KeyspaceName::Default)]
     pub keyspace: KeyspaceName,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum KeyspaceName {
-    /// Replicated, strongly consistent, on disk.
+    /// Replicated, strongly consistent and durable.
     Default,
-    /// In the memory of the node that is asked.
+    /// Local to the node that receives the request; not replicated.
     Cache,
 }
 
 impl KeyspaceName {
-    /// The number that SELECT takes.
+    /// Returns the database number for `SELECT`.
     pub(crate) fn number(self) -> u8 {
         match self {
             KeyspaceName::Default => 0,
@@ -156,159 +157,163 @@ impl KeyspaceName {
 
 #[derive(Debug, Args)]
 pub(crate) struct GetArguments {
-    /// The key, any bytes.
+    /// Key to read (arbitrary bytes).
     pub key: OsString,
     #[command(flatten)]
-    pub place: Place,
+    pub destination: KeyspaceTarget,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SetArguments {
-    /// The key, any bytes.
+    /// Key to write (arbitrary bytes).
     pub key: OsString,
-    /// The value, any bytes; left out, it is read from the standard input.
+    /// Value (arbitrary bytes). Read from stdin if omitted.
     pub value: Option<OsString>,
-    /// Let the key expire after this many seconds.
+    /// Expire the key after this many seconds.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     pub ttl: Option<u64>,
-    /// Only if the key does not exist; exit 1 if it does.
+    /// Set the key only if it does not exist. Exits 1 if it exists.
     #[arg(long)]
     pub if_absent: bool,
     #[command(flatten)]
-    pub place: Place,
+    pub destination: KeyspaceTarget,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DelArguments {
-    /// The keys, any bytes.
+    /// Keys to delete (arbitrary bytes).
     #[arg(required = true)]
     pub keys: Vec<OsString>,
     #[command(flatten)]
-    pub place: Place,
+    pub destination: KeyspaceTarget,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct TtlArguments {
-    /// The key, any bytes.
+    /// Key to look up (arbitrary bytes).
     pub key: OsString,
     #[command(flatten)]
-    pub place: Place,
+    pub destination: KeyspaceTarget,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ScanArguments {
-    /// Only keys that match this pattern: `*`, `?`, `[a-z]`, and `\` before a letter meant as itself.
+    /// List only keys that match this glob pattern: `*`, `?`, `[a-z]`, and `\` to escape.
     #[arg(long = "match", value_name = "PATTERN")]
     pub pattern: Option<OsString>,
-    /// In byte order, from this key on. The keyspace must be `ordered`.
+    /// Start of the range (inclusive). Range scans require an `ordered` keyspace.
     #[arg(long, value_name = "KEY", conflicts_with = "pattern")]
     pub from: Option<OsString>,
-    /// In byte order, up to this key and without it.
+    /// End of the range (exclusive).
     #[arg(long, value_name = "KEY", conflicts_with = "pattern")]
     pub to: Option<OsString>,
-    /// In byte order, the keys that begin so.
+    /// List the keys with this prefix, in byte order.
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["pattern", "from", "to"])]
     pub prefix: Option<OsString>,
-    /// Against the byte order, from the end of the range.
+    /// List the range in descending byte order.
     #[arg(long, conflicts_with = "pattern")]
     pub reverse: bool,
     /// Stop after this many keys.
     #[arg(long)]
     pub limit: Option<u64>,
-    /// End each key with a zero byte instead of a line feed, for keys that contain line feeds.
+    /// Terminate each key with NUL instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long = "null")]
     pub zero_terminated: bool,
     #[command(flatten)]
-    pub place: Place,
+    pub destination: KeyspaceTarget,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
     #[command(flatten)]
     pub target: Target,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
-/// What every `cluster` command takes.
+/// Options shared by all `cluster` subcommands.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterTarget {
-    /// Any node's address.
+    /// Client address of any node.
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
-    /// How long to wait until it is done, in seconds.
+    /// How long to wait for the operation to complete, in seconds.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show each shard's leader and voters; exit 69 if one has no leader or changes its voters.
+    /// Show each shard's leader and voters. Exits 69 if a shard has no leader or is being
+    /// reconfigured.
     Status {
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Show the nodes, and those that are expected; exit 69 if one is not connected.
+    /// List the members and the nodes that are expected to join. Exits 69 if a member is not
+    /// connected.
     Nodes {
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Let a node of this name join, and wait until it is there: start it meanwhile.
+    /// Allow a new node to join and wait until it connects. Start the node while this command
+    /// waits.
     Join {
-        /// Its `node.name`.
+        /// The new node's `node.name`.
         node: String,
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Remove a node that has no votes any more, or a name that is expected.
+    /// Remove a drained node from the cluster, or cancel a pending join.
     Remove {
-        /// The node's name.
+        /// Name of the node.
         node: String,
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Let a new node join, give it every vote of an old one, and remove that; the old one may be dead.
+    /// Add a new node, then drain and remove an old one. The old node may be down.
     Replace {
-        /// The name of the node that goes.
+        /// Name of the node to remove.
         old: String,
-        /// The `node.name` of the one that comes: start it meanwhile.
+        /// The new node's `node.name`. Start the node while this command waits.
         new: String,
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Have another node lead a shard, and wait until it does.
+    /// Transfer the leadership of a shard and wait for the transfer to complete.
     TransferLeader {
-        /// The shard's number.
+        /// Shard number.
         shard: u16,
-        /// The node's name; without one, whoever can best.
+        /// Name of the new leader. If omitted, the best candidate is selected.
         node: Option<String>,
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Give a shard these voters, and wait until they vote.
+    /// Set the voters of a shard and wait for the change to take effect.
     Move {
-        /// The shard's number.
+        /// Shard number.
         shard: u16,
-        /// The names of its voters, all of them.
+        /// Names of all nodes in the new voter set.
         #[arg(required = true)]
         nodes: Vec<String>,
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Move every vote of a node to others, and wait until it has none; exit 1 if some had nowhere to go.
+    /// Move all replicas off a node and wait for completion. Exits 1 if some replicas have no node
+    /// to move to.
     Drain {
-        /// The node's name.
+        /// Name of the node.
         node: String,
         #[command(flatten)]
         target: ClusterTarget,
     },
-    /// Spread votes and leaders evenly over the nodes, and wait until it is done.
+    /// Distribute replicas and leaders evenly across the nodes and wait for completion.
     Balance {
-        /// Give nothing to this node; may be repeated.
+        /// Do not assign replicas or leaders to this node; may be repeated.
         #[arg(long, value_name = "NODE")]
         without: Vec<String>,
         #[command(flatten)]
@@ -318,108 +323,111 @@ pub(crate) enum ClusterCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ScrubArguments {
-    /// Any node's address.
+    /// Client address of any node.
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
-    /// Only this node.
+    /// Scrub only this node.
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Take a backup of a running cluster, while it works on.
+    /// Take an online backup of a running cluster.
     Create(CreateArguments),
-    /// Read all of a backup and say what is in it; exit 1, with the place, if anything is wrong with it.
+    /// Verify a backup and summarize its contents. Exits 1 and reports the byte offset if it is
+    /// corrupt.
     Verify(VerifyArguments),
-    /// Check a backup, then write what is in it into an empty cluster.
+    /// Verify a backup, then restore it into an empty cluster.
     Restore(RestoreArguments),
 }
 
-/// Which cluster, and how patiently.
+/// Connection options of `snapshot create` and `snapshot restore`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SnapshotTarget {
-    /// Any node's address; when it does not answer, the other nodes are asked.
+    /// Client address of any node. If that node stops responding, the other nodes are tried.
     #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
     pub address: SocketAddr,
-    /// Give up when nothing has moved for so long, in seconds.
+    /// Fail after this many seconds without progress.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
 }
 
 impl SnapshotTarget {
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout_s)
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArguments {
-    /// The file to write; without it, one named after the time, in the current folder.
+    /// Output file. Defaults to a timestamped file in the current directory.
     #[arg(long, value_name = "FILE")]
     pub to: Option<PathBuf>,
-    /// Replace the file if it exists.
+    /// Overwrite the output file if it exists.
     #[arg(long)]
     pub force: bool,
-    /// Go no faster than this, in MiB a second, to leave more of the nodes to their clients.
+    /// Limit the transfer rate, in MiB per second, to reduce the impact on clients.
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
     #[command(flatten)]
     pub target: SnapshotTarget,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArguments {
-    /// The backup.
+    /// Backup file to verify.
     pub file: PathBuf,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArguments {
-    /// The backup.
+    /// Backup file to restore.
     pub file: PathBuf,
-    /// The cluster may have keys: one that is there already stays as it is.
+    /// Allow a non-empty cluster. Existing keys keep their values.
     #[arg(long, conflicts_with = "replace")]
     pub merge: bool,
-    /// The cluster may have keys: one that is in the backup becomes what it is there, others stay.
+    /// Allow a non-empty cluster. Keys in the backup overwrite existing keys; other keys are kept.
     #[arg(long)]
     pub replace: bool,
     #[command(flatten)]
     pub target: SnapshotTarget,
-    /// For people, or for programs.
+    /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Make a random root key in a new file that only its owner can read.
+    /// Generate a random root key in a new file that only its owner can read.
     New {
-        /// The file; it must not exist.
+        /// Key file to create. Must not exist.
         file: PathBuf,
     },
-    /// Tell which root key a file holds, or which one opens a data folder. Prints no secret.
+    /// Print the ID of the root key in a key file, or of the key that a data directory is encrypted
+    /// with. Never prints the key itself.
     Show {
-        /// A key file or a data folder.
+        /// Key file or data directory.
         path: PathBuf,
     },
-    /// Have a data folder open with another root key. The node must not run; no data is written again.
+    /// Change the root key of a data directory. The node must be stopped. The data is not
+    /// rewritten.
     Rotate {
-        /// The data folder; with `evenkeel up`, DIR/node-N/data.
+        /// Data directory. With `evenkeel up`, this is DIR/node-N/data.
         dir: PathBuf,
-        /// The file with the key that opens it now.
+        /// File with the current root key.
         #[arg(long, value_name = "FILE")]
         old: PathBuf,
-        /// The file with the key that is to open it.
+        /// File with the new root key.
         #[arg(long, value_name = "FILE")]
         new: PathBuf,
     },
@@ -427,15 +435,15 @@ pub(crate) enum KeyCommand {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Aligned columns.
+    /// Human-readable text.
     Text,
-    /// One JSON document.
+    /// A JSON document.
     Json,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct InspectArguments {
-    /// A node's data folder; with `evenkeel up`, DIR/node-N/data.
+    /// A node's data directory. With `evenkeel up`, this is DIR/node-N/data.
     pub dir: PathBuf,
     /// Also list every chunk and every record.
     #[arg(long)]

@@ -1,7 +1,8 @@
-//! `evenkeel cluster`: who leads and who votes, seen and changed (`EVENKEEL …` over RESP).
+//! `evenkeel cluster`: shows and changes shard leaders and voters through the `EVENKEEL` admin
+//! commands.
 //!
-//! A change is decided at once and carried out in the background, so these commands watch until the
-//! voters are in force. Whoever ends one early undoes nothing.
+//! The cluster commits a change immediately and carries it out in the background, so these commands
+//! poll until the new voter sets are in effect. Interrupting a command does not cancel the change.
 
 use std::time::{Duration, Instant};
 
@@ -10,27 +11,26 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use crate::arguments::{ClusterCommand, ClusterTarget, Output};
+use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::status::write_table;
-use crate::talk::Connection;
-use crate::{tell, write_out};
+use crate::{print_notice, write_out};
 
-/// One answer may take so long: nodes give up after ten seconds.
-const REPLY_PATIENCE: Duration = Duration::from_secs(15);
-/// How often to look whether it is done.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Longer than the nodes' own timeout of ten seconds.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) mod members;
 
-/// The document of `--output json`. Fields are only ever added.
+/// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
 struct Report {
-    /// Whether every shard has a leader, and the voters that it should have.
+    /// Whether every shard has a leader and its target voter set.
     settled: bool,
-    /// Copies of shards that had to be made, and how few would have been enough.
+    /// Number of replicas moved. `lower_bound` is the minimum that the change requires.
     votes_moved: i64,
     lower_bound: i64,
-    /// Shards that should have changed and could not.
+    /// Shards that needed a change that was not possible.
     stuck: Vec<i64>,
     shards: Vec<Shard>,
 }
@@ -52,63 +52,65 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status { target } => {
             let shards = block_on(async { shards(&mut open(target).await?).await })?;
-            let report = Report { shards, ..Report::default() }.judged();
+            let report = Report { shards, ..Report::default() }.with_settled();
             show(target, &report)?;
-            report.verdict()
+            report.check_settled()
         }
         ClusterCommand::Nodes { target } => members::nodes(target),
         ClusterCommand::Join { node, target } => members::join(target, node),
         ClusterCommand::Remove { node, target } => members::remove(target, node),
         ClusterCommand::Replace { old, new, target } => members::replace(target, old, new),
         ClusterCommand::TransferLeader { shard, node, target } => {
-            let mut words = vec!["TRANSFER".to_owned(), shard.to_string()];
-            words.extend(node.clone());
-            carry_out(target, words)
+            let mut args = vec!["TRANSFER".to_owned(), shard.to_string()];
+            args.extend(node.clone());
+            run_admin_command(target, args)
         }
         ClusterCommand::Move { shard, nodes, target } => {
-            let mut words = vec!["MOVE".to_owned(), shard.to_string()];
-            words.extend(nodes.iter().cloned());
-            carry_out(target, words)
+            let mut args = vec!["MOVE".to_owned(), shard.to_string()];
+            args.extend(nodes.iter().cloned());
+            run_admin_command(target, args)
         }
         ClusterCommand::Drain { node, target } => {
-            let report = block_on(ask_and_watch(target, &["DRAIN".to_owned(), node.clone()]))?;
+            let report = block_on(send_and_wait(target, &["DRAIN".to_owned(), node.clone()]))?;
             show(target, &report)?;
-            report.verdict().and_then(|()| report.is_without(node))
+            report.check_settled().and_then(|()| report.check_drained(node))
         }
         ClusterCommand::Balance { without, target } => {
-            let mut words = vec!["BALANCE".to_owned()];
+            let mut args = vec!["BALANCE".to_owned()];
             if !without.is_empty() {
-                words.push("WITHOUT".to_owned());
-                words.extend(without.iter().cloned());
+                args.push("WITHOUT".to_owned());
+                args.extend(without.iter().cloned());
             }
-            let mut report = block_on(ask_and_watch(target, &words))?;
+            let mut report = block_on(send_and_wait(target, &args))?;
             if report.settled && report.votes_moved != 0 {
-                // Leaders are spread when there are no votes to move.
-                report.shards = block_on(ask_and_watch(target, &words))?.shards;
-                report = report.judged();
+                // `BALANCE` balances leaders only when it has no replicas to move, so send it
+                // again.
+                report.shards = block_on(send_and_wait(target, &args))?.shards;
+                report = report.with_settled();
             }
             show(target, &report)?;
-            report.verdict()
+            report.check_settled()
         }
     }
 }
 
-fn carry_out(target: &ClusterTarget, words: Vec<String>) -> Result<(), Failure> {
-    let report = block_on(ask_and_watch(target, &words))?;
+fn run_admin_command(target: &ClusterTarget, args: Vec<String>) -> Result<(), Failure> {
+    let report = block_on(send_and_wait(target, &args))?;
     show(target, &report)?;
-    report.verdict()
+    report.check_settled()
 }
 
 async fn open(target: &ClusterTarget) -> Result<Connection, Failure> {
-    Connection::open(target.address, REPLY_PATIENCE, 0).await
+    Connection::open(target.address, REPLY_TIMEOUT, 0).await
 }
 
-#[expect(clippy::disallowed_methods, reason = "a person waits, by a real clock")]
-async fn ask_and_watch(target: &ClusterTarget, words: &[String]) -> Result<Report, Failure> {
-    let end = Instant::now() + Duration::from_secs(target.timeout_s);
+#[expect(clippy::disallowed_methods, reason = "a CLI timeout uses real time")]
+/// Sends an admin command, then polls until all shards are settled or the timeout expires.
+async fn send_and_wait(target: &ClusterTarget, args: &[String]) -> Result<Report, Failure> {
+    let deadline = Instant::now() + Duration::from_secs(target.timeout_s);
     let mut connection = open(target).await?;
     let command: Vec<&[u8]> = std::iter::once("EVENKEEL")
-        .chain(words.iter().map(|word| &**word))
+        .chain(args.iter().map(|string| &**string))
         .map(str::as_bytes)
         .collect();
     let reply = connection.call(&command).await?;
@@ -118,56 +120,59 @@ async fn ask_and_watch(target: &ClusterTarget, words: &[String]) -> Result<Repor
         stuck: field(&reply, "stuck").map_or_else(Vec::new, |stuck| list(stuck, integer)),
         ..Report::default()
     };
-    let mut open_before = usize::MAX;
+    let mut previous_count = usize::MAX;
     loop {
         report.shards = shards(&mut connection).await?;
-        let open = report.shards.iter().filter(|shard| !shard.settled).count();
-        if open == 0 || end <= Instant::now() {
-            return Ok(report.judged());
+        let unsettled = report.shards.iter().filter(|shard| !shard.settled).count();
+        if unsettled == 0 || deadline <= Instant::now() {
+            return Ok(report.with_settled());
         }
-        if open != open_before {
-            tell(&format!("{open} of {} shards are on the way", report.shards.len()));
-            open_before = open;
+        if unsettled != previous_count {
+            print_notice(&format!("waiting for {unsettled} of {} shards", report.shards.len()));
+            previous_count = unsettled;
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Every shard as its leader sees it. For one without a leader the node waits as long as for any request.
+/// Returns the state of every shard as its leader reports it. If a shard has no leader, the node
+/// replies only after its request timeout.
 pub(crate) async fn shards(connection: &mut Connection) -> Result<Vec<Shard>, Failure> {
     let reply = connection.call(&[b"EVENKEEL", b"SHARDS"]).await?;
     let shards = list(&reply, shard);
     if shards.is_empty() {
-        return Err(Failure::new(Exit::Failed, "the node's EVENKEEL SHARDS cannot be understood")
-            .next("Is it another server, or another release?"));
+        return Err(Failure::new(Exit::Failed, "cannot parse the reply to EVENKEEL SHARDS")
+            .hint("Check that the server is a compatible Evenkeel release."));
     }
     Ok(shards)
 }
 
 fn shard(reply: &Reply) -> Shard {
     let number = |name| field(reply, name).map_or(0, integer);
-    let words = |name| field(reply, name).map_or_else(Vec::new, |words| list(words, word));
-    let maybe = |name| field(reply, name).map(word).filter(|word| !word.is_empty());
+    let args = |name| field(reply, name).map_or_else(Vec::new, |args| list(args, string));
+    let optional = |name| field(reply, name).map(string).filter(|string| !string.is_empty());
     Shard {
         shard: number("shard"),
         slot_first: number("slot_first"),
         slot_last: number("slot_last"),
-        leader: maybe("leader"),
-        voters: words("voters"),
-        voters_wanted: words("voters_wanted"),
-        learner: maybe("learner"),
+        leader: optional("leader"),
+        voters: args("voters"),
+        voters_wanted: args("voters_wanted"),
+        learner: optional("learner"),
         lag_max: number("lag_max"),
         settled: number("settled") == 1,
     }
 }
 
-/// A field of a map, which RESP2 writes as an array of names and values.
+/// Looks up a field in a map reply. RESP2 encodes a map as a flat array of keys and values.
 pub(crate) fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     match reply {
-        Reply::Map(rows) => rows.iter().find(|(key, _)| word(key) == name).map(|(_, value)| value),
+        Reply::Map(rows) => {
+            rows.iter().find(|(key, _)| string(key) == name).map(|(_, value)| value)
+        }
         Reply::Array(parts) => {
             let mut rows = parts.chunks_exact(2);
-            rows.find(|row| word(&row[0]) == name).map(|row| &row[1])
+            rows.find(|row| string(&row[0]) == name).map(|row| &row[1])
         }
         _ => None,
     }
@@ -187,7 +192,7 @@ pub(crate) fn integer(reply: &Reply) -> i64 {
     }
 }
 
-fn word(reply: &Reply) -> String {
+fn string(reply: &Reply) -> String {
     match reply {
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         _ => String::new(),
@@ -195,55 +200,58 @@ fn word(reply: &Reply) -> String {
 }
 
 impl Report {
-    fn judged(self) -> Report {
+    fn with_settled(self) -> Report {
         Report { settled: self.shards.iter().all(|shard| shard.settled), ..self }
     }
 
-    /// Whoever scripts this wants to know from the exit code whether all is well.
-    fn verdict(&self) -> Result<(), Failure> {
+    /// Fails if a shard is stuck or not settled, so that scripts can rely on the exit code.
+    fn check_settled(&self) -> Result<(), Failure> {
         if !self.stuck.is_empty() {
-            let what = format!(
-                "{} shards could not be moved: every other node that can be reached votes on them",
+            let message = format!(
+                "{} shards could not be moved: every other reachable node is already a voter",
                 self.stuck.len()
             );
-            return Err(Failure::new(Exit::Failed, what).next("Add a node, or bring one back."));
+            return Err(
+                Failure::new(Exit::Failed, message).hint("Add a node, or restart a stopped one.")
+            );
         }
-        let open = self.shards.iter().filter(|shard| !shard.settled).count();
-        if open == 0 {
+        let unsettled = self.shards.iter().filter(|shard| !shard.settled).count();
+        if unsettled == 0 {
             return Ok(());
         }
-        let what = format!("{open} of {} shards are not settled", self.shards.len());
-        Err(Failure::new(Exit::Unavailable, what)
-            .next("It goes on by itself: look again with `evenkeel cluster status`."))
+        let message = format!("{unsettled} of {} shards are not settled", self.shards.len());
+        Err(Failure::new(Exit::Unavailable, message)
+            .hint("Changes continue in the background; check with `evenkeel cluster status`."))
     }
 
-    /// Whoever has drained a node switches it off next, and others may have given it votes meanwhile.
-    fn is_without(&self, node: &str) -> Result<(), Failure> {
-        let votes = |shard: &&Shard| shard.voters.iter().any(|voter| voter == node);
-        let Some(Shard { shard, .. }) = self.shards.iter().find(votes) else { return Ok(()) };
-        Err(Failure::new(Exit::Failed, format!("`{node}` votes on shard {shard} again"))
-            .next("Somebody else moves votes: drain it once more when that is over."))
+    /// Fails if `node` is still a voter. A drained node is usually shut down next, and a concurrent
+    /// command may have assigned replicas to it again.
+    fn check_drained(&self, node: &str) -> Result<(), Failure> {
+        let is_voter = |shard: &&Shard| shard.voters.iter().any(|voter| voter == node);
+        let Some(Shard { shard, .. }) = self.shards.iter().find(is_voter) else { return Ok(()) };
+        Err(Failure::new(Exit::Failed, format!("`{node}` is a voter of shard {shard} again"))
+            .hint("Another command is moving replicas; drain the node again when it is done."))
     }
 }
 
 fn show(target: &ClusterTarget, report: &Report) -> Result<(), Failure> {
     let text = match target.output {
-        Output::Text => for_people(report),
+        Output::Text => format_text(report),
         Output::Json => {
-            let text = serde_json::to_string_pretty(report).expect("names and numbers are JSON");
+            let text = serde_json::to_string_pretty(report).expect("the report serializes to JSON");
             format!("{text}\n")
         }
     };
     write_out(text.as_bytes())
 }
 
-fn for_people(report: &Report) -> String {
+fn format_text(report: &Report) -> String {
     let mut table =
-        vec![["shard", "slots", "leader", "voters", "lag", "on the way"].map(str::to_owned)];
+        vec![["shard", "slots", "leader", "voters", "lag", "pending"].map(str::to_owned)];
     for shard in &report.shards {
-        let coming = match (&shard.learner, shard.settled) {
-            (Some(learner), _) => format!("{learner} catches up"),
-            (None, false) => format!("to {}", shard.voters_wanted.join(", ")),
+        let pending = match (&shard.learner, shard.settled) {
+            (Some(learner), _) => format!("{learner} is catching up"),
+            (None, false) => format!("moving to {}", shard.voters_wanted.join(", ")),
             (None, true) => String::new(),
         };
         table.push([
@@ -252,15 +260,13 @@ fn for_people(report: &Report) -> String {
             shard.leader.clone().unwrap_or_else(|| "none".to_owned()),
             shard.voters.join(", "),
             shard.lag_max.to_string(),
-            coming,
+            pending,
         ]);
     }
     let mut text = String::new();
     if report.votes_moved != 0 {
-        text = format!(
-            "{} copies made, {} would have been the fewest\n\n",
-            report.votes_moved, report.lower_bound
-        );
+        text =
+            format!("{} replicas moved (minimum: {})\n\n", report.votes_moved, report.lower_bound);
     }
     write_table(&mut text, &table);
     text
@@ -270,7 +276,7 @@ fn for_people(report: &Report) -> String {
 mod tests {
     use super::*;
 
-    fn settled(shard: i64, is_settled: bool) -> Reply {
+    fn shard_reply(shard: i64, is_settled: bool) -> Reply {
         let names = |names: &[&str]| Reply::Array(names.iter().map(Reply::bulk).collect());
         let wanted = if is_settled { ["a", "b"] } else { ["a", "c"] };
         Reply::Map(vec![
@@ -285,28 +291,28 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_is_read_from_a_map_and_from_the_array_that_resp2_makes_of_it() {
-        let Reply::Map(rows) = settled(3, true) else { panic!("it is a map") };
+    fn a_shard_is_parsed_from_a_map_or_a_resp2_array() {
+        let Reply::Map(rows) = shard_reply(3, true) else { panic!("expected a map") };
         let flat = rows.iter().flat_map(|(name, value)| [name.clone(), value.clone()]).collect();
         let read = shard(&Reply::Array(flat));
-        assert_eq!(read, shard(&settled(3, true)));
+        assert_eq!(read, shard(&shard_reply(3, true)));
         assert_eq!((read.shard, read.slot_last, read.leader.as_deref()), (3, 9, Some("a")));
         assert_eq!((read.voters, read.learner), (vec!["a".to_owned(), "b".to_owned()], None));
     }
 
     #[test]
-    fn the_exit_code_tells_whether_all_is_well() {
+    fn the_exit_code_reflects_shard_health() {
         let report = |is_settled| {
-            let shards = vec![shard(&settled(0, true)), shard(&settled(1, is_settled))];
-            Report { shards, ..Report::default() }.judged()
+            let shards = vec![shard(&shard_reply(0, true)), shard(&shard_reply(1, is_settled))];
+            Report { shards, ..Report::default() }.with_settled()
         };
-        assert!(report(true).verdict().is_ok());
-        let failure = report(false).verdict().unwrap_err();
+        assert!(report(true).check_settled().is_ok());
+        let failure = report(false).check_settled().unwrap_err();
         assert_eq!(failure.exit, Exit::Unavailable);
         assert!(failure.to_string().starts_with("1 of 2 shards are not settled"));
         let stuck = Report { stuck: vec![1], ..report(true) };
-        assert_eq!(stuck.verdict().unwrap_err().exit, Exit::Failed);
-        assert!(report(true).is_without("c").is_ok());
-        assert_eq!(report(true).is_without("b").unwrap_err().exit, Exit::Failed);
+        assert_eq!(stuck.check_settled().unwrap_err().exit, Exit::Failed);
+        assert!(report(true).check_drained("c").is_ok());
+        assert_eq!(report(true).check_drained("b").unwrap_err().exit, Exit::Failed);
     }
 }

@@ -1,7 +1,7 @@
-//! One node's configuration: defaults, then a file, then the environment, then flags.
+//! Node configuration. In increasing precedence: defaults, file, environment, `--set` flags.
 //!
-//! `default.yaml` is the single list of keys: what it names exists, what it says is the default, and
-//! its text is what `evenkeel config default` prints. A `Config` that exists is valid.
+//! `default.yaml` defines which keys exist and their defaults, and is what
+//! `evenkeel config default` prints. A `Config` returned by `Config::load` is valid.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -23,40 +23,40 @@ mod size;
 /// The commented file that `evenkeel config default` prints.
 pub(crate) const DEFAULT_TEXT: &str = include_str!("config/default.yaml");
 
-/// A name is stored in the superblock of the data directory, in a field of this many bytes.
+/// Size in bytes of the node name field in the superblock.
 const NAME_SIZE_MAX: usize = 64;
-/// Below this a keyspace could not hold one value of the largest size and its index.
+/// Smallest budget that holds one maximum-size value and its index.
 const MEMORY_SIZE_MIN: u64 = 1 << 20;
-/// Sixteen of the smallest segments: with fewer, too large a share is held back for compaction.
+/// Sixteen minimum-size segments. With fewer, the compaction reserve takes too large a share.
 const DISK_SIZE_MIN: u64 = 64 << 20;
-/// What places in the index can tell apart.
+/// Largest size that the disk tier's index can address.
 const CACHE_DISK_SIZE_MAX: u64 = 1 << 40;
-/// More would be another time to live.
+/// Larger jitter would change a TTL too much.
 const TTL_JITTER_MAX: u8 = 50;
-/// An hour: who wants older answers wants a backup.
+/// One hour.
 const STALENESS_MS_MAX: u64 = 3_600_000;
-/// A year.
+/// One year.
 const SCRUB_HOURS_MAX: u64 = 24 * 366;
 
-/// What a log may tell, from nothing to everything.
+/// Valid log levels, from least to most verbose.
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// What is wrong with a configuration, and where it was written.
+/// A configuration error, including the source of the offending setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ConfigError {
     /// The file is not YAML, or not a mapping.
     #[error("{origin} is not a YAML mapping: {reason}")]
     Syntax { origin: String, reason: String },
-    /// No such key.
+    /// The key does not exist.
     #[error("{origin} has an unknown key `{key}`{suggestion}")]
     UnknownKey { origin: String, key: String, suggestion: String },
-    /// The key exists and cannot have this value.
+    /// The key exists but the value is invalid for it.
     #[error("`{key}` in {origin} cannot be `{value}`: {reason}")]
     BadValue { origin: String, key: String, value: String, reason: String },
-    /// Each key is fine by itself, and together they are not.
+    /// All values parse, but one is out of range or conflicts with another.
     #[error("{0}")]
-    Contradiction(String),
+    Invalid(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -114,9 +114,9 @@ fn endpoint<'de, D: serde::Deserializer<'de>>(text: D) -> Result<Endpoint, D::Er
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mode {
-    /// Any node answers for any key.
+    /// Forward the request to the shard's leader.
     Proxy,
-    /// A node answers MOVED for keys that another one leads.
+    /// Reply with MOVED, as Redis Cluster does.
     Redirect,
 }
 
@@ -136,7 +136,7 @@ pub(crate) struct Keyspace {
     pub ordered: bool,
 }
 
-/// A `Keyspace` that may overflow to disk.
+/// A `Keyspace` with an optional disk tier.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CacheKeyspace {
@@ -193,16 +193,16 @@ pub(crate) struct Storage {
     pub scrub_interval_hours: u64,
     pub compression: Compression,
     pub io: DiskIo,
-    /// None, or empty: nothing is encrypted.
+    /// `None` or an empty path disables encryption.
     encryption_key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Compression {
-    /// Payloads are stored as they are.
+    /// Store payloads uncompressed.
     None,
-    /// Payloads are stored smaller where that saves an eighth or more.
+    /// Compress a payload if that saves at least one eighth of its size.
     Lz4,
 }
 
@@ -239,24 +239,25 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// A complete file: the defaults, with `settings` on top, in order.
+/// Renders a complete configuration file: the defaults with `settings` applied in order.
 pub(crate) fn render(settings: &[Override]) -> Result<String, ConfigError> {
     let mut merged = keys::defaults();
     for setting in settings {
         keys::set(&mut merged, setting)?;
     }
-    Ok(serde_yaml_ng::to_string(&merged).expect("what was read as YAML can be written as YAML"))
+    Ok(serde_yaml_ng::to_string(&merged).expect("parsed YAML can be serialized"))
 }
 
 impl Storage {
-    /// Where the root key is, if anything is to be encrypted.
+    /// Returns the path of the root key file, if encryption is enabled.
     pub(crate) fn key_file(&self) -> Option<&Path> {
         self.encryption_key_file.as_deref().filter(|file| !file.as_os_str().is_empty())
     }
 }
 
 impl Config {
-    /// Puts `overrides` on top of `file` (its name and its text) on top of the defaults, in order.
+    /// Applies `file` (name and contents) and then `overrides` to the defaults, and validates the
+    /// result.
     pub(crate) fn load(
         file: Option<(&str, &str)>,
         overrides: &[Override],
@@ -270,22 +271,22 @@ impl Config {
         let mut merged = keys::defaults();
         for setting in &settings {
             keys::set(&mut merged, setting)?;
-            // After every single one, so that the message can name the key that went wrong.
+            // Deserialize after each setting, so that an error can name the offending key.
             serde_yaml_ng::from_value::<Config>(merged.clone())
                 .map_err(|error| setting.bad_value(&error))?;
         }
         let mut config: Config =
-            serde_yaml_ng::from_value(merged).expect("the defaults, and each setting, were read");
+            serde_yaml_ng::from_value(merged).expect("validated after each setting");
         if config.cluster.nodes.is_empty() {
-            config.cluster.nodes.push(config.alone());
+            config.cluster.nodes.push(config.single_member());
         } else {
-            config.check_that_others_can_dial()?;
+            config.check_advertised_addresses()?;
         }
         config.check()?;
         Ok(config)
     }
 
-    fn alone(&self) -> Member {
+    fn single_member(&self) -> Member {
         let [peer, client] = [self.listen.peer, self.listen.resp].map(Endpoint::Address);
         Member { name: self.node.name.clone(), peer, client }
     }
@@ -331,7 +332,7 @@ impl Config {
         let ByteSize(disk) = cache.disk_max;
         ensure(disk == 0 || (DISK_SIZE_MIN..=CACHE_DISK_SIZE_MAX).contains(&disk), || {
             format!(
-                "`keyspaces.cache.disk_max` is {disk} bytes, must be 0 (none), or {} MiB to {} GiB",
+                "`keyspaces.cache.disk_max` is {disk} bytes, must be 0 (disabled), or {} MiB to {} GiB",
                 DISK_SIZE_MIN >> 20,
                 CACHE_DISK_SIZE_MAX >> 30
             )
@@ -346,20 +347,21 @@ impl Config {
         let hours = self.storage.scrub_interval_hours;
         ensure(hours <= SCRUB_HOURS_MAX, || {
             format!(
-                "`storage.scrub_interval_hours` is {hours}, must be 0 (only when asked) to {SCRUB_HOURS_MAX}"
+                "`storage.scrub_interval_hours` is {hours}, must be 0 (manual scrubs only) to {SCRUB_HOURS_MAX}"
             )
         })?;
         self.check_limits()
     }
 
-    /// What a client may send must fit into what nodes send each other, so these only go down.
+    /// The request limits can only be lowered, because a client's request must fit in a peer
+    /// message.
     fn check_limits(&self) -> Result<(), ConfigError> {
         let highest = Limits::default();
         let limits = &self.limits;
         let bounds = [
             ("argument_count_max", limits.argument_count_max, highest.argument_count_max),
-            ("bulk_max", limits.bulk_max.in_memory(), highest.bulk_size_max),
-            ("query_max", limits.query_max.in_memory(), highest.query_size_max),
+            ("bulk_max", limits.bulk_max.as_usize(), highest.bulk_size_max),
+            ("query_max", limits.query_max.as_usize(), highest.query_size_max),
         ];
         for (name, value, value_max) in bounds {
             ensure((1..=value_max).contains(&value), || {
@@ -372,19 +374,19 @@ impl Config {
         let ByteSize(output) = limits.output_max;
         ensure(OUTPUT_SIZE_MIN as u64 <= output, || {
             format!(
-                "`limits.output_max` is {output} bytes, must be at least {} MiB: a reply may have {} MiB",
+                "`limits.output_max` is {output} bytes, must be at least {} MiB: one reply can be up to {} MiB",
                 OUTPUT_SIZE_MIN >> 20,
                 REPLY_SIZE_MAX >> 20
             )
         })
     }
 
-    /// tracing takes a misspelt level for the name of a module, and says nothing at all from then on.
+    /// `tracing` would treat a misspelled level as a module name and then log nothing.
     fn check_log_level(&self) -> Result<(), ConfigError> {
         let is_level = |word: &str| LOG_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
         let is_module = |name: &str| {
-            let is_of_a_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_:-".contains(&byte);
-            !name.is_empty() && name.bytes().all(is_of_a_name)
+            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_:-".contains(&byte);
+            !name.is_empty() && name.bytes().all(is_name_byte)
         };
         for part in self.log.level.split(',') {
             let is_known = match part.split_once('=') {
@@ -393,25 +395,26 @@ impl Config {
             };
             ensure(is_known, || {
                 format!(
-                    "`{part}` in `log.level` is neither off, error, warn, info, debug or trace, nor \
-                     module=level"
+                    "`{part}` in `log.level` must be a level (off, error, warn, info, debug, trace) \
+                     or module=level"
                 )
             })?;
         }
         Ok(())
     }
 
-    /// What is named in `cluster.nodes` is told to others.
-    fn check_that_others_can_dial(&self) -> Result<(), ConfigError> {
+    /// Rejects wildcard addresses in `cluster.nodes`, since they are advertised to peers and
+    /// clients.
+    fn check_advertised_addresses(&self) -> Result<(), ConfigError> {
         for Member { name, peer, client } in &self.cluster.nodes {
-            for (whose, address) in [("peer", peer), ("client", client)] {
+            for (kind, address) in [("peer", peer), ("client", client)] {
                 ensure(
                     address.address().is_none_or(|address| !address.ip().is_unspecified()),
                     || {
                         format!(
-                            "the {whose} address of `{name}` in `cluster.nodes` is {address}, which nobody can \
-                         dial: name the one under which others reach it (`listen` may have 0.0.0.0 all the \
-                         same)"
+                            "the {kind} address of `{name}` in `cluster.nodes` is the wildcard address \
+                             {address}: use an address that others can connect to (0.0.0.0 is allowed only \
+                             in `listen`)"
                         )
                     },
                 )?;
@@ -423,7 +426,7 @@ impl Config {
     fn check_nodes(&self) -> Result<(), ConfigError> {
         let nodes = &self.cluster.nodes;
         ensure(nodes.len() <= NODE_COUNT_MAX, || {
-            format!("`cluster.nodes` names {} nodes, at most {NODE_COUNT_MAX}", nodes.len())
+            format!("`cluster.nodes` lists {} nodes, the maximum is {NODE_COUNT_MAX}", nodes.len())
         })?;
         for (index, member) in nodes.iter().enumerate() {
             let Member { name, peer, client } = member;
@@ -431,7 +434,7 @@ impl Config {
                 format!("node name `{name}` is {} bytes, must be 1 to {NAME_SIZE_MAX}", name.len())
             })?;
             ensure(nodes[..index].iter().all(|other| other.name != *name), || {
-                format!("`cluster.nodes` names `{name}` twice")
+                format!("`cluster.nodes` lists `{name}` twice")
             })?;
             let taken = |at: &Endpoint| {
                 nodes[..index].iter().any(|other| other.peer == *at || other.client == *at)
@@ -452,9 +455,9 @@ impl Config {
         for (key, address) in [("listen.resp", resp), ("listen.peer", peer)] {
             ensure(exposed || address.ip().is_loopback(), || {
                 format!(
-                    "`{key}` is {address}, which other machines can reach, and there is no \
-                     authentication yet: bind to 127.0.0.1, or set `listen.exposed` to true if a \
-                     firewall stands in front"
+                    "`{key}` is {address}, which other machines can reach, and Evenkeel has no \
+                     authentication: bind to 127.0.0.1, or set `listen.exposed` to true if a firewall \
+                     protects the port"
                 )
             })?;
         }
@@ -463,10 +466,10 @@ impl Config {
 }
 
 fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), ConfigError> {
-    if condition { Ok(()) } else { Err(ConfigError::Contradiction(message())) }
+    if condition { Ok(()) } else { Err(ConfigError::Invalid(message())) }
 }
 
-/// The value as a reader would write it, on one line.
+/// Formats a value on one line for an error message.
 fn one_line(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

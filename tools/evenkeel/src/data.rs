@@ -1,4 +1,4 @@
-//! `get`, `set`, `del`, `ttl`, `scan`: keys and values from the command line, byte for byte.
+//! The data commands `get`, `set`, `del`, `ttl` and `scan`. Keys and values are binary-safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Read};
@@ -11,26 +11,26 @@ use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
 
 use crate::arguments::{
-    DelArguments, GetArguments, Place, ScanArguments, SetArguments, Target, TtlArguments,
+    DelArguments, GetArguments, KeyspaceTarget, ScanArguments, SetArguments, Target, TtlArguments,
 };
 use crate::cluster::members::{Node, list_nodes};
 use crate::cluster::{Shard, shards};
+use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::status::Info;
-use crate::talk::Connection;
 use crate::write_out;
 
-/// How many keys one SCAN step looks at.
+/// `COUNT` argument of each `SCAN` call.
 const SCAN_COUNT: &[u8] = b"1000";
-/// How many keys of a range come at once.
+/// Number of keys requested per `KEYRANGE` call.
 const RANGE_COUNT: u64 = 1000;
 
 pub(crate) fn get(arguments: &GetArguments) -> Result<(), Failure> {
     let key = arguments.key.as_bytes();
-    match one_call(&arguments.place, &[b"GET", key])? {
+    match call_once(&arguments.destination, &[b"GET", key])? {
         Reply::Bulk(value) => {
             write_out(&value)?;
-            // A person wants the prompt on its own line; a program wants the bytes.
+            // Add a newline only on a terminal, so that piped output is exactly the value.
             if std::io::stdout().is_terminal() { write_out(b"\n") } else { Ok(()) }
         }
         Reply::Null => Err(missing(key)),
@@ -52,25 +52,25 @@ pub(crate) fn set(arguments: &SetArguments) -> Result<(), Failure> {
     if arguments.if_absent {
         command.push(b"NX");
     }
-    match one_call(&arguments.place, &command)? {
+    match call_once(&arguments.destination, &command)? {
         Reply::Null => {
-            let what = format!("the key `{}` exists already", key.escape_ascii());
-            Err(Failure::new(Exit::Failed, what))
+            let message = format!("the key `{}` already exists", key.escape_ascii());
+            Err(Failure::new(Exit::Failed, message))
         }
         _ => Ok(()),
     }
 }
 
-/// The input may have no end.
+/// Reads a value from `input`. Stops just past the size limit, since the input may be unbounded.
 fn read_value(input: impl Read) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
-    input.take(VALUE_SIZE_MAX as u64 + 1).read_to_end(&mut value).map_err(|error| {
-        Failure::new(Exit::Internal, "cannot read the standard input").because(&error)
-    })?;
+    input
+        .take(VALUE_SIZE_MAX as u64 + 1)
+        .read_to_end(&mut value)
+        .map_err(|error| Failure::new(Exit::Internal, "cannot read stdin").because(&error))?;
     if VALUE_SIZE_MAX < value.len() {
-        let what =
-            format!("the standard input has more than the {VALUE_SIZE_MAX} bytes of a value");
-        return Err(Failure::new(Exit::Failed, what).next("Cut it into several keys."));
+        let message = format!("the input exceeds the value size limit of {VALUE_SIZE_MAX} bytes");
+        return Err(Failure::new(Exit::Failed, message).hint("Split it across several keys."));
     }
     Ok(value)
 }
@@ -81,12 +81,12 @@ pub(crate) fn del(arguments: &DelArguments) -> Result<(), Failure> {
     if count == 0 { Err(Failure::new(Exit::Failed, "no such key")) } else { Ok(()) }
 }
 
-/// Deletes keys, and counts those that were there.
+/// Deletes the keys and returns how many existed.
 async fn delete(arguments: &DelArguments) -> Result<i64, Failure> {
-    let Place { target, keyspace } = &arguments.place;
+    let KeyspaceTarget { target, keyspace } = &arguments.destination;
     let number = keyspace.number();
     let mut connection = Connection::open(target.address, target.timeout(), number).await?;
-    // Where clients find the leaders themselves, one command has keys of one hash slot.
+    // In redirect mode, all keys of a command must be in the same hash slot.
     let is_by_slot = 1 < arguments.keys.len()
         && number == KEYSPACE_DEFAULT
         && redirects(&mut connection).await?;
@@ -104,7 +104,7 @@ async fn delete(arguments: &DelArguments) -> Result<i64, Failure> {
 
 pub(crate) fn ttl(arguments: &TtlArguments) -> Result<(), Failure> {
     let key = arguments.key.as_bytes();
-    match integer(&one_call(&arguments.place, &[b"TTL", key])?)? {
+    match integer(&call_once(&arguments.destination, &[b"TTL", key])?)? {
         -2 => Err(missing(key)),
         -1 => write_out(b"never\n"),
         seconds => write_out(format!("{seconds}\n").as_bytes()),
@@ -116,7 +116,7 @@ pub(crate) fn scan(arguments: &ScanArguments) -> Result<(), Failure> {
 }
 
 async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
-    let Place { target, keyspace } = &arguments.place;
+    let KeyspaceTarget { target, keyspace } = &arguments.destination;
     let number = keyspace.number();
     let mut connection = Connection::open(target.address, target.timeout(), number).await?;
     let mut remaining = arguments.limit.unwrap_or(u64::MAX);
@@ -126,20 +126,21 @@ async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
     if number != KEYSPACE_DEFAULT || !redirects(&mut connection).await? {
         return scan_node(&mut connection, arguments, &mut remaining).await;
     }
-    // A node passes over the shards that it does not lead at that moment, without a word.
+    // In redirect mode a node silently skips the shards that it does not currently lead, so check
+    // that no leader changes during the scan.
     let before = leaders(&mut connection, target).await?;
     for &leader in before.changes.keys() {
         let mut connection = Connection::open(leader, target.timeout(), number).await?;
         scan_node(&mut connection, arguments, &mut remaining).await?;
     }
     if remaining != 0 && leaders(&mut connection, target).await? != before {
-        let what = "shards have changed their leaders meanwhile: keys may be missing";
-        return Err(Failure::new(Exit::Unavailable, what).next("Scan again."));
+        let message = "shard leaders changed during the scan, so keys may be missing";
+        return Err(Failure::new(Exit::Unavailable, message).hint("Scan again."));
     }
     Ok(())
 }
 
-/// Whether nodes answer only for the shards that they lead.
+/// Returns whether the cluster is in redirect mode, where a node serves only the shards it leads.
 async fn redirects(connection: &mut Connection) -> Result<bool, Failure> {
     match connection.call(&[b"INFO", b"cluster"]).await? {
         Reply::Bulk(text) => Ok(String::from_utf8_lossy(&text).contains("cluster_enabled:1")),
@@ -147,11 +148,12 @@ async fn redirects(connection: &mut Connection) -> Result<bool, Failure> {
     }
 }
 
-/// Who leads; another value if anybody has ceased to, for however short.
+/// The current shard leaders. Two values differ if any leadership changed between them, even
+/// briefly.
 #[derive(PartialEq, Eq)]
 struct Leaders {
     by_shard: Vec<SocketAddr>,
-    /// How often each has begun or ceased to lead a shard.
+    /// Number of times each leader has gained or lost the leadership of a shard.
     changes: BTreeMap<SocketAddr, u64>,
 }
 
@@ -161,7 +163,7 @@ async fn leaders(connection: &mut Connection, target: &Target) -> Result<Leaders
         let node = nodes.iter().find(|node| Some(&node.name) == leader.as_ref());
         node.and_then(Node::address).ok_or_else(|| {
             Failure::new(Exit::Unavailable, format!("shard {shard} has no leader"))
-                .next("`evenkeel status` tells which nodes are missing.")
+                .hint("Run `evenkeel status` to see which nodes are down.")
         })
     };
     let by_shard = shards(connection).await?.into_iter().map(leader);
@@ -175,7 +177,7 @@ async fn leaders(connection: &mut Connection, target: &Target) -> Result<Leaders
     Ok(Leaders { by_shard, changes })
 }
 
-/// Writes out the keys of which one node knows, at most `remaining`.
+/// Scans one node and prints at most `remaining` keys.
 async fn scan_node(
     connection: &mut Connection,
     arguments: &ScanArguments,
@@ -198,23 +200,23 @@ async fn scan_node(
     }
 }
 
-/// The ends of the range that was asked for, as KEYRANGE takes them; `None`: all keys, in any order.
+/// Returns the requested range as `KEYRANGE` bounds, or `None` for an unordered scan of all keys.
 fn range(arguments: &ScanArguments) -> Option<(Vec<u8>, Vec<u8>)> {
     let ScanArguments { from, to, prefix, reverse, .. } = arguments;
     if from.is_none() && to.is_none() && prefix.is_none() && !reverse {
         return None;
     }
-    let below = |key: &[u8]| [b"(", key].concat();
+    let exclusive = |key: &[u8]| [b"(", key].concat();
     let min = from.as_ref().or(prefix.as_ref());
     let min = min.map_or(b"-".to_vec(), |key| [b"[", key.as_bytes()].concat());
     let max = match (to, prefix) {
-        (Some(to), _) => below(to.as_bytes()),
-        // The first key behind all that begin so: the last byte that can grow has grown.
+        (Some(to), _) => exclusive(to.as_bytes()),
+        // The upper bound of a prefix: increment its last byte that is below 0xff.
         (None, Some(prefix)) => match prefix.as_bytes().iter().rposition(|byte| *byte != u8::MAX) {
             Some(last) => {
                 let mut next = prefix.as_bytes()[..=last].to_vec();
                 next[last] += 1;
-                below(&next)
+                exclusive(&next)
             }
             None => b"+".to_vec(),
         },
@@ -223,7 +225,7 @@ fn range(arguments: &ScanArguments) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((min, max))
 }
 
-/// Writes out the keys of a range in order, at most `remaining`. Any node answers for all.
+/// Prints at most `remaining` keys of a range in order. Any node can serve the whole range.
 async fn scan_range(
     connection: &mut Connection,
     (mut min, mut max): (Vec<u8>, Vec<u8>),
@@ -250,7 +252,7 @@ fn write_keys(keys: &[Vec<u8>], arguments: &ScanArguments) -> Result<(), Failure
     write_out(&lines.concat())
 }
 
-/// A reply to SCAN: the next cursor, and keys.
+/// Parses a `SCAN` reply into the next cursor and the keys.
 fn page(reply: Reply) -> Result<(Vec<u8>, Vec<Vec<u8>>), Failure> {
     let Reply::Array(parts) = &reply else { return Err(unexpected(&reply)) };
     let [Reply::Bulk(cursor), listed] = parts.as_slice() else {
@@ -268,8 +270,8 @@ fn keys(reply: &Reply) -> Result<Vec<Vec<u8>>, Failure> {
     keys.iter().map(key).collect()
 }
 
-fn one_call(place: &Place, command: &[&[u8]]) -> Result<Reply, Failure> {
-    let Place { target, keyspace } = place;
+fn call_once(destination: &KeyspaceTarget, command: &[&[u8]]) -> Result<Reply, Failure> {
+    let KeyspaceTarget { target, keyspace } = destination;
     block_on(async {
         let number = keyspace.number();
         let mut connection = Connection::open(target.address, target.timeout(), number).await?;
@@ -289,6 +291,6 @@ fn missing(key: &[u8]) -> Failure {
 }
 
 fn unexpected(reply: &Reply) -> Failure {
-    Failure::new(Exit::Failed, format!("the node gave an answer of an unknown kind: {reply:?}"))
-        .next("Is it another server, or another release?")
+    Failure::new(Exit::Failed, format!("unexpected reply from the node: {reply:?}"))
+        .hint("Check that the server is a compatible Evenkeel release.")
 }

@@ -1,7 +1,7 @@
-//! File descriptors: how many this process may have, and how many of them are for clients.
+//! Divides the process's file descriptor limit between client connections and storage.
 //!
-//! A connection takes one, and so does each file of the log. If clients had them all, the disk would seem to
-//! fail, and the node end.
+//! Each connection and each log file needs a descriptor. If clients could use them all, opening a
+//! log file would fail like a disk error and the node would exit.
 
 use std::fs;
 use std::path::Path;
@@ -11,41 +11,42 @@ use tracing::warn;
 
 use crate::config::Config;
 
-/// What a node has open beside clients and its log: the standard streams, listeners, the disk's queue, peers.
-const OTHERS_COUNT: u64 = 48;
+/// Descriptors reserved for other uses: standard streams, listeners, the disk queue and peers.
+const RESERVED_COUNT: u64 = 48;
 
-/// Lets this process have as many as its hard limit allows.
+/// Raises the soft limit on open files to the hard limit.
 pub(crate) fn raise() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        warn!(%error, "cannot raise the limit of open files");
+        warn!(%error, "cannot raise the open file limit");
     }
 }
 
-/// How many client connections this node may have, whatever its configuration says. The log gets half of the
-/// descriptors, or a quarter more than it has files now.
+/// Returns the number of client connections that the descriptor limit allows, regardless of the
+/// configured limit. The log gets half of the descriptors or 125% of its current file count,
+/// whichever is more.
 pub(crate) fn connection_count_max(config: &Config) -> usize {
     let all = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     usize::try_from(share_of_clients(all, file_count(&config.node.dir))).unwrap_or(usize::MAX)
 }
 
-/// What there is to say if clients get far fewer connections than were configured.
+/// Returns a warning if the descriptor limit allows less than 90% of the configured connections.
 pub(crate) fn shortage(config: &Config) -> Option<String> {
     let (wanted, possible) = (config.limits.connection_count_max, connection_count_max(config));
     (possible < wanted - wanted / 10).then(|| {
         format!(
-            "{possible} client connections are possible, not {wanted} (`limits.connection_count_max`): the process \
-             may open too few files; raise its hard limit (`ulimit -Hn`, LimitNOFILE)"
+            "the open file limit allows only {possible} client connections, not {wanted} \
+             (`limits.connection_count_max`); raise the hard limit (`ulimit -Hn`, LimitNOFILE)"
         )
     })
 }
 
 fn share_of_clients(all: u64, file_count: u64) -> u64 {
-    let left = all.saturating_sub(OTHERS_COUNT);
+    let left = all.saturating_sub(RESERVED_COUNT);
     left.saturating_sub((left / 2).max(file_count + file_count / 4))
 }
 
-/// The files in a folder and in those below it; none if it is not there yet.
+/// Counts the files under `dir` recursively. Returns 0 if `dir` does not exist.
 fn file_count(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_the_log_cannot_need() {
+    fn clients_get_the_descriptors_not_reserved_for_the_log() {
         assert_eq!(share_of_clients(1 << 20, 100), (1 << 19) - 24);
         assert_eq!(share_of_clients(1048, 0), 500);
         assert_eq!(share_of_clients(1048, 600), 250);

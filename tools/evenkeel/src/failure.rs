@@ -1,60 +1,60 @@
-//! How a command of the binary fails: one line that says what, why, and what to do next.
+//! The error type of all commands: an exit code and one line with the error, its cause and a hint.
 //!
-//! The exit codes are an interface: scripts and service managers act on them, so they never change
-//! their meaning. `docs/operations.md` lists them.
+//! Scripts and service managers depend on the exit codes, so their meanings must not change.
+//! `docs/operations.md` lists them.
 
 use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
 
-/// What a failure means to whoever started the process.
+/// Exit code of a failed command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// The request was understood and answered with "no": a missing key, an error reply.
+    /// The request was valid but did not succeed, for example a missing key or an error reply.
     Failed = 1,
-    /// The command line or the configuration is wrong. Starting again changes nothing.
+    /// The command line or the configuration is invalid. Retrying does not help.
     Usage = 2,
-    /// Nobody answered, or a port is taken. Starting again may help (`EX_UNAVAILABLE`).
+    /// A node did not respond, or a port is in use. Retrying may help (`EX_UNAVAILABLE`).
     Unavailable = 69,
-    /// A disk, or a promise of our own code, is broken: a human must look (`EX_SOFTWARE`).
+    /// A disk failed or an internal invariant was violated. Needs an operator (`EX_SOFTWARE`).
     Internal = 70,
 }
 
-/// The end of a command that did not do what it was asked to.
+/// The error of a failed command.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// Why the process ends.
+    /// Exit code of the process.
     pub exit: Exit,
-    what: String,
-    why: Option<String>,
-    next: Option<String>,
+    message: String,
+    reason: Option<String>,
+    hint: Option<String>,
 }
 
 impl Failure {
-    /// A failure that needs no reason beside itself.
-    pub(crate) fn new(exit: Exit, what: impl Into<String>) -> Failure {
-        Failure { exit, what: what.into(), why: None, next: None }
+    /// Creates a failure without a cause or a hint.
+    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Failure {
+        Failure { exit, message: message.into(), reason: None, hint: None }
     }
 
-    /// Adds an error as the reason, with all that caused it. The chain is walked here and nowhere else.
+    /// Adds `error` and its chain of sources as the cause. No other code walks the chain.
     pub(crate) fn because(self, error: &dyn Error) -> Failure {
-        let mut why = error.to_string();
+        let mut reason = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
             let text = error.to_string();
-            // Some libraries print their cause as well: once is enough.
-            if !why.contains(&text) {
-                why.push_str(": ");
-                why.push_str(&text);
+            // Some errors already include their source in their message. Do not repeat it.
+            if !reason.contains(&text) {
+                reason.push_str(": ");
+                reason.push_str(&text);
             }
             cause = error.source();
         }
-        Failure { why: Some(why), ..self }
+        Failure { reason: Some(reason), ..self }
     }
 
-    /// Adds what the reader can do about it.
-    pub(crate) fn next(self, next: impl Into<String>) -> Failure {
-        Failure { next: Some(next.into()), ..self }
+    /// Adds a hint that tells the user what to do.
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Failure {
+        Failure { hint: Some(hint.into()), ..self }
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
@@ -64,14 +64,14 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Failure { what, .. } = self;
-        // One line, whatever a library thinks an error message looks like.
-        let mut text = what.clone();
-        if let Some(why) = &self.why {
-            text = format!("{text}: {why}");
+        let Failure { message, .. } = self;
+        // Whitespace is collapsed below, because some libraries produce multi-line messages.
+        let mut text = message.clone();
+        if let Some(reason) = &self.reason {
+            text = format!("{text}: {reason}");
         }
-        if let Some(next) = &self.next {
-            text = format!("{}. {next}", text.trim_end_matches('.'));
+        if let Some(hint) = &self.hint {
+            text = format!("{}. {hint}", text.trim_end_matches('.'));
         }
         formatter.write_str(&text.split_whitespace().collect::<Vec<_>>().join(" "))
     }

@@ -1,7 +1,7 @@
-//! `evenkeel inspect`: a data folder for human eyes.
+//! `evenkeel inspect`: prints a summary of a data directory.
 //!
-//! The engine says what lies where; here it is counted and written down. Nothing in the folder
-//! changes, and a node may run in it meanwhile.
+//! The engine reports the on-disk structures, and this module aggregates and formats them.
+//! Inspection is read-only and is safe while a node is running in the directory.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,17 +16,17 @@ use crate::arguments::InspectArguments;
 use crate::failure::{Exit, Failure};
 use crate::write_out;
 
-/// Lines about chunks and records are written out as soon as they have so many bytes.
+/// Buffered chunk and record lines are written out when they reach this many bytes.
 const DETAILS_SIZE_MAX: usize = 64 * 1024;
 
-/// What a data folder holds, in numbers.
+/// Aggregated contents of a data directory.
 #[derive(Debug, Default)]
-struct Look {
+struct Summary {
     superblocks: Vec<Result<SuperblockSummary, String>>,
     segments: BTreeMap<u32, Segment>,
     streams: BTreeMap<u32, Stream>,
     damage: Vec<String>,
-    /// Every chunk and record, a line each, if that was asked for: those that are not written out yet.
+    /// With `--records`, the chunk and record lines that have not been written out yet.
     details: Option<String>,
 }
 
@@ -36,34 +36,35 @@ struct Segment {
     chunks: u64,
     records: u64,
     unused: u64,
-    /// The first and the last.
+    /// First and last sequence number.
     sequences: Option<(u64, u64)>,
 }
 
-/// The records of one consensus group.
+/// Record statistics of one consensus group.
 #[derive(Debug, Default)]
 struct Stream {
     entries: u64,
     states: u64,
     items: u64,
     payload_bytes: u64,
-    /// Before it was compressed.
+    /// Payload size before compression.
     plain_bytes: u64,
-    /// The lowest and the highest position of an entry.
+    /// Lowest and highest log index of the group's entries.
     positions: Option<(u64, u64)>,
-    /// The highest position known chosen.
+    /// Highest known commit index.
     commit: u64,
 }
 
-/// Describes a folder without changing it.
+/// Prints a summary of the data directory without modifying it.
 pub(crate) fn run(arguments: &InspectArguments) -> Result<(), Failure> {
     let dir = &arguments.dir;
     let details = arguments.records.then(String::new);
-    let mut look = Look { details, ..Look::default() };
+    let mut summary = Summary { details, ..Summary::default() };
     let mut written = Ok(());
     let mut each = |finding| {
-        look.take(finding);
-        if let Some(details) = look.details.as_mut().filter(|lines| DETAILS_SIZE_MAX <= lines.len())
+        summary.add(finding);
+        if let Some(details) =
+            summary.details.as_mut().filter(|lines| DETAILS_SIZE_MAX <= lines.len())
         {
             if written.is_ok() {
                 written = write_out(details.as_bytes());
@@ -72,115 +73,115 @@ pub(crate) fn run(arguments: &InspectArguments) -> Result<(), Failure> {
         }
     };
     match inspect(dir, &mut each) {
-        Ok(()) => written.and_then(|()| write_out(look.describe().as_bytes())),
+        Ok(()) => written.and_then(|()| write_out(summary.describe().as_bytes())),
         Err(EngineError::Empty) => {
-            let what = format!("there is no data in `{}`", dir.display());
-            Err(Failure::new(Exit::Usage, what)
-                .next("With `evenkeel up`, a node's data is in DIR/node-N/data."))
+            let message = format!("no Evenkeel data in `{}`", dir.display());
+            Err(Failure::new(Exit::Usage, message)
+                .hint("With `evenkeel up`, a node's data is in DIR/node-N/data."))
         }
         Err(error) => {
-            let what = format!("cannot inspect `{}`", dir.display());
-            Err(Failure::new(Exit::Usage, what).because(&error))
+            let message = format!("cannot inspect `{}`", dir.display());
+            Err(Failure::new(Exit::Usage, message).because(&error))
         }
     }
 }
 
-/// Whose data a folder holds; `None` if it holds none.
+/// Returns the identity of the node that owns a data directory, or `None` if it holds no data.
 ///
 /// # Errors
-/// Neither copy of the superblock can be read, or the folder cannot.
+/// Fails if the directory or both copies of the superblock cannot be read.
 pub(crate) fn identity(dir: &Path) -> Result<Option<Identity>, Failure> {
-    let mut look = Look::default();
-    // The log itself may be long: it is only looked at where nothing else says whose it is.
-    let said = match superblocks(dir) {
+    let mut summary = Summary::default();
+    // The log may be large, so scan it only if there is no superblock.
+    let result = match superblocks(dir) {
         Ok(copies) => {
-            look.superblocks = copies;
+            summary.superblocks = copies;
             Ok(())
         }
-        Err(EngineError::Empty) => inspect(dir, &mut |finding| look.take(finding)),
+        Err(EngineError::Empty) => inspect(dir, &mut |finding| summary.add(finding)),
         Err(error) => Err(error),
     };
-    match said {
+    match result {
         Err(EngineError::Empty) => Ok(None),
         Err(EngineError::Folder { .. }) if !dir.exists() => Ok(None),
         Err(error) => {
-            let what = format!("cannot use `{}`", dir.display());
-            Err(Failure::new(Exit::Internal, what).because(&error))
+            let message = format!("cannot use `{}`", dir.display());
+            Err(Failure::new(Exit::Internal, message).because(&error))
         }
-        Ok(()) => match look.superblock() {
+        Ok(()) => match summary.superblock() {
             Some(superblock) => Ok(Some(superblock.identity.clone())),
             None => {
-                let copies = look.superblocks.iter().filter_map(|copy| copy.as_ref().err());
+                let copies = summary.superblocks.iter().filter_map(|copy| copy.as_ref().err());
                 let copies: Vec<&str> = copies.map(String::as_str).collect();
-                let what = format!(
+                let message = format!(
                     "cannot use `{}`: no copy of its superblock can be read ({})",
                     dir.display(),
                     copies.join("; ")
                 );
-                Err(Failure::new(Exit::Internal, what)
-                    .next("Put the folder back as it was, or use the release that wrote it."))
+                Err(Failure::new(Exit::Internal, message)
+                    .hint("Undo any changes to the directory, or use the release that wrote it."))
             }
         },
     }
 }
 
-impl Look {
-    fn take(&mut self, finding: Finding) {
+impl Summary {
+    fn add(&mut self, finding: Finding) {
         match finding {
             Finding::Superblock { content, .. } => self.superblocks.push(content),
             Finding::Segment { segment, size } => self.segment(segment).size = size,
-            Finding::Chunk(chunk) => self.take_chunk(&chunk),
-            Finding::Record(record) => self.take_record(&record),
+            Finding::Chunk(chunk) => self.add_chunk(&chunk),
+            Finding::Record(record) => self.add_record(&record),
             Finding::Unused { segment, size, .. } => self.segment(segment).unused = size,
             Finding::Damage { segment, offset, size, torn } => {
-                let cause = if torn { "as a power cut leaves them" } else { "not by a power cut" };
-                let place = format!("{size} bytes at byte {offset} of segment {segment}");
-                self.damage.push(format!("{place}, {cause}"));
+                let cause = if torn { "consistent with a torn write" } else { "not a torn write" };
+                let location = format!("{size} bytes at byte {offset} of segment {segment}");
+                self.damage.push(format!("{location}, {cause}"));
             }
-            // A newer engine tells more than this page has room for.
+            // Ignore kinds of findings that this command does not display.
             _ => {}
         }
     }
 
-    fn take_chunk(&mut self, chunk: &ChunkSummary) {
+    fn add_chunk(&mut self, chunk: &ChunkSummary) {
         let ChunkSummary { segment, offset, size, number, incarnation, durable_upto, .. } = chunk;
         let (first, last) = (chunk.first_sequence, chunk.last_sequence);
-        let counted = self.segment(*segment);
-        counted.chunks += 1;
+        let stats = self.segment(*segment);
+        stats.chunks += 1;
         if !chunk.aside {
-            counted.records += last + 1 - first;
-            let begins = counted.sequences.map_or(first, |(begins, _)| begins);
-            counted.sequences = Some((begins, last));
+            stats.records += last + 1 - first;
+            let start = stats.sequences.map_or(first, |(start, _)| start);
+            stats.sequences = Some((start, last));
         }
-        let whole = if chunk.whole { "" } else { ", DAMAGED" };
+        let damage_note = if chunk.whole { "" } else { ", DAMAGED" };
         self.detail(format_args!(
             "chunk {number} at {segment}:{offset}, {size} bytes, incarnation {incarnation}, \
-             sequences {first}-{last}, durable to {durable_upto}{whole}"
+             sequences {first}-{last}, durable to {durable_upto}{damage_note}"
         ));
     }
 
-    fn take_record(&mut self, record: &RecordSummary) {
+    fn add_record(&mut self, record: &RecordSummary) {
         let RecordSummary { sequence, offset, kind, stream, position, commit, .. } = *record;
         let [round, replica] = record.stamp;
         let payload = record.payload_size;
-        let counted = self.streams.entry(stream).or_default();
-        counted.payload_bytes += payload;
-        counted.plain_bytes += record.plain_size.unwrap_or(payload);
-        counted.commit = counted.commit.max(commit);
+        let stats = self.streams.entry(stream).or_default();
+        stats.payload_bytes += payload;
+        stats.plain_bytes += record.plain_size.unwrap_or(payload);
+        stats.commit = stats.commit.max(commit);
         match kind {
             RecordKind::Entry => {
-                counted.entries += 1;
-                let (first, last) = counted.positions.unwrap_or((u64::MAX, 0));
-                counted.positions = Some((first.min(position), last.max(position)));
+                stats.entries += 1;
+                let (first, last) = stats.positions.unwrap_or((u64::MAX, 0));
+                stats.positions = Some((first.min(position), last.max(position)));
             }
-            RecordKind::State => counted.states += 1,
-            // A copy of a value is one of its stream's values, whoever made it.
-            RecordKind::Item | RecordKind::Moved => counted.items += 1,
-            RecordKind::Page => counted.states += 1,
+            RecordKind::State => stats.states += 1,
+            // A value relocated by compaction counts as an item of its stream.
+            RecordKind::Item | RecordKind::Moved => stats.items += 1,
+            RecordKind::Page => stats.states += 1,
         }
         self.detail(format_args!(
             "  {sequence} at {offset}: {kind:?} of {}, position {position}, stamp {round}.{replica}, \
-             chosen to {commit}, {payload} bytes{}{}",
+             committed to {commit}, {payload} bytes{}{}",
             stream_name(stream),
             record.plain_size.map(|size| format!(" of {size}")).unwrap_or_default(),
             if record.encrypted { ", encrypted" } else { "" }
@@ -193,11 +194,11 @@ impl Look {
 
     fn detail(&mut self, line: std::fmt::Arguments<'_>) {
         if let Some(details) = &mut self.details {
-            writeln!(details, "{line}").expect("a string takes every write");
+            writeln!(details, "{line}").expect("writing to a String cannot fail");
         }
     }
 
-    /// The copy that counts.
+    /// Returns the newest readable copy of the superblock.
     fn superblock(&self) -> Option<&SuperblockSummary> {
         let readable = self.superblocks.iter().filter_map(|copy| copy.as_ref().ok());
         readable.max_by_key(|superblock| superblock.generation)
@@ -208,7 +209,8 @@ impl Look {
         match self.superblock() {
             Some(superblock) => {
                 let Identity { cluster, node, name } = &superblock.identity;
-                let state = if superblock.clean { "cleanly" } else { "no, or it still runs" };
+                let state =
+                    if superblock.clean { "cleanly" } else { "not cleanly, or still running" };
                 lines.push(format!("node         {name} (replica {node})"));
                 lines.push(format!("cluster      {cluster}"));
                 lines.push(format!("incarnation  {}", superblock.incarnation));
@@ -217,7 +219,7 @@ impl Look {
                     .push(format!("durable      at least to sequence {}", superblock.durable_upto));
                 if let Some(key) = superblock.key {
                     lines.push(format!(
-                        "encrypted    with root key {key}; nothing here was decrypted"
+                        "encrypted    with root key {key}; payloads were not decrypted"
                     ));
                 }
             }
@@ -235,36 +237,36 @@ impl Look {
         for (number, segment) in &self.segments {
             let Segment { size, chunks, records, unused, sequences } = segment;
             let (size, unused) = (mib(*size), mib(*unused));
-            let sequences = span(*sequences);
+            let sequences = format_range(*sequences);
             writeln!(
                 table,
                 "{number:>8}  {size:>7}  {chunks:>6}  {records:>8}  {unused:>6}  {sequences}"
             )
-            .expect("a string takes every write");
+            .expect("writing to a String cannot fail");
         }
         table
     }
 
     fn stream_table(&self) -> String {
         let mut table = String::from(
-            "group      entries  states   items     payload  as stored  chosen to  slots\n",
+            "group      entries  states   items     payload  as stored  committed  log indexes\n",
         );
         for (number, stream) in &self.streams {
             let Stream { entries, states, items, payload_bytes, plain_bytes, positions, commit } =
                 stream;
-            let (name, slots) = (stream_name(*number), span(*positions));
+            let (name, indexes) = (stream_name(*number), format_range(*positions));
             writeln!(
                 table,
                 "{name:<10}{entries:>8}  {states:>6}  {items:>6}  {plain_bytes:>10}  \
-                 {payload_bytes:>9}  {commit:>9}  {slots}"
+                 {payload_bytes:>9}  {commit:>9}  {indexes}"
             )
-            .expect("a string takes every write");
+            .expect("writing to a String cannot fail");
         }
         table
     }
 }
 
-/// Group 0 keeps the placement map, the others a shard each.
+/// Group 0 holds the placement map. Group `n + 1` holds shard `n`.
 fn stream_name(number: u32) -> String {
     match number.checked_sub(1) {
         Some(shard) => format!("shard {shard}"),
@@ -272,7 +274,7 @@ fn stream_name(number: u32) -> String {
     }
 }
 
-fn span(bounds: Option<(u64, u64)>) -> String {
+fn format_range(bounds: Option<(u64, u64)>) -> String {
     bounds.map(|(first, last)| format!("{first}-{last}")).unwrap_or_default()
 }
 

@@ -1,6 +1,6 @@
-//! `evenkeel key`: root keys of encryption at rest: made, named, and changed for others.
+//! `evenkeel key`: creates, identifies and rotates the root keys for encryption at rest.
 //!
-//! No command prints a key, and none takes one on its command line, where other processes could see it.
+//! No command prints a key or accepts one as an argument, where other processes could see it.
 
 use std::path::Path;
 
@@ -17,11 +17,11 @@ use crate::{serve, write_out};
 
 pub(crate) mod file;
 
-/// Makes, names or changes keys.
+/// Runs a `key` subcommand.
 pub(crate) fn run(command: &KeyCommand) -> Result<(), Failure> {
     match command {
         KeyCommand::New { file } => {
-            let key = file::make(file, &random_bytes())?;
+            let key = file::create(file, &random_bytes())?;
             write_out(format!("{}: root key {}\n", file.display(), key.id()).as_bytes())
         }
         KeyCommand::Show { path } => show(path),
@@ -29,29 +29,29 @@ pub(crate) fn run(command: &KeyCommand) -> Result<(), Failure> {
     }
 }
 
-/// What the engine needs to encrypt with the key in this file.
+/// Loads the root key from `file` and returns the engine's encryption settings.
 pub(crate) fn encryption(file: &Path) -> Result<Encryption, Failure> {
     Ok(Encryption { root: file::read(file)?, seed: Seed::new(*random_bytes()) })
 }
 
-/// From the operating system; enough for a key.
+/// Returns one key's worth of random bytes from the operating system.
 fn random_bytes() -> Zeroizing<[u8; KEY_SIZE]> {
     let mut bytes = Zeroizing::new([0; KEY_SIZE]);
     bytes.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&random_u64().to_le_bytes()));
     bytes
 }
 
-/// Which key a file holds, or which key opens a data folder.
+/// Prints the ID of the root key in a key file, or of the key that encrypts a data directory.
 fn show(path: &Path) -> Result<(), Failure> {
     if !path.is_dir() {
         let key = file::read(path)?;
         return write_out(format!("{}: root key {}\n", path.display(), key.id()).as_bytes());
     }
-    let cannot = |error: &EngineError| {
+    let to_failure = |error: &EngineError| {
         Failure::new(Exit::Usage, format!("cannot read `{}`", path.display())).because(error)
     };
     let mut keys: Vec<(u64, Option<KeyId>)> = superblocks(path)
-        .map_err(|error| cannot(&error))?
+        .map_err(|error| to_failure(&error))?
         .into_iter()
         .flatten()
         .map(|superblock| (superblock.generation, superblock.key))
@@ -60,28 +60,29 @@ fn show(path: &Path) -> Result<(), Failure> {
     let dir = path.display();
     let text = match keys[..] {
         [] => {
-            let what = format!("no copy of the superblock in `{dir}` can be read");
-            return Err(Failure::new(Exit::Internal, what));
+            let message = format!("no copy of the superblock in `{dir}` can be read");
+            return Err(Failure::new(Exit::Internal, message));
         }
         [(_, None), ..] => format!("{dir}: not encrypted\n"),
         [(_, Some(new)), (_, Some(old))] if new != old => format!(
-            "{dir}: opens with root key {new}\n\
-             A change of keys was interrupted: one copy still opens with root key {old}. Do it again.\n"
+            "{dir}: encrypted with root key {new}\n\
+             A key rotation was interrupted: one superblock copy still uses root key {old}. Run it again.\n"
         ),
-        [(_, Some(key)), ..] => format!("{dir}: opens with root key {key}\n"),
+        [(_, Some(key)), ..] => format!("{dir}: encrypted with root key {key}\n"),
     };
     write_out(text.as_bytes())
 }
 
-/// The folder opens with another key from now on.
+/// Changes the root key of a data directory from the key in `old` to the key in `new`.
 fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
     let (old_key, new_key) = (file::read(old)?, encryption(new)?);
-    let (was, is) = (old_key.id(), new_key.root.id());
-    if was == is {
-        let what = format!("`{}` and `{}` hold the same key", old.display(), new.display());
-        return Err(Failure::new(Exit::Usage, what).next("`evenkeel key new FILE` makes another."));
+    let (old_id, new_id) = (old_key.id(), new_key.root.id());
+    if old_id == new_id {
+        let message = format!("`{}` and `{}` hold the same key", old.display(), new.display());
+        return Err(Failure::new(Exit::Usage, message)
+            .hint("Create a new key with `evenkeel key new FILE`."));
     }
-    let cannot = |error: &EngineError| {
+    let to_failure = |error: &EngineError| {
         let exit = match error {
             EngineError::Locked { .. } => Exit::Unavailable,
             EngineError::KeyWrong { .. } | EngineError::KeyUnexpected | EngineError::Empty => {
@@ -89,27 +90,30 @@ fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
             }
             _ => Exit::Internal,
         };
-        let what = format!("cannot change the key of `{}`", dir.display());
-        let next = match error {
-            EngineError::Locked { .. } => "Stop the node first: it takes less than a second.",
-            EngineError::KeyWrong { .. } => "Give the key that opens it as `--old`.",
-            EngineError::KeyUnexpected => "There is no key to change.",
+        let message = format!("cannot rotate the key of `{}`", dir.display());
+        let hint = match error {
+            EngineError::Locked { .. } => "Stop the node first; rotation takes less than a second.",
+            EngineError::KeyWrong { .. } => "Pass the current root key as `--old`.",
+            EngineError::KeyUnexpected => "There is no key to rotate.",
             EngineError::Empty => "With `evenkeel up`, a node's data is in DIR/node-N/data.",
-            _ => "Keep both keys, and do it again: until it has ended well, either may be needed.",
+            _ => "Keep both keys and retry: either may be needed until a rotation succeeds.",
         };
-        Failure::new(exit, what).because(error).next(next)
+        Failure::new(exit, message).because(error).hint(hint)
     };
-    match directory_state(dir, &[]).map_err(|error| cannot(&error))? {
+    match directory_state(dir, &[]).map_err(|error| to_failure(&error))? {
         DirectoryState::Evenkeel => (),
-        DirectoryState::Empty | DirectoryState::Foreign => return Err(cannot(&EngineError::Empty)),
+        DirectoryState::Empty | DirectoryState::Foreign => {
+            return Err(to_failure(&EngineError::Empty));
+        }
     }
-    let disk = open_disk(dir).map_err(|error| cannot(&error))?;
+    let disk = open_disk(dir).map_err(|error| to_failure(&error))?;
     let rotated = block_on(Engine::rotate_key(disk, &old_key, &new_key));
-    rotated.map_err(|error| cannot(&error))?;
-    block_on(serve::discard_cache(dir))?; // It has a key of its own, which the old one opens.
+    rotated.map_err(|error| to_failure(&error))?;
+    // The disk tier has its own data key, which the old root key can decrypt.
+    block_on(serve::discard_cache(dir))?;
     let text = format!(
-        "{}: opens with root key {is} now, and with {was} no more\n\
-         Before the node starts, set `storage.encryption_key_file` to `{}`.\n",
+        "{}: now encrypted with root key {new_id}; root key {old_id} is no longer valid\n\
+         Before starting the node, set `storage.encryption_key_file` to `{}`.\n",
         dir.display(),
         new.display()
     );

@@ -1,7 +1,7 @@
-//! The one binary: it wires the rooms together and decides nothing.
+//! The `evenkeel` binary. It wires the library crates together and has no cluster logic of its own.
 //!
-//! `up` runs a cluster on one machine, `serve` one node of any cluster; the other commands look at a
-//! node from outside, as any client would.
+//! `up` runs a cluster on one machine, and `serve` runs one node of any cluster. The other commands
+//! access a node as an ordinary client, or work on its files.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -15,6 +15,7 @@ use crate::failure::{Exit, Failure};
 mod arguments;
 mod cluster;
 mod config;
+mod connection;
 mod data;
 mod descriptors;
 mod failure;
@@ -25,28 +26,28 @@ mod scrub;
 mod serve;
 mod snapshot;
 mod status;
-mod talk;
 mod up;
 
-/// See docs/decisions/0010-mimalloc.md. Only the binary has it: libraries and tests take what they get.
+/// A replicated write makes dozens of small, short-lived allocations, which overflow the thread
+/// cache of libc's allocator. Only the binary sets an allocator; libraries and tests do not.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const SIM_HELP: &str = "\
-The simulator is a build of its own and lives in the repository, not in this binary.
-From a clone:
+The simulator is a separate build and is not included in this binary.
+Run it from a clone of the repository:
 
-  cargo sim                 fresh seeds until one fails
-  cargo sim 4711            that seed again, with its story
-  cargo sim --seeds 100     so many seeds
-  cargo sim --help          everything else";
+  cargo sim                 run random seeds until one fails
+  cargo sim 4711            replay one seed and print its report
+  cargo sim --seeds 100     run 100 seeds
+  cargo sim --help          show all options";
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match run(&arguments.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            tell(&failure.to_string());
+            print_notice(&failure.to_string());
             failure.exit_code()
         }
     }
@@ -76,30 +77,30 @@ fn run(command: &Command) -> Result<(), Failure> {
 
 fn bench(experiment: &Experiment) -> Result<(), Failure> {
     evenkeel_bench::run(experiment).map_err(|error| match error {
-        BenchError::Usage(what) => Failure::new(Exit::Usage, what),
-        BenchError::Broken(what) => Failure::new(Exit::Failed, what),
-        error => Failure::new(Exit::Unavailable, "no figures").because(&error),
+        BenchError::Usage(message) => Failure::new(Exit::Usage, message),
+        BenchError::Broken(message) => Failure::new(Exit::Failed, message),
+        error => Failure::new(Exit::Unavailable, "the benchmark failed").because(&error),
     })
 }
 
-/// A line for whoever waits for it, at once.
-fn say(line: &str) {
+/// Prints a line to stdout and flushes it.
+fn print_line(line: &str) {
     let mut output = std::io::stdout().lock();
-    // Nobody listens any more: not a reason to stop a cluster.
+    // A closed stdout is no reason to stop the cluster.
     writeln!(output, "{line}").and_then(|()| output.flush()).ok();
 }
 
-/// Something a person should know, beside the output.
-fn tell(text: &str) {
+/// Prints a diagnostic message to stderr.
+fn print_notice(text: &str) {
     writeln!(std::io::stderr(), "evenkeel: {text}").ok();
 }
 
-/// Bytes to the standard output. A reader that went away (`| head`) is no failure.
+/// Writes bytes to stdout. A broken pipe (as with `| head`) is not an error.
 fn write_out(bytes: &[u8]) -> Result<(), Failure> {
     let mut output = std::io::stdout().lock();
     match output.write_all(bytes).and_then(|()| output.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::new(Exit::Internal, "cannot write to the standard output").because(&error))
+            Err(Failure::new(Exit::Internal, "cannot write to stdout").because(&error))
         }
         _ => Ok(()),
     }

@@ -1,21 +1,21 @@
-//! How far it is, while it takes long: one line that is written again and again where a person looks,
-//! a line now and then where a file is kept.
+//! Progress reporting on stderr. On a terminal, one line is updated in place. Otherwise a new line
+//! is printed periodically.
 
 use std::io::{IsTerminal, Write};
 
 use evenkeel_runtime::clock;
 
-use crate::tell;
+use crate::print_notice;
 
-/// A terminal's line is written again after this, in microseconds.
+/// Update interval on a terminal, in microseconds.
 const TERMINAL_US: u64 = 200_000;
-/// Elsewhere a new line comes after this.
+/// Interval between lines when stderr is not a terminal, in microseconds.
 const LINE_US: u64 = 10_000_000;
 
 pub(crate) struct Progress {
     is_terminal: bool,
     started_us: u64,
-    told_us: u64,
+    printed_us: u64,
     has_line: bool,
 }
 
@@ -23,34 +23,34 @@ impl Progress {
     pub(crate) fn new() -> Progress {
         let started_us = clock::monotonic_us();
         let is_terminal = std::io::stderr().is_terminal();
-        Progress { is_terminal, started_us, told_us: started_us, has_line: false }
+        Progress { is_terminal, started_us, printed_us: started_us, has_line: false }
     }
 
-    /// So far, in words; told if it is time to.
-    pub(crate) fn at(&mut self, words: impl FnOnce(f64) -> String) {
+    /// Prints the line that `format_line` builds from the elapsed seconds, if an update is due.
+    pub(crate) fn at(&mut self, format_line: impl FnOnce(f64) -> String) {
         let now_us = clock::monotonic_us();
-        let pause = if self.is_terminal { TERMINAL_US } else { LINE_US };
-        if now_us.saturating_sub(self.told_us) < pause {
+        let interval_us = if self.is_terminal { TERMINAL_US } else { LINE_US };
+        if now_us.saturating_sub(self.printed_us) < interval_us {
             return;
         }
-        self.told_us = now_us;
-        let line = words(self.seconds());
+        self.printed_us = now_us;
+        let line = format_line(self.seconds());
         if self.is_terminal {
-            // Back to the first column, and whatever was longer is cleared.
+            // Return to the first column and erase the rest of the previous line.
             write!(std::io::stderr(), "\r{line}\x1b[K").ok();
             self.has_line = true;
         } else {
-            tell(&line);
+            print_notice(&line);
         }
     }
 
-    /// Something that must not be lost in a line that is written again.
+    /// Prints a message on its own line, so that the next update does not overwrite it.
     pub(crate) fn note(&mut self, text: &str) {
         self.clear();
-        tell(text);
+        print_notice(text);
     }
 
-    /// Since it began.
+    /// Returns the seconds elapsed since the start.
     pub(crate) fn seconds(&self) -> f64 {
         clock::monotonic_us().saturating_sub(self.started_us) as f64 / 1e6
     }
@@ -68,7 +68,7 @@ impl Drop for Progress {
     }
 }
 
-/// Bytes for people.
+/// Formats a byte count in MiB.
 pub(crate) fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }

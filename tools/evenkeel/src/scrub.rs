@@ -1,4 +1,5 @@
-//! `evenkeel scrub`: every node reads all that it has on its disk, now, and mends what is damaged.
+//! `evenkeel scrub`: starts a scrub pass on every node and waits for the results. A pass reads all
+//! data on the node's disk and repairs corrupt values.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,169 +10,172 @@ use serde::Serialize;
 
 use crate::arguments::{Output, ScrubArguments};
 use crate::cluster::{field, integer, members};
+use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::progress::{Progress, mib};
 use crate::status::write_table;
-use crate::talk::Connection;
 use crate::write_out;
 
-/// How often a node is asked how far it is.
-const PAUSE: Duration = Duration::from_millis(200);
-/// One answer may take so long.
-const REPLY_PATIENCE: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The document of `--output json` has a list of these. Fields are only ever added.
+/// One element of the list that `--output json` prints. Fields may be added but never renamed or
+/// removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-struct Verdict {
+struct NodeReport {
     node: String,
-    /// Why there is no more to say of this node; then what follows is as of the last answer.
+    /// Why the node's pass could not be followed to its end. If set, the other fields are from the
+    /// node's last reply.
     failed: Option<String>,
     bytes_read: i64,
-    /// Values whose bytes were damaged, found by this pass.
+    /// Number of corrupt values that this pass found.
     damaged: i64,
-    /// Of these, so many have a new place.
-    mended: i64,
-    /// Values that nobody could give back.
+    /// Number of those values that were repaired.
+    #[serde(rename = "mended")]
+    repaired: i64,
+    /// Number of corrupt values that no replica could supply.
     left: i64,
 }
 
-/// A node that reads.
-struct Reader {
-    verdict: Verdict,
-    /// `None` when it is over.
+/// Tracks the scrub pass on one node.
+struct NodeScrub {
+    report: NodeReport,
+    /// `None` once the pass has finished or failed.
     connection: Option<Connection>,
-    /// The pass that was asked for.
+    /// Number of the requested pass.
     pass: i64,
     bytes: i64,
-    /// What was found before.
+    /// The node's counters before the pass.
     damaged_before: i64,
-    mended_before: i64,
+    repaired_before: i64,
 }
 
 pub(crate) fn run(arguments: &ScrubArguments) -> Result<(), Failure> {
-    let verdicts = block_on(async {
-        let mut readers = begin(arguments).await?;
+    let reports = block_on(async {
+        let mut scrubs = begin(arguments).await?;
         let mut progress = Progress::new();
-        while readers.iter().any(|reader| reader.connection.is_some()) {
-            sleep(PAUSE).await;
-            for reader in &mut readers {
-                reader.look().await;
+        while scrubs.iter().any(|scrub| scrub.connection.is_some()) {
+            sleep(POLL_INTERVAL).await;
+            for scrub in &mut scrubs {
+                scrub.poll().await;
             }
-            progress.at(|_| so_far(&readers));
+            progress.at(|_| progress_line(&scrubs));
         }
-        Ok::<Vec<Verdict>, Failure>(readers.into_iter().map(|reader| reader.verdict).collect())
+        Ok::<Vec<NodeReport>, Failure>(scrubs.into_iter().map(|scrub| scrub.report).collect())
     })?;
     let text = match arguments.output {
-        Output::Text => for_people(&verdicts),
+        Output::Text => format_text(&reports),
         Output::Json => {
-            let text = serde_json::to_string_pretty(&verdicts).expect("numbers are JSON");
+            let text =
+                serde_json::to_string_pretty(&reports).expect("the report serializes to JSON");
             format!("{text}\n")
         }
     };
     write_out(text.as_bytes())?;
-    judge(&verdicts)
+    check_reports(&reports)
 }
 
-/// Asks every node, or the one that was named.
-async fn begin(arguments: &ScrubArguments) -> Result<Vec<Reader>, Failure> {
-    let mut connection = Connection::open(arguments.address, REPLY_PATIENCE, 0).await?;
+/// Starts a pass on every member, or only on the node given by `--node`.
+async fn begin(arguments: &ScrubArguments) -> Result<Vec<NodeScrub>, Failure> {
+    let mut connection = Connection::open(arguments.address, REPLY_TIMEOUT, 0).await?;
     let mut nodes = members::list_nodes(&mut connection).await?;
     nodes.retain(|node| node.id.is_some());
     if let Some(wanted) = &arguments.node {
         nodes.retain(|node| node.name == *wanted);
         if nodes.is_empty() {
-            return Err(Failure::new(Exit::Failed, format!("no node is called `{wanted}`"))
-                .next("See `evenkeel cluster nodes`."));
+            return Err(Failure::new(Exit::Failed, format!("unknown node `{wanted}`"))
+                .hint("See `evenkeel cluster nodes`."));
         }
     }
-    let mut readers = Vec::new();
+    let mut scrubs = Vec::new();
     for node in nodes {
         let address = node.address();
-        readers.push(Reader::begin(node.name, address).await);
+        scrubs.push(NodeScrub::begin(node.name, address).await);
     }
-    Ok(readers)
+    Ok(scrubs)
 }
 
-impl Reader {
-    async fn begin(node: String, address: Option<SocketAddr>) -> Reader {
-        let verdict = Verdict { node, ..Verdict::default() };
-        let mut reader = Reader {
-            verdict,
+impl NodeScrub {
+    async fn begin(node: String, address: Option<SocketAddr>) -> NodeScrub {
+        let report = NodeReport { node, ..NodeReport::default() };
+        let mut scrub = NodeScrub {
+            report,
             connection: None,
             pass: 0,
             bytes: 0,
             damaged_before: 0,
-            mended_before: 0,
+            repaired_before: 0,
         };
         let opened = match address {
-            Some(address) => Connection::open(address, REPLY_PATIENCE, 0).await,
-            None => Err(Failure::new(Exit::Unavailable, "its address cannot be understood")),
+            Some(address) => Connection::open(address, REPLY_TIMEOUT, 0).await,
+            None => Err(Failure::new(Exit::Unavailable, "cannot resolve the node's address")),
         };
         match opened {
             Ok(mut connection) => match connection.call(&[b"EVENKEEL", b"SCRUB"]).await {
                 Ok(reply) => {
                     let number = |name| field(&reply, name).map_or(0, integer);
-                    reader.pass = number("scrub_asked");
-                    reader.damaged_before = number("scrub_damaged");
-                    reader.mended_before = number("scrub_mended");
-                    reader.connection = Some(connection);
+                    scrub.pass = number("scrub_asked");
+                    scrub.damaged_before = number("scrub_damaged");
+                    scrub.repaired_before = number("scrub_mended");
+                    scrub.connection = Some(connection);
                 }
-                Err(failure) => reader.verdict.failed = Some(failure.to_string()),
+                Err(failure) => scrub.report.failed = Some(failure.to_string()),
             },
-            Err(failure) => reader.verdict.failed = Some(failure.to_string()),
+            Err(failure) => scrub.report.failed = Some(failure.to_string()),
         }
-        reader
+        scrub
     }
 
-    async fn look(&mut self) {
+    async fn poll(&mut self) {
         let Some(connection) = &mut self.connection else { return };
         match connection.call(&[b"EVENKEEL", b"SCRUB", b"STATUS"]).await {
-            Ok(reply) => self.take(&reply),
+            Ok(reply) => self.update(&reply),
             Err(failure) => {
-                self.verdict.failed = Some(failure.to_string());
+                self.report.failed = Some(failure.to_string());
                 self.connection = None;
             }
         }
     }
 
-    fn take(&mut self, reply: &Reply) {
+    fn update(&mut self, reply: &Reply) {
         let number = |name| field(reply, name).map_or(0, integer);
         if number("scrub_asked") < self.pass {
-            self.verdict.failed = Some("it was started again meanwhile".to_owned());
+            self.report.failed = Some("the node restarted during the scrub".to_owned());
             self.connection = None;
             return;
         }
         self.bytes = number("scrub_bytes");
-        self.verdict.bytes_read = number("scrub_bytes_read");
-        self.verdict.damaged = number("scrub_damaged") - self.damaged_before;
-        self.verdict.mended = number("scrub_mended") - self.mended_before;
-        self.verdict.left = number("scrub_left");
+        self.report.bytes_read = number("scrub_bytes_read");
+        self.report.damaged = number("scrub_damaged") - self.damaged_before;
+        self.report.repaired = number("scrub_mended") - self.repaired_before;
+        self.report.left = number("scrub_left");
         if self.pass <= number("scrub_answered") {
             self.connection = None;
         }
     }
 }
 
-fn so_far(readers: &[Reader]) -> String {
-    let over = readers.iter().filter(|reader| reader.connection.is_none()).count();
-    let read: i64 = readers.iter().map(|reader| reader.verdict.bytes_read).sum();
-    let bytes: i64 = readers.iter().map(|reader| reader.bytes).sum();
-    let damaged: i64 = readers.iter().map(|reader| reader.verdict.damaged).sum();
+fn progress_line(scrubs: &[NodeScrub]) -> String {
+    let finished = scrubs.iter().filter(|scrub| scrub.connection.is_none()).count();
+    let read: i64 = scrubs.iter().map(|scrub| scrub.report.bytes_read).sum();
+    let bytes: i64 = scrubs.iter().map(|scrub| scrub.bytes).sum();
+    let damaged: i64 = scrubs.iter().map(|scrub| scrub.report.damaged).sum();
     let (read, bytes) = (mib(read.max(0) as u64), mib(bytes.max(0) as u64));
-    let (count, values) = (readers.len(), if damaged == 1 { "value" } else { "values" });
-    format!("{over} of {count} nodes, {read} of {bytes}, {damaged} damaged {values}")
+    let (count, values) = (scrubs.len(), if damaged == 1 { "value" } else { "values" });
+    format!("{finished} of {count} nodes, {read} of {bytes}, {damaged} damaged {values}")
 }
 
-fn for_people(verdicts: &[Verdict]) -> String {
-    let mut table = vec![["node", "read", "damaged", "mended", "left", ""].map(str::to_owned)];
-    for verdict in verdicts {
+fn format_text(reports: &[NodeReport]) -> String {
+    let mut table =
+        vec![["node", "read", "damaged", "repaired", "unrepaired", ""].map(str::to_owned)];
+    for report in reports {
         table.push([
-            verdict.node.clone(),
-            mib(verdict.bytes_read.max(0) as u64),
-            verdict.damaged.to_string(),
-            verdict.mended.to_string(),
-            verdict.left.to_string(),
-            verdict.failed.clone().unwrap_or_default(),
+            report.node.clone(),
+            mib(report.bytes_read.max(0) as u64),
+            report.damaged.to_string(),
+            report.repaired.to_string(),
+            report.left.to_string(),
+            report.failed.clone().unwrap_or_default(),
         ]);
     }
     let mut text = String::new();
@@ -179,19 +183,20 @@ fn for_people(verdicts: &[Verdict]) -> String {
     text
 }
 
-fn judge(verdicts: &[Verdict]) -> Result<(), Failure> {
-    let left: i64 = verdicts.iter().map(|verdict| verdict.left).sum();
+fn check_reports(reports: &[NodeReport]) -> Result<(), Failure> {
+    let left: i64 = reports.iter().map(|report| report.left).sum();
     if left != 0 {
-        let what = format!("{left} values are damaged, and no other node that answers has them");
-        return Err(Failure::new(Exit::Failed, what).next(
-            "Bring every node back and run this again. What stays: the node's log names the segments; \
-             write those keys again, or restore a backup.",
+        let message =
+            format!("{left} values are damaged and no reachable replica has an intact copy");
+        return Err(Failure::new(Exit::Failed, message).hint(
+            "Start all nodes and scrub again. If damage remains, the node's log messages name the \
+             affected segments; rewrite those keys or restore a backup.",
         ));
     }
-    match verdicts.iter().find(|verdict| verdict.failed.is_some()) {
-        Some(verdict) => {
-            let what = format!("`{}` has not read all of its disk", verdict.node);
-            Err(Failure::new(Exit::Unavailable, what).next("Run this again."))
+    match reports.iter().find(|report| report.failed.is_some()) {
+        Some(report) => {
+            let message = format!("`{}` did not finish scrubbing", report.node);
+            Err(Failure::new(Exit::Unavailable, message).hint("Run the scrub again."))
         }
         None => Ok(()),
     }
@@ -207,15 +212,22 @@ mod tests {
         Reply::Map(numbers.iter().map(field).collect())
     }
 
-    fn reader() -> Reader {
-        let verdict = Verdict { node: "a".to_owned(), ..Verdict::default() };
-        Reader { verdict, connection: None, pass: 3, bytes: 0, damaged_before: 5, mended_before: 5 }
+    fn scrub() -> NodeScrub {
+        let report = NodeReport { node: "a".to_owned(), ..NodeReport::default() };
+        NodeScrub {
+            report,
+            connection: None,
+            pass: 3,
+            bytes: 0,
+            damaged_before: 5,
+            repaired_before: 5,
+        }
     }
 
     #[test]
-    fn only_what_this_pass_found_counts() {
-        let mut reader = reader();
-        reader.take(&reply(&[
+    fn only_damage_found_by_this_pass_is_counted() {
+        let mut scrub = scrub();
+        scrub.update(&reply(&[
             ("scrub_asked", 3),
             ("scrub_bytes_read", 1 << 20),
             ("scrub_bytes", 1 << 21),
@@ -223,23 +235,23 @@ mod tests {
             ("scrub_mended", 8),
             ("scrub_left", 1),
         ]));
-        assert_eq!((reader.verdict.damaged, reader.verdict.mended), (4, 3));
-        assert_eq!(so_far(&[reader]), "1 of 1 nodes, 1.0 MiB of 2.0 MiB, 4 damaged values");
+        assert_eq!((scrub.report.damaged, scrub.report.repaired), (4, 3));
+        assert_eq!(progress_line(&[scrub]), "1 of 1 nodes, 1.0 MiB of 2.0 MiB, 4 damaged values");
     }
 
     #[test]
-    fn a_node_that_was_started_again_has_not_read_all() {
-        let mut reader = reader();
-        reader.take(&reply(&[("scrub_asked", 0), ("scrub_answered", 0)]));
-        let text = judge(&[reader.verdict]).unwrap_err().to_string();
-        assert!(text.starts_with("`a` has not read all of its disk"), "{text}");
+    fn a_restart_during_the_pass_is_a_failure() {
+        let mut scrub = scrub();
+        scrub.update(&reply(&[("scrub_asked", 0), ("scrub_answered", 0)]));
+        let text = check_reports(&[scrub.report]).unwrap_err().to_string();
+        assert!(text.starts_with("`a` did not finish scrubbing"), "{text}");
     }
 
     #[test]
-    fn what_nobody_has_is_a_failure() {
-        let verdict = Verdict { left: 2, ..Verdict::default() };
-        let failure = judge(&[Verdict::default(), verdict]).unwrap_err();
+    fn unrepaired_values_are_a_failure() {
+        let report = NodeReport { left: 2, ..NodeReport::default() };
+        let failure = check_reports(&[NodeReport::default(), report]).unwrap_err();
         assert_eq!(failure.exit, Exit::Failed);
-        assert!(judge(&[Verdict::default()]).is_ok());
+        assert!(check_reports(&[NodeReport::default()]).is_ok());
     }
 }

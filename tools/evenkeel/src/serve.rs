@@ -1,4 +1,4 @@
-//! `evenkeel serve`: one node, from its configuration to its last flush.
+//! `evenkeel serve`: configures, starts and shuts down one node.
 
 use std::fs;
 use std::future::poll_fn;
@@ -35,22 +35,23 @@ use crate::config::{
     self, ByteSize, Compression, Config, ConfigError, DiskIo, LogFormat, Mode, Override,
 };
 use crate::failure::{Exit, Failure};
-use crate::{descriptors, key, tell, write_out};
+use crate::{descriptors, key, print_notice, write_out};
 
-/// How long a stopping node waits for others to take its shards over.
+/// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 
-/// A log with a limit is cut into about so many segments. A handful is always open or held back, and what they
-/// take is missing where garbage gathers.
+/// Approximate number of segments in a size-limited log. A few segments are always open or
+/// reserved, so smaller segments leave more of the limit for garbage to accumulate before
+/// compaction.
 const LOG_SEGMENT_COUNT: u64 = 256;
-/// The same for what `cache` has on disk.
+/// Approximate number of segments in the disk tier of the `cache` keyspace.
 const CACHE_SEGMENT_COUNT: u64 = 64;
-/// Within the node's folder: what the keyspace `cache` has on disk.
-const CACHE_FOLDER: &str = "cache";
-/// The smallest segment worth a file, in bytes: a chunk has up to half of it.
-const SEGMENT_SIZE_SMALL: u64 = 4 << 20;
+/// Subdirectory of the data directory that holds the disk tier of the `cache` keyspace.
+const CACHE_DIR: &str = "cache";
+/// Smallest segment size, in bytes. One chunk can be up to half of this.
+const SEGMENT_SIZE_MIN: u64 = 4 << 20;
 
-/// Runs a node until a signal asks it to stop.
+/// Runs a node until it receives a termination signal.
 pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
     let config = load(arguments.config.as_deref(), &arguments.settings)?;
     start_logging(&config.log)?;
@@ -61,20 +62,20 @@ pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
     if descriptors::connection_count_max(&config) == 0 {
         return Err(Failure::new(
             Exit::Usage,
-            "this process may open too few files to serve anybody",
+            "the open file limit is too low to accept any client connection",
         )
-        .next("Raise its hard limit (`ulimit -Hn`, LimitNOFILE)."));
+        .hint("Raise the hard limit (`ulimit -Hn`, LimitNOFILE)."));
     }
     let until_stdin_ends = arguments.until_stdin_ends;
     block_on(serve(&config, until_stdin_ends))
 }
 
-/// Reads a file as `run` would.
+/// Implements `evenkeel config check`: loads and validates a file as `run` does.
 pub(crate) fn check(file: &Path) -> Result<(), Failure> {
     let config = load(Some(file), &[])?;
     EnvFilter::try_new(&config.log.level).map_err(|error| bad_level(&config.log, &error))?;
     if let Some(shortage) = descriptors::shortage(&config) {
-        tell(&format!("if it is started as this was: {shortage}"));
+        print_notice(&format!("with this process's limits: {shortage}"));
     }
     write_out(format!("{}: ok\n", file.display()).as_bytes())
 }
@@ -84,20 +85,20 @@ fn load(file: Option<&Path>, settings: &[String]) -> Result<Config, Failure> {
         Some(path) => Some(fs::read_to_string(path).map_err(|error| {
             Failure::new(Exit::Usage, format!("cannot read `{}`", path.display()))
                 .because(&error)
-                .next("`evenkeel config default` prints a file to start from.")
+                .hint("`evenkeel config default` prints a template.")
         })?),
         None => None,
     };
     let name = file.map(|path| path.display().to_string()).unwrap_or_default();
     let file = text.as_deref().map(|text| (name.as_str(), text));
     load_text(file, settings).map_err(|error| {
-        let what = format!("wrong configuration: {error}");
-        Failure::new(Exit::Usage, what)
+        let message = format!("invalid configuration: {error}");
+        Failure::new(Exit::Usage, message)
     })
 }
 
 fn load_text(file: Option<(&str, &str)>, settings: &[String]) -> Result<Config, ConfigError> {
-    let mut overrides = Override::of_this_process()?;
+    let mut overrides = Override::from_process_environment()?;
     for text in settings {
         overrides.push(Override::from_flag(text)?);
     }
@@ -110,7 +111,7 @@ fn start_logging(log: &config::Log) -> Result<(), Failure> {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        // What cannot be written is no reason to end: it would be said on the same stderr, by a panic.
+        // A failed write would be reported on the same stderr, and that would panic.
         .log_internal_errors(false);
     match log.format {
         LogFormat::Text => builder.init(),
@@ -122,55 +123,58 @@ fn start_logging(log: &config::Log) -> Result<(), Failure> {
 fn bad_level(log: &config::Log, error: &dyn std::error::Error) -> Failure {
     Failure::new(Exit::Usage, format!("`log.level` cannot be `{}`", log.level))
         .because(error)
-        .next("Give error, warn, info, debug or trace.")
+        .hint("Use error, warn, info, debug or trace.")
 }
 
 async fn serve(config: &Config, until_stdin_ends: bool) -> Result<(), Failure> {
-    // Before anything can end it in silence, such as an input that is over at once.
+    // Run these checks first. An already closed stdin would otherwise stop the node before they
+    // report anything.
     let encryption = encryption(config)?;
-    check_folder(config)?;
-    let mut told = pin!(until_told_to_stop(until_stdin_ends));
-    let running = match either(told.as_mut(), start(config, encryption)).await {
-        // Nothing was served, so nothing needs to be handed over or flushed.
+    check_data_dir(config)?;
+    let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
+    let running = match either(stop_requested.as_mut(), start(config, encryption)).await {
+        // No request was served yet, so there is nothing to transfer or flush.
         Either::Left(_) => return Ok(()),
         Either::Right(running) => running?,
     };
     let Config { node, listen, cluster, .. } = config;
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
-        "this node serves"
+        "ready to serve requests"
     );
     notify("READY=1");
 
-    let stop = told.await;
+    let stop = stop_requested.await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;
     match ended {
-        Either::Left(()) => warn!("asked to stop twice: ending at once"),
+        Either::Left(()) => warn!("received a second stop signal; exiting immediately"),
         Either::Right(true) => return Ok(()),
-        Either::Right(false) => warn!("the disk does not answer: ending without it"),
+        Either::Right(false) => {
+            warn!("the disk is not responding; exiting without closing the log")
+        }
     }
-    // Whoever returned would wait for the disk. All that was acknowledged is safe, as after a crash.
+    // Returning would block on the disk. As after a crash, all acknowledged writes are durable.
     std::process::exit(0)
 }
 
-/// Why a node stops.
+/// How a node shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stop {
-    /// The others stay: they take over first, so that clients hardly notice.
-    AndHandOver,
-    /// All nodes stop together: there is nobody to hand over to.
-    WithTheCluster,
+    /// The other nodes keep running. Transfer leadership first to minimize disruption for clients.
+    TransferLeadership,
+    /// The whole cluster is stopping, so leadership is not transferred.
+    WithCluster,
 }
 
-async fn until_told_to_stop(until_stdin_ends: bool) -> Stop {
-    match either(process::terminated(), until(until_stdin_ends)).await {
-        Either::Left(()) => Stop::AndHandOver,
-        Either::Right(()) => Stop::WithTheCluster,
+async fn wait_for_stop_request(until_stdin_ends: bool) -> Stop {
+    match either(process::terminated(), wait_for_stdin_eof(until_stdin_ends)).await {
+        Either::Left(()) => Stop::TransferLeadership,
+        Either::Right(()) => Stop::WithCluster,
     }
 }
 
-/// A node with its door open.
+/// A started node and its gateway.
 struct Running {
     node: Rc<Node>,
     gateway: Gateway<Node>,
@@ -178,48 +182,50 @@ struct Running {
 
 async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Running, Failure> {
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
-        .map_err(|error| refused_disk(config, &error))?;
+        .map_err(|error| disk_failure(config, &error))?;
     let cache_disk = cache_disk(config, encryption.as_ref())?;
     let node = Node::start_with(node_config(config, encryption), disk, cache_disk).await;
-    let node = node.map_err(|error| refused(config, &error))?;
-    // What an earlier process left there would be wrong by the time that somebody wants it again. Not before the
-    // folder is known to be this node's, and not after the first client.
+    let node = node.map_err(|error| start_failure(config, &error))?;
+    // If the disk tier is disabled, discard what an earlier run left there: it would be stale if
+    // the tier were enabled again. This must happen after the node has verified that the directory
+    // is its own, and before the first client connects.
     if config.keyspaces.cache.disk_max.0 == 0 {
         discard_cache(&config.node.dir).await?;
     }
     let gateway = Gateway::start(Rc::clone(&node), gateway_config(config)).await;
     let gateway = gateway.map_err(|error| {
-        let what = format!("cannot listen for clients on {}", config.listen.resp);
-        Failure::new(Exit::Unavailable, what).because(&error)
+        let message = format!("cannot listen for clients on {}", config.listen.resp);
+        Failure::new(Exit::Unavailable, message).because(&error)
     })?;
     gateway.report_process(evenkeel_gateway::process::usage);
     Ok(Running { node, gateway })
 }
 
-/// A node that is given the folder above its own would begin empty, as if it had lost everything.
-fn check_folder(config: &Config) -> Result<(), Failure> {
+/// Rejects a `node.dir` that is probably the parent of the real data directory. The node would
+/// otherwise start empty, as if it had lost its data.
+fn check_data_dir(config: &Config) -> Result<(), Failure> {
     let dir = &config.node.dir;
-    // Whoever opens it says why it cannot be listed.
+    // If the directory cannot be listed, opening it reports the error later.
     let is_foreign =
-        directory_state(dir, &[CACHE_FOLDER]).is_ok_and(|state| state == DirectoryState::Foreign);
-    let what = if holds_log(&dir.join(CACHE_FOLDER)) {
+        directory_state(dir, &[CACHE_DIR]).is_ok_and(|state| state == DirectoryState::Foreign);
+    let message = if holds_log(&dir.join(CACHE_DIR)) {
         format!(
-            "has a node's data in `{CACHE_FOLDER}`, which this one would take for its own cache"
+            "contains a node's data in `{CACHE_DIR}`, which this node would use as its disk tier"
         )
     } else if is_foreign {
-        "is not empty, and holds no node's data".to_owned()
+        "is not empty and is not a data directory".to_owned()
     } else {
         return Ok(());
     };
-    Err(Failure::new(Exit::Usage, format!("the folder `{}` {what}", dir.display()))
-        .next("Give `node.dir` the folder with this node's data, or an empty one."))
+    Err(Failure::new(Exit::Usage, format!("the directory `{}` {message}", dir.display()))
+        .hint("Set `node.dir` to this node's data directory, or to an empty directory."))
 }
 
 impl Running {
-    /// Whether the log has been closed.
+    /// Stops the node. Returns whether the log was closed.
     async fn shut_down(self, stop: Stop) -> bool {
-        if stop == Stop::AndHandOver {
-            info!("handing leadership over");
+        if stop == Stop::TransferLeadership {
+            info!("transferring leadership");
             self.node.drain(DRAIN_MAX).await;
         }
         self.gateway.stop().await;
@@ -229,25 +235,25 @@ impl Running {
     }
 }
 
-/// Ready when the standard input has ended, if that is wanted; otherwise never.
-async fn until(stdin_ends: bool) {
+/// Completes when stdin is closed if `stdin_ends` is set, and never otherwise.
+async fn wait_for_stdin_eof(stdin_ends: bool) {
     if !stdin_ends {
         return std::future::pending().await;
     }
     let ended: Arc<Mutex<(bool, Option<Waker>)>> = Arc::default();
     let shared = Arc::clone(&ended);
-    // A pipe cannot be polled without a reactor of its own; a thread that sleeps in `read` costs
-    // nothing and touches nothing of the node.
+    // Polling a pipe would need its own reactor. A thread blocked in `read` is cheap and shares no
+    // state with the node.
     std::thread::spawn(move || {
         std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink()).ok();
-        let mut state = shared.lock().expect("neither side panics while it holds the lock");
+        let mut state = shared.lock().expect("the lock is never poisoned");
         state.0 = true;
         if let Some(waker) = state.1.take() {
             waker.wake();
         }
     });
     poll_fn(|context| {
-        let mut state = ended.lock().expect("neither side panics while it holds the lock");
+        let mut state = ended.lock().expect("the lock is never poisoned");
         if state.0 {
             return Poll::Ready(());
         }
@@ -257,10 +263,11 @@ async fn until(stdin_ends: bool) {
     .await;
 }
 
-/// Tells systemd (`Type=notify`), if it is there. See sd_notify(3).
+/// Sends a state notification to systemd (`Type=notify`) if `NOTIFY_SOCKET` is set. See
+/// sd_notify(3).
 fn notify(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let told = UnixDatagram::unbound().and_then(|socket| {
+    let sent = UnixDatagram::unbound().and_then(|socket| {
         let name = path.as_bytes();
         match name.strip_prefix(b"@") {
             Some(name) => {
@@ -269,12 +276,12 @@ fn notify(state: &str) {
             None => socket.send_to(state.as_bytes(), &path),
         }
     });
-    if let Err(error) = told {
-        warn!(%error, "cannot tell the service manager: {state}");
+    if let Err(error) = sent {
+        warn!(%error, "cannot notify the service manager: {state}");
     }
 }
 
-/// The root key, from its file.
+/// Loads the root key, if one is configured. Fails if the key file is inside the data directory.
 fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
     let dir = &config.node.dir;
     let Some(file) = config.storage.key_file() else { return Ok(None) };
@@ -283,54 +290,55 @@ fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
         && file.starts_with(&dir)
     {
         let (file, dir) = (file.display(), dir.display());
-        let what = format!("the key file `{file}` lies in the folder `{dir}`, which it encrypts");
-        return Err(Failure::new(Exit::Usage, what)
-            .next("Keep it where a copy of the folder does not have it."));
+        let message = format!("the key file `{file}` is inside the data directory `{dir}`");
+        return Err(Failure::new(Exit::Usage, message)
+            .hint("Move it elsewhere, so that a copy of the directory does not include the key."));
     }
     Ok(Some(encryption))
 }
 
-/// Removes what the keyspace `cache` has in a node's folder.
+/// Deletes the disk tier of the `cache` keyspace from a data directory.
 pub(crate) async fn discard_cache(dir: &Path) -> Result<(), Failure> {
-    let path = dir.join(CACHE_FOLDER);
+    let path = dir.join(CACHE_DIR);
     if path.is_dir() {
-        let refused = |error| refused_cache(&path, &error);
-        discard(open_disk(&path).map_err(refused)?).await.map_err(refused)?;
+        let start_failure = |error| cache_failure(&path, &error);
+        discard(open_disk(&path).map_err(start_failure)?).await.map_err(start_failure)?;
     }
     Ok(())
 }
 
-fn refused_cache(path: &Path, error: &EngineError) -> Failure {
-    Failure::new(Exit::Internal, "cannot use the disk for the keyspace `cache`")
+fn cache_failure(path: &Path, error: &EngineError) -> Failure {
+    Failure::new(Exit::Internal, "cannot use the disk tier of the `cache` keyspace")
         .because(error)
-        .next(format!("Remove the folder `{}` and start again.", path.display()))
+        .hint(format!("Remove the directory `{}` and restart the node.", path.display()))
 }
 
-/// Where the keyspace `cache` overflows to, if it may.
+/// Opens the disk tier of the `cache` keyspace, if it is enabled.
 fn cache_disk(
     config: &Config,
     encryption: Option<&Encryption>,
 ) -> Result<Option<CacheDisk>, Failure> {
-    let path = config.node.dir.join(CACHE_FOLDER);
+    let path = config.node.dir.join(CACHE_DIR);
     let ByteSize(size_max) = config.keyspaces.cache.disk_max;
     if size_max == 0 {
         return Ok(None);
     }
     let disk = open_disk_with(&path, config.storage.io.into());
-    let disk = disk.map_err(|error| refused_cache(&path, &error))?;
+    let disk = disk.map_err(|error| cache_failure(&path, &error))?;
     let options = flash::Options {
         size_max,
         segment_size: segment_size(size_max, CACHE_SEGMENT_COUNT),
         write_rate_max: config.keyspaces.cache.disk_write_rate_max.0,
         ring: random_u64(),
         boot: boot(),
-        encryption: encryption.map(|encryption| encryption.apart(CACHE_FOLDER)),
+        encryption: encryption.map(|encryption| encryption.apart(CACHE_DIR)),
         hash_mask: u64::MAX,
     };
     Ok(Some(CacheDisk { disk, options }))
 }
 
-/// Names the time since this machine was started; a system that does not tell has a new one each time.
+/// Returns the kernel's boot ID. If there is none, returns a random ID, as if the machine had
+/// rebooted.
 fn boot() -> [u8; 16] {
     let name = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits = name.trim().replace('-', "");
@@ -386,15 +394,16 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
     }
 }
 
-/// Little disks get small segments, so that there are enough of them to give space back by.
+/// Returns a segment size that divides the disk limit into about `count` segments. Space is
+/// reclaimed a segment at a time, so a small disk needs small segments.
 fn segment_size(disk_bytes_max: u64, count: u64) -> u64 {
-    let usual = evenkeel_engine::Options::default().segment_size;
+    let default_size = evenkeel_engine::Options::default().segment_size;
     if disk_bytes_max == 0 {
-        return usual;
+        return default_size;
     }
     let share = (disk_bytes_max / count).max(1);
     let power = 1 << share.ilog2();
-    power.clamp(SEGMENT_SIZE_SMALL, usual)
+    power.clamp(SEGMENT_SIZE_MIN, default_size)
 }
 
 fn gateway_config(config: &Config) -> GatewayConfig {
@@ -405,26 +414,26 @@ fn gateway_config(config: &Config) -> GatewayConfig {
         connection_count_max: wanted.connection_count_max.min(connection_count_highest),
         connection_count_highest,
         argument_count_max: wanted.argument_count_max,
-        bulk_size_max: wanted.bulk_max.in_memory(),
-        query_size_max: wanted.query_max.in_memory(),
+        bulk_size_max: wanted.bulk_max.as_usize(),
+        query_size_max: wanted.query_max.as_usize(),
         idle_max: idle_ms_max.map(Duration::from_millis),
         ..Limits::default()
     };
-    limits.set_output_max(wanted.output_max.in_memory());
+    limits.set_output_max(wanted.output_max.as_usize());
     GatewayConfig { listen: config.listen.resp, limits }
 }
 
-fn refused(config: &Config, error: &NodeError) -> Failure {
+fn start_failure(config: &Config, error: &NodeError) -> Failure {
     let exit = match error {
         NodeError::Config { .. } | NodeError::Identity { .. } => Exit::Usage,
         NodeError::Listen { .. } => Exit::Unavailable,
-        NodeError::Engine(error) => return refused_disk(config, error),
+        NodeError::Engine(error) => return disk_failure(config, error),
         _ => Exit::Internal,
     };
     Failure::new(exit, "cannot start the node").because(error)
 }
 
-fn refused_disk(config: &Config, error: &EngineError) -> Failure {
+fn disk_failure(config: &Config, error: &EngineError) -> Failure {
     let exit = match error {
         EngineError::Locked { .. } => Exit::Unavailable,
         EngineError::KeyMissing { .. }
@@ -436,20 +445,21 @@ fn refused_disk(config: &Config, error: &EngineError) -> Failure {
     let file = config.storage.key_file().unwrap_or(Path::new("")).display();
     let dir = config.node.dir.display();
     match error {
-        EngineError::KeyMissing { .. } => failure.next(format!(
-            "Set `storage.encryption_key_file` to the file with the key that opens `{dir}`; \
-             `evenkeel key show FILE` tells which one a file holds."
+        EngineError::KeyMissing { .. } => failure.hint(format!(
+            "Set `storage.encryption_key_file` to the key file for `{dir}`; \
+             `evenkeel key show FILE` prints the ID of the key in a file."
         )),
-        EngineError::KeyWrong { .. } => failure.next(format!(
-            "`{dir}` does not open with the key in `{file}` (`storage.encryption_key_file`): name the \
-             file that has the right one; `evenkeel key show FILE` tells which one a file holds."
+        EngineError::KeyWrong { .. } => failure.hint(format!(
+            "`{file}` (`storage.encryption_key_file`) is not the key file for `{dir}`; \
+             `evenkeel key show FILE` prints the ID of the key in a file."
         )),
-        EngineError::KeyUnexpected => failure.next(format!(
-            "`{dir}` was begun without encryption, and stays so: leave `storage.encryption_key_file` \
-             (`{file}`) empty, or start this node on an empty folder, and the others give it its data."
+        EngineError::KeyUnexpected => failure.hint(format!(
+            "`{dir}` was created without encryption, which cannot be enabled later: unset \
+             `storage.encryption_key_file` (`{file}`), or start this node with an empty directory so that \
+             it copies its data from the other nodes."
         )),
         EngineError::Folder { .. } if config.storage.io == DiskIo::IoUring => {
-            failure.next("If it is io_uring that fails, set `storage.io` to `auto` or `threads`.")
+            failure.hint("If io_uring is unavailable, set `storage.io` to `auto` or `threads`.")
         }
         _ => failure,
     }

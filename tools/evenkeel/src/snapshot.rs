@@ -1,13 +1,13 @@
-//! `evenkeel snapshot`: a file that holds what a cluster held, and the way back.
+//! `evenkeel snapshot`: creates, verifies and restores backups.
 //!
 //! ```text
-//! create    cluster ── parts of shards, one after the other ──▶ FILE.part-N ── flushed, renamed ──▶ FILE
-//! verify    FILE ── every byte of it ──▶ what is in it, or the place where it is wrong
-//! restore   FILE ── verified first ──▶ ordinary writes ──▶ cluster
+//! create    cluster ── shard by shard, in parts ──▶ FILE.part-N ── fsync, rename ──▶ FILE
+//! verify    FILE ── read and check every byte ──▶ a summary, or the offset of the corruption
+//! restore   FILE ── verify ──▶ ordinary writes ──▶ cluster
 //! ```
 //!
-//! The file's format is `evenkeel_wire::backup`'s. What is promised about its contents is in
-//! `docs/operations.md`.
+//! `evenkeel_wire::backup` defines the file format. `docs/operations.md` states the consistency
+//! guarantees.
 
 use serde::Serialize;
 
@@ -28,18 +28,19 @@ pub(crate) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
         SnapshotCommand::Create(arguments) => create::run(arguments),
         SnapshotCommand::Verify(arguments) => {
             let contents = contents::read(&mut source::Source::open(&arguments.file)?)?;
-            show(arguments.output, &contents, &contents.for_people())
+            show(arguments.output, &contents, &contents.format_text())
         }
         SnapshotCommand::Restore(arguments) => restore::run(arguments),
     }
 }
 
-/// The result, as it was asked for.
+/// Prints a result in the requested output format.
 fn show(output: Output, document: &impl Serialize, text: &str) -> Result<(), Failure> {
     match output {
         Output::Text => write_out(text.as_bytes()),
         Output::Json => {
-            let json = serde_json::to_string_pretty(document).expect("names and numbers are JSON");
+            let json =
+                serde_json::to_string_pretty(document).expect("the report serializes to JSON");
             write_out(format!("{json}\n").as_bytes())
         }
     }

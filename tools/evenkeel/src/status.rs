@@ -1,7 +1,8 @@
-//! `evenkeel status`: the cluster as its nodes describe it.
+//! `evenkeel status`: collects and prints the state of the cluster.
 //!
-//! One node names the others (`CLUSTER NODES`); then each is asked for itself (`INFO`), and the
-//! shards' leaders for theirs (`EVENKEEL SHARDS`). Nothing here needs a door of its own: any client can see the same.
+//! It gets the member list from one node (`CLUSTER NODES`), each node's state from that node
+//! (`INFO`), and the shards from their leaders (`EVENKEEL SHARDS`). Any client can run these
+//! commands.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,18 +15,19 @@ use serde::Serialize;
 
 use crate::arguments::{Output, StatusArguments};
 use crate::cluster::{self, Shard};
+use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::talk::Connection;
 use crate::write_out;
 
-/// The document of `--output json`. Fields are only ever added.
+/// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Serialize)]
 struct ClusterStatus {
     map_epoch: u64,
     shard_count: u64,
     shards_with_leader: u64,
     nodes: Vec<NodeStatus>,
-    /// Neighbouring shards with the same leader and replicas are one entry. Empty unless all have a leader.
+    /// Adjacent shards with the same leader and replicas are merged into one entry. Empty unless
+    /// every shard has a leader.
     ranges: Vec<RangeStatus>,
 }
 
@@ -34,7 +36,7 @@ struct NodeStatus {
     id: String,
     address: String,
     reachable: bool,
-    /// Nothing is known of a node that cannot be reached.
+    /// `None` if the node is unreachable.
     #[serde(flatten)]
     details: Option<NodeDetails>,
 }
@@ -63,70 +65,73 @@ struct RangeStatus {
     replicas: Vec<String>,
 }
 
-/// A node's `INFO`, by name.
+/// The fields of a node's `INFO` reply.
 pub(crate) struct Info(BTreeMap<String, String>);
 
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let target = &arguments.target;
-    let status = block_on(ask(target.address, target.timeout()))?;
+    let status = block_on(fetch_status(target.address, target.timeout()))?;
     let text = match arguments.output {
-        Output::Text => for_people(&status),
+        Output::Text => format_text(&status),
         Output::Json => {
-            let text = serde_json::to_string_pretty(&status).expect("names and numbers are JSON");
+            let text =
+                serde_json::to_string_pretty(&status).expect("the report serializes to JSON");
             format!("{text}\n")
         }
     };
     write_out(text.as_bytes())?;
-    judge(&status)
+    check_health(&status)
 }
 
-/// Whoever scripts this wants to know from the exit code whether all is well.
-fn judge(status: &ClusterStatus) -> Result<(), Failure> {
-    let gone = status.nodes.iter().filter(|node| !node.reachable).count();
+/// Fails if a node is unreachable or a shard has no leader, so that scripts can rely on the exit
+/// code.
+fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
+    let unreachable = status.nodes.iter().filter(|node| !node.reachable).count();
     let leaderless = status.shard_count.saturating_sub(status.shards_with_leader);
-    match (gone, leaderless) {
+    match (unreachable, leaderless) {
         (0, 0) => Ok(()),
         _ => {
-            let what = format!(
-                "{gone} of {} nodes cannot be reached, {leaderless} of {} shards have no leader",
+            let message = format!(
+                "{unreachable} of {} nodes cannot be reached, {leaderless} of {} shards have no leader",
                 status.nodes.len(),
                 status.shard_count
             );
-            Err(Failure::new(Exit::Unavailable, what).next("Look at the logs of those nodes."))
+            Err(Failure::new(Exit::Unavailable, message)
+                .hint("Check the log messages of the affected nodes."))
         }
     }
 }
 
-async fn ask(address: SocketAddr, patience: Duration) -> Result<ClusterStatus, Failure> {
-    let mut first = Connection::open(address, patience, 0).await?;
+async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterStatus, Failure> {
+    let mut first = Connection::open(address, timeout, 0).await?;
     let info = Info::of(first.call(&[b"INFO"]).await?)?;
     let members = members(&text(first.call(&[b"CLUSTER", b"NODES"]).await?)?);
 
     let mut nodes = Vec::new();
-    for (id, written) in members {
-        let address = evenkeel_client::cluster::address(&written);
+    for (id, advertised) in members {
+        let address = evenkeel_client::cluster::address(&advertised);
         let details = match address {
-            Some(address) => details(address, patience).await.ok(),
+            Some(address) => details(address, timeout).await.ok(),
             None => None,
         };
-        let address = address.map_or(written, |address| address.to_string());
+        let address = address.map_or(advertised, |address| address.to_string());
         nodes.push(NodeStatus { id, address, reachable: details.is_some(), details });
     }
     let shard_count = info.number("shards");
-    // A node knows the leaders of those shards only on which it votes.
+    // A node knows the leader only for shards of which it is a voter.
     let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
     let shards_with_leader =
         led.sum::<u64>().max(info.number("shards_with_leader")).min(shard_count);
     let ranges = match shards_with_leader == shard_count {
         true => cluster::shards(&mut first).await.ok().and_then(ranges).unwrap_or_default(),
-        false => Vec::new(), // It would take seconds, just when somebody is in a hurry.
+        false => Vec::new(), // The request would block for seconds on leaderless shards.
     };
     let map_epoch = info.number("map_epoch");
     Ok(ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges })
 }
 
-async fn details(address: SocketAddr, patience: Duration) -> Result<NodeDetails, Failure> {
-    let mut connection = Connection::open(address, patience, 0).await?;
+async fn details(address: SocketAddr, timeout: Duration) -> Result<NodeDetails, Failure> {
+    let mut connection = Connection::open(address, timeout, 0).await?;
     let info = Info::of(connection.call(&[b"INFO"]).await?)?;
     Ok(NodeDetails {
         name: info.word("node_name"),
@@ -155,12 +160,12 @@ impl Info {
         self.0.get(name).cloned().unwrap_or_default()
     }
 
-    /// 0 for what an older or newer node does not tell.
+    /// Returns a numeric field, or 0 if the node's release does not report it.
     pub(crate) fn number(&self, name: &str) -> u64 {
         self.0.get(name).and_then(|value| value.parse().ok()).unwrap_or_default()
     }
 
-    /// The sum over keyspaces: lines such as `db0:keys=3,expires=0`.
+    /// Returns the number of keys in all keyspaces, from lines such as `db0:keys=3,expires=0`.
     fn keys(&self) -> u64 {
         let counts =
             self.0.iter().filter(|(name, _)| name.starts_with("db")).filter_map(|(_, value)| {
@@ -170,7 +175,7 @@ impl Info {
     }
 }
 
-/// Id and client address of each line of `CLUSTER NODES`, in the order of their addresses.
+/// Parses `CLUSTER NODES` into pairs of node ID and client address, sorted by address.
 fn members(text: &str) -> Vec<(String, String)> {
     let mut members: Vec<(String, String)> = text
         .lines()
@@ -185,7 +190,7 @@ fn members(text: &str) -> Vec<(String, String)> {
     members
 }
 
-/// `None` if one of them has no leader.
+/// Merges adjacent shards into ranges. Returns `None` if any shard has no leader.
 fn ranges(shards: Vec<Shard>) -> Option<Vec<RangeStatus>> {
     let mut ranges: Vec<RangeStatus> = Vec::new();
     for Shard { slot_first, slot_last, leader, voters: mut replicas, .. } in shards {
@@ -206,12 +211,12 @@ fn text(reply: Reply) -> Result<String, Failure> {
         Reply::Bulk(text) | Reply::Verbatim { text, .. } => {
             Ok(String::from_utf8_lossy(&text).into_owned())
         }
-        _ => Err(Failure::new(Exit::Failed, "the node answered something else than text")
-            .next("Is it another server, or another release?")),
+        _ => Err(Failure::new(Exit::Failed, "expected a text reply from the node")
+            .hint("Check that the server is a compatible Evenkeel release.")),
     }
 }
 
-fn for_people(status: &ClusterStatus) -> String {
+fn format_text(status: &ClusterStatus) -> String {
     let ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges } = status;
     let mut table = vec![
         ["node", "address", "leads", "lag", "keys", "memory", "log", "disk"].map(str::to_owned),
@@ -220,8 +225,17 @@ fn for_people(status: &ClusterStatus) -> String {
         let Some(details) = &node.details else {
             let id = node.id.chars().take(8).collect();
             let dash = || "-".to_owned();
-            let gone = "not reachable".to_owned();
-            table.push([id, node.address.clone(), gone, dash(), dash(), dash(), dash(), dash()]);
+            let unreachable = "not reachable".to_owned();
+            table.push([
+                id,
+                node.address.clone(),
+                unreachable,
+                dash(),
+                dash(),
+                dash(),
+                dash(),
+                dash(),
+            ]);
             continue;
         };
         table.push([
@@ -242,7 +256,7 @@ fn for_people(status: &ClusterStatus) -> String {
     write_table(&mut text, &table);
     text.push('\n');
     if ranges.is_empty() {
-        return text + "`evenkeel cluster status` asks for the leader of each shard.\n";
+        return text + "Run `evenkeel cluster status` to see the leader of each shard.\n";
     }
     let mut table = vec![["slots", "leader", "replicas"].map(str::to_owned)];
     table.extend(ranges.iter().map(|range| {
@@ -253,14 +267,14 @@ fn for_people(status: &ClusterStatus) -> String {
     text
 }
 
-/// Columns as wide as their widest cell.
+/// Appends `rows` as a table in which each column is as wide as its widest cell.
 pub(crate) fn write_table<const COLUMNS: usize>(text: &mut String, rows: &[[String; COLUMNS]]) {
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or_default();
     let widths: Vec<usize> = (0..COLUMNS).map(width).collect();
     for row in rows {
         let mut line = String::new();
         for (cell, &width) in row.iter().zip(&widths) {
-            write!(line, "{cell:width$}  ").expect("a string takes every write");
+            write!(line, "{cell:width$}  ").expect("writing to a String cannot fail");
         }
         text.push_str(line.trim_end());
         text.push('\n');

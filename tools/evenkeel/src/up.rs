@@ -1,8 +1,9 @@
-//! `evenkeel up`: a cluster on this machine, each node a process of its own on loopback.
+//! `evenkeel up`: runs a cluster on this machine, with one process per node on the loopback
+//! interface.
 //!
-//! It decides nothing that a node would not: it writes one configuration per node, starts
-//! `evenkeel serve` for each, waits until every node answers, and stops them together. Everything
-//! that can be refused is refused before anything is created.
+//! It writes a configuration file for each node, starts `evenkeel serve` for each, waits until
+//! every node responds, and stops them together. It has no cluster logic of its own. All validation
+//! happens before anything is created.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -11,41 +12,41 @@ use std::time::Duration;
 use evenkeel_runtime::{Either, block_on, clock, either, process, random_u64, sleep};
 
 use self::child::NodeProcess;
-use self::folder::Folder;
+use self::cluster_dir::ClusterDir;
 use crate::arguments::UpArguments;
 use crate::config::{self, Config, Mode, Override};
+use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::talk::Connection;
-use crate::{say, tell};
+use crate::{print_line, print_notice};
 
 mod child;
-mod folder;
+mod cluster_dir;
 
-/// Peers listen this far above the clients' ports.
+/// A node's peer port is its client port plus this offset.
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
 
-const READY_PAUSE: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const READY_US_MAX: u64 = 60_000_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const WATCH_PAUSE: Duration = Duration::from_millis(100);
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const STOP_US_MAX: u64 = 30_000_000;
 
-/// Runs until a signal asks it to stop.
+/// Runs the cluster until a termination signal arrives.
 pub(crate) fn run(arguments: &UpArguments) -> Result<(), Failure> {
     block_on(up(arguments))
 }
 
 async fn up(arguments: &UpArguments) -> Result<(), Failure> {
-    let mut folder =
-        Folder::examine(&arguments.dir, arguments.nodes, arguments.port, new_cluster_id())?;
-    let plans = plan(arguments, &folder)?;
+    let mut cluster_dir =
+        ClusterDir::examine(&arguments.dir, arguments.nodes, arguments.port, new_cluster_id())?;
+    let plans = plan(arguments, &cluster_dir)?;
     check_ports(&plans)?;
-    folder.claim()?;
-    let mut nodes = start(&plans, &folder)?;
+    cluster_dir.claim()?;
+    let mut nodes = start(&plans, &cluster_dir)?;
 
-    let work = serve(&plans, &folder, &mut nodes);
+    let work = serve(&plans, &cluster_dir, &mut nodes);
     let outcome = either(process::terminated(), work).await;
-    // A second signal means: at once.
+    // A second signal kills the nodes immediately.
     if let Either::Left(()) = either(process::terminated(), stop(&mut nodes)).await {
         nodes.iter_mut().for_each(NodeProcess::kill);
     }
@@ -55,22 +56,22 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     }
 }
 
-/// What one node will be.
+/// The name, addresses and configuration of one node.
 #[derive(Debug)]
 struct NodePlan {
     name: String,
     peer: SocketAddr,
     client: SocketAddr,
-    /// The text of its configuration file.
+    /// Contents of the node's configuration file.
     text: String,
 }
 
-/// Any number that JSON keeps exact, but 0.
+/// Returns a random nonzero ID below 2^53, which JSON represents exactly.
 fn new_cluster_id() -> u64 {
     (random_u64() >> 11).max(1)
 }
 
-fn plan(arguments: &UpArguments, folder: &Folder) -> Result<Vec<NodePlan>, Failure> {
+fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePlan>, Failure> {
     let mut plans: Vec<NodePlan> = (0..arguments.nodes)
         .map(|index| {
             let client = arguments.port + index;
@@ -90,33 +91,33 @@ fn plan(arguments: &UpArguments, folder: &Folder) -> Result<Vec<NodePlan>, Failu
         .collect();
     let nodes = format!("[{}]", nodes.join(", "));
     for plan in &mut plans {
-        plan.text = configuration(plan, &nodes, arguments, folder).map_err(|error| {
+        plan.text = configuration(plan, &nodes, arguments, cluster_dir).map_err(|error| {
             Failure::new(Exit::Usage, "cannot configure the nodes").because(&error)
         })?;
     }
     Ok(plans)
 }
 
-/// A node's configuration file, every key in it. What `up` decides is not to be `--set`.
+/// Renders a node's complete configuration file. Fails if `--set` names a key that `up` controls.
 fn configuration(
     plan: &NodePlan,
     nodes: &str,
     arguments: &UpArguments,
-    folder: &Folder,
+    cluster_dir: &ClusterDir,
 ) -> Result<String, config::ConfigError> {
     let mode = match arguments.mode {
         Mode::Proxy => "proxy",
         Mode::Redirect => "redirect",
     };
-    let data = folder.node_dir(&plan.name).join("data");
-    let data = data.to_str().expect("`Folder::examine` refuses names that are not UTF-8");
+    let data = cluster_dir.node_dir(&plan.name).join("data");
+    let data = data.to_str().expect("`ClusterDir::examine` rejects paths that are not UTF-8");
     let own = [
         format!("node.name={}", plan.name),
-        // A JSON string is a YAML string, whatever is in it.
+        // A JSON string is always a valid YAML string, so this quotes any path safely.
         format!("node.dir={}", serde_json::Value::from(data)),
         format!("listen.resp={}", plan.client),
         format!("listen.peer={}", plan.peer),
-        format!("cluster.id={}", folder.cluster()),
+        format!("cluster.id={}", cluster_dir.cluster()),
         format!("cluster.mode={mode}"),
         format!("cluster.nodes={nodes}"),
     ];
@@ -128,40 +129,40 @@ fn configuration(
             origin: "--set".to_owned(),
             key: key.trim().to_owned(),
             value: value.to_owned(),
-            reason: "`evenkeel up` decides this itself, see its other options".to_owned(),
+            reason: "this key is set by `evenkeel up`; see `evenkeel up --help`".to_owned(),
         });
     }
-    // The file has the last word of all three: the nodes do not see these variables.
-    let mut settings = Override::of_this_process()?;
+    // Merge the environment into the file here, because the nodes do not inherit these variables.
+    let mut settings = Override::from_process_environment()?;
     for text in arguments.settings.iter().chain(&own) {
         settings.push(Override::from_flag(text)?);
     }
     Config::load(None, &settings)?;
     let text = config::render(&settings)?;
-    let header = "# Written by `evenkeel up` at every start: change it with `evenkeel up --set`.\n";
+    let header = "# Overwritten by `evenkeel up` at every start. Use `evenkeel up --set` instead of editing.\n";
     Ok(format!("{header}{text}"))
 }
 
-/// All ports must be free now. Another process may still take one before the node does; then the
-/// node says so.
+/// Checks that all ports are free. Another process can still bind one before the node does, in
+/// which case the node reports the error.
 fn check_ports(plans: &[NodePlan]) -> Result<(), Failure> {
     for plan in plans {
-        for (address, whose) in [(plan.client, "clients"), (plan.peer, "peers")] {
+        for (address, role) in [(plan.client, "clients"), (plan.peer, "peers")] {
             TcpListener::bind(address).map_err(|error| {
-                let what =
-                    format!("cannot use port {} for {}'s {whose}", address.port(), plan.name);
-                let next = "Stop what uses it, or give another --port.";
-                Failure::new(Exit::Unavailable, what).because(&error).next(next)
+                let message =
+                    format!("cannot use port {} for {}'s {role}", address.port(), plan.name);
+                let hint = "Stop the process that uses it, or choose another --port.";
+                Failure::new(Exit::Unavailable, message).because(&error).hint(hint)
             })?;
         }
     }
     Ok(())
 }
 
-fn start(plans: &[NodePlan], folder: &Folder) -> Result<Vec<NodeProcess>, Failure> {
+fn start(plans: &[NodePlan], cluster_dir: &ClusterDir) -> Result<Vec<NodeProcess>, Failure> {
     let mut nodes = Vec::new();
     for plan in plans {
-        let dir = folder.node_dir(&plan.name);
+        let dir = cluster_dir.node_dir(&plan.name);
         let config = dir.join("evenkeel.yaml");
         fs::create_dir_all(&dir).and_then(|()| fs::write(&config, &plan.text)).map_err(
             |error| {
@@ -174,30 +175,30 @@ fn start(plans: &[NodePlan], folder: &Folder) -> Result<Vec<NodeProcess>, Failur
     Ok(nodes)
 }
 
-/// Waits until the cluster serves, says so, and looks after it. Returns when there is nothing left to
-/// look after.
-async fn serve(plans: &[NodePlan], folder: &Folder, nodes: &mut [NodeProcess]) -> Failure {
+/// Waits until the cluster is ready, prints the `ready:` line, and reports nodes that exit. Returns
+/// when startup fails or all nodes have exited.
+async fn serve(plans: &[NodePlan], cluster_dir: &ClusterDir, nodes: &mut [NodeProcess]) -> Failure {
     if let Err(failure) = until_ready(plans, nodes).await {
         return failure;
     }
-    say(&ready_line(plans, folder));
-    while nodes.iter().any(|node| !node.has_ended()) {
+    print_line(&ready_line(plans, cluster_dir));
+    while nodes.iter().any(|node| !node.has_exited()) {
         for node in nodes.iter_mut() {
-            if let Some(status) = node.newly_ended() {
+            if let Some(status) = node.poll_exit() {
                 let config = node.config.display();
-                tell(&format!(
-                    "{}the other nodes go on; `evenkeel serve --config {config}` starts it again",
-                    node.epitaph(status)
+                print_notice(&format!(
+                    "{}the other nodes keep running; restart this one with `evenkeel serve --config {config}`",
+                    node.exit_report(status)
                 ));
             }
         }
-        sleep(WATCH_PAUSE).await;
+        sleep(WATCH_INTERVAL).await;
     }
-    Failure::new(Exit::Internal, "every node has ended")
-        .next(format!("Their logs are in `{}`.", folder.dir().display()))
+    Failure::new(Exit::Internal, "all nodes have exited")
+        .hint(format!("Their logs are in `{}`.", cluster_dir.dir().display()))
 }
 
-fn ready_line(plans: &[NodePlan], folder: &Folder) -> String {
+fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir) -> String {
     let first = plans[0].client.port();
     let ports = match plans.last().map(|plan| plan.client.port()) {
         Some(last) if last != first => format!(" (any port from {first} to {last})"),
@@ -208,7 +209,7 @@ fn ready_line(plans: &[NodePlan], folder: &Folder) -> String {
         "ready: {} {nodes}; connect with `redis-cli -p {first}`{ports}; data in {}; stop with Ctrl-C \
          or `kill {}`",
         plans.len(),
-        folder.dir().display(),
+        cluster_dir.dir().display(),
         std::process::id()
     )
 }
@@ -218,16 +219,16 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<()
     let mut waiting: Vec<&NodePlan> = plans.iter().collect();
     loop {
         for node in nodes.iter_mut() {
-            if let Some(status) = node.newly_ended() {
-                let what = format!("{} ended while it started", node.name);
+            if let Some(status) = node.poll_exit() {
+                let message = format!("{} exited during startup", node.name);
                 let exit = match status.code() {
                     Some(2) => Exit::Usage,
                     Some(69) => Exit::Unavailable,
                     _ => Exit::Internal,
                 };
-                let reason = std::io::Error::other(node.last_words());
-                let next = format!("Its log is `{}`.", node.log().display());
-                return Err(Failure::new(exit, what).because(&reason).next(next));
+                let reason = std::io::Error::other(node.last_log_line());
+                let hint = format!("Its log is `{}`.", node.log().display());
+                return Err(Failure::new(exit, message).because(&reason).hint(hint));
             }
         }
         let mut still_waiting = Vec::new();
@@ -241,15 +242,16 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<()
         let Some(failure) = reason else { return Ok(()) };
         waiting = still_waiting;
         if deadline <= clock::monotonic_us() {
-            let what = format!("the cluster does not serve after {} s", READY_US_MAX / 1_000_000);
+            let message = format!("the cluster is not ready after {} s", READY_US_MAX / 1_000_000);
             let reason = std::io::Error::other(failure.to_string());
-            return Err(Failure::new(Exit::Unavailable, what).because(&reason));
+            return Err(Failure::new(Exit::Unavailable, message).because(&reason));
         }
-        sleep(READY_PAUSE).await;
+        sleep(READY_POLL_INTERVAL).await;
     }
 }
 
-/// A node is ready once it counts the keys of every shard, and writes and reads one of its own.
+/// Checks that a node is ready: it must count the keys of all shards, and write and read a probe
+/// key.
 async fn probe(plan: &NodePlan) -> Result<(), Failure> {
     let mut connection = Connection::open(plan.client, PROBE_TIMEOUT, 0).await?;
     let key = format!("evenkeel:up:{}", plan.name);
@@ -257,7 +259,7 @@ async fn probe(plan: &NodePlan) -> Result<(), Failure> {
     connection.call(&[b"DBSIZE"]).await?;
     let set = connection.call(&[b"SET", key.as_bytes(), value.as_bytes(), b"EX", b"10"]).await;
     if let Err(failure) = set {
-        // A cluster that is full serves: how else would anybody delete something?
+        // A full cluster counts as ready, so that the user can delete data from it.
         let text = failure.to_string();
         let is_full =
             ["answered: OOM ", "answered: DISKFULL "].iter().any(|full| text.contains(full));
@@ -269,26 +271,26 @@ async fn probe(plan: &NodePlan) -> Result<(), Failure> {
 }
 
 async fn stop(nodes: &mut [NodeProcess]) {
-    nodes.iter_mut().for_each(NodeProcess::let_go);
+    nodes.iter_mut().for_each(NodeProcess::request_stop);
     let deadline = clock::monotonic_us() + STOP_US_MAX;
     loop {
         for node in nodes.iter_mut() {
-            if let Some(status) = node.newly_ended()
+            if let Some(status) = node.poll_exit()
                 && !status.success()
             {
-                tell(node.epitaph(status).trim_end());
+                print_notice(node.exit_report(status).trim_end());
             }
         }
-        if nodes.iter().all(NodeProcess::has_ended) {
+        if nodes.iter().all(NodeProcess::has_exited) {
             return;
         }
         if deadline <= clock::monotonic_us() {
-            for node in nodes.iter_mut().filter(|node| !node.has_ended()) {
-                tell(&format!("{} did not stop in time and is killed", node.name));
+            for node in nodes.iter_mut().filter(|node| !node.has_exited()) {
+                print_notice(&format!("{} did not stop in time; killing it", node.name));
                 node.kill();
             }
             return;
         }
-        sleep(READY_PAUSE).await;
+        sleep(READY_POLL_INTERVAL).await;
     }
 }

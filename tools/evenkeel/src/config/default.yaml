@@ -1,107 +1,118 @@
-# One Evenkeel node: every key, with its default.
-# A key left out keeps its default; an unknown key is refused.
-# Every key can be given three ways; the later one wins:
+# Configuration of one Evenkeel node. This file lists every key with its default value.
+# An omitted key keeps its default. An unknown key is an error.
+# A key can be set in three places, in increasing order of precedence:
 #   in this file                         log:
 #                                          level: debug
 #   in the environment                   EVENKEEL_LOG_LEVEL=debug
 #   on the command line                  evenkeel serve --set log.level=debug
 
 node:
-  # This node's name, at most 64 bytes; one of cluster.nodes, unless that is empty.
+  # Name of this node, at most 64 bytes. Must appear in cluster.nodes unless that list is empty.
   name: node-1
-  # Where its data lives. Nothing else may live there.
+  # Data directory. It must not contain any other files.
   dir: evenkeel-data/node-1/data
 
 listen:
-  # Where clients connect (the Redis protocol).
+  # Address to listen on for clients (Redis protocol).
   resp: 127.0.0.1:7001
-  # Where the other nodes connect.
+  # Address to listen on for other nodes.
   peer: 127.0.0.1:17001
-  # There is no authentication yet: an address that other machines can reach is refused unless this is true.
+  # Allow non-loopback listen addresses. Evenkeel has no authentication, so protect the ports with
+  # a firewall before you enable this.
   exposed: false
 
 cluster:
-  # Tells clusters apart, 1 to 18446744073709551615: choose your own, the same on every node, and never change it.
+  # Cluster ID, 1 to 18446744073709551615. Choose a unique value, use it on every node, and never
+  # change it.
   id: 1
-  # How many shards the key space is cut into, 1 to 4096; fixed when the cluster first starts.
+  # Number of shards, 1 to 4096. Cannot be changed after the cluster first starts.
   shards: 64
-  # What a node does with a key that another node leads: proxy (asks it) or redirect (MOVED, for cluster clients).
+  # How to handle a key whose shard is led by another node: proxy (forward the request to the
+  # leader) or redirect (reply with MOVED, for Redis Cluster clients).
   mode: proxy
-  # Every node that the cluster begins with, the same on each; empty means that this node is alone. A node that
-  # joins later has itself in it, and others that it can ask. Addresses, or host names, are those that others dial,
-  # not 0.0.0.0:
+  # Initial members of the cluster, identical on each of them. Empty means a single-node cluster.
+  # A node that joins later lists itself and one or more existing members. Use IP addresses or host
+  # names that others can connect to, not 0.0.0.0:
   #   - { name: node-1, peer: "10.0.0.1:17001", client: "10.0.0.1:7001" }
   #   - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
   nodes: []
-  # How long a request may take before its client hears that the outcome is unknown.
+  # Request timeout. When it expires, the client gets an error and the outcome is unknown.
   request_timeout_ms: 5000
-  # What a node answers as a replica, to clients that sent READONLY, may be so old; 0 for as fresh as the leader's
-  # answer, for which it asks the leader each time.
+  # Maximum staleness of reads that a follower serves to clients that sent READONLY. With 0, these
+  # reads are linearizable and each one waits for a round trip to the leader.
   replica_staleness_ms_max: 0
 
 keyspaces:
-  # SELECT 0: replicated, strongly consistent, on every replica's disk before it is acknowledged.
+  # SELECT 0: replicated and strongly consistent. A write is acknowledged once it is on the disks
+  # of a majority of its replicas.
   default:
-    # Memory for keys and values; values that do not fit stay readable from disk.
+    # Memory budget for keys and values. Values that do not fit are read from disk.
     memory_max: 256 MiB
-    # Whose values leave memory first: fifo, lru, lfu, s3-fifo, auto (whatever hits most), or none (new ones stay on disk).
+    # Policy for evicting values from memory: fifo, lru, lfu, s3-fifo, auto (use the policy with the
+    # best hit ratio) or none (when memory is full, new values are kept only on disk).
     eviction: s3-fifo
-    # Times to live end up to so many percent earlier than asked for, each key another little, so that what was
-    # written together does not end together; 0 for exactly as asked.
+    # Shorten each TTL by up to this percentage (0 to 50), by a different amount for each key, so
+    # that keys written together do not expire together. 0 disables jitter.
     ttl_jitter_percent: 0
-    # Keep the keys in byte order too, for KEYRANGE and `evenkeel scan --from`: true on every node, or false. It
-    # takes some ten bytes of memory a key, and time whenever a key comes or goes.
+    # Maintain an ordered index of the keys, which KEYRANGE and `evenkeel scan --from` require. Use
+    # the same value on every node. Costs about 10 bytes of memory per key, and CPU time whenever a
+    # key is created or deleted.
     ordered: false
-  # SELECT 1: in the memory of the node that was asked, not replicated; what does not fit may overflow to its disk.
+  # SELECT 1: local to each node and not replicated. Held in memory, with an optional disk tier.
   cache:
-    # Memory for keys and values.
+    # Memory budget for keys and values.
     memory_max: 256 MiB
-    # Who has to go when it is full: fifo, lru, lfu, s3-fifo, auto (whatever hits most), or none (writes are refused).
+    # Eviction policy: fifo, lru, lfu, s3-fifo, auto (use the policy with the best hit ratio) or
+    # none (reject writes when memory is full).
     eviction: s3-fifo
-    # As above.
+    # See keyspaces.default.ttl_jitter_percent.
     ttl_jitter_percent: 0
-    # As above.
+    # See keyspaces.default.ordered.
     ordered: false
-    # The most that keys which have to go may take of this node's disk, 64 MiB to 1024 GiB; 0 for none. Those that
-    # somebody reads are kept, in `node.dir`/cache, and come back when they are asked for, after a restart too.
+    # Size of the disk tier, 64 MiB to 1024 GiB. 0 disables it. Evicted keys that have been read are
+    # stored in `node.dir`/cache and loaded back on access. They survive a restart.
     disk_max: 0
-    # The most that is written there in a second, so that the disk lasts; 0 for no limit.
+    # Maximum bytes written to the disk tier per second, to limit SSD wear. 0 means no limit.
     disk_write_rate_max: 16 MiB
 
 limits:
-  # Client connections at a time; fewer if the process may not open as many files (`ulimit -Hn`).
+  # Maximum number of client connections. The open file limit (`ulimit -Hn`) can reduce it.
   connection_count_max: 10000
-  # Arguments of one command, its name included; not more than this.
+  # Maximum number of arguments in a command, including its name. Can only be lowered.
   argument_count_max: 1048576
-  # One argument; not more than this. (A value may have 1 MiB, a key 4 KiB.)
+  # Maximum size of one argument. Can only be lowered. Values are also limited to 1 MiB and keys
+  # to 4 KiB.
   bulk_max: 8 MiB
-  # One whole command; not more than this.
+  # Maximum size of one command. Can only be lowered.
   query_max: 12 MiB
-  # Replies that a client has not read, before it is cut off; at least 32 MiB.
+  # Disconnect a client whose unread replies exceed this size. Must be at least 32 MiB.
   output_max: 256 MiB
-  # A client that sends nothing for so long is disconnected; 0 for never.
+  # Disconnect a client that sends nothing for this long. 0 disables the timeout.
   idle_ms_max: 0
 
 storage:
-  # Start although acknowledged data on this disk is damaged, and serve what is left. For one start, and
-  # only if there is no other copy: see "Losing a node" in docs/operations.md.
+  # Start even if acknowledged data on this disk is corrupt, and serve the remaining data. Enable it
+  # for one start only, and only if no other copy exists: see "Losing a node" in docs/operations.md.
   serve_with_holes: false
-  # The most that the log may take of the disk; 0 for as much as there is. A node that comes near to it
-  # refuses writes and goes on reading, until deletes and compaction have made room.
+  # Maximum disk space for the log, at least 64 MiB. 0 means no limit. Near the limit, the node
+  # rejects writes but still serves reads, until deletes and compaction free space.
   disk_bytes_max: 0
-  # Everything on the disk is read once in so many hours, evenly spread, and what is damaged is had from
-  # other nodes; 0 for only when `evenkeel scrub` asks for it.
+  # Period of the background scrub, which reads all data on disk at an even rate and repairs corrupt
+  # values from other replicas. With 0, a scrub runs only on `evenkeel scrub`.
   scrub_interval_hours: 24
-  # How values of 256 bytes and more are stored if that saves an eighth or more: lz4, or none (as they are).
+  # Compression of values on disk: lz4 or none. A value is compressed if it has at least 256 bytes
+  # and compression saves at least one eighth of its size.
   compression: lz4
-  # How the disk is asked: io_uring, threads (which block), or auto: io_uring where the system allows it.
+  # Disk I/O backend: io_uring, threads (blocking I/O on a thread pool) or auto (io_uring if it is
+  # available, otherwise threads).
   io: auto
-  # The file with the root key that encrypts this node's data, made by `evenkeel key new FILE`; null for no
-  # encryption. It is decided when the node first starts: data is encrypted from its first byte on, or not at all.
+  # Root key file for encryption at rest, created by `evenkeel key new FILE`. null disables
+  # encryption. Encryption cannot be enabled or disabled after the node first starts.
   encryption_key_file: null
 
 log:
-  # off, error, warn, info, debug or trace; or by module: "info,evenkeel_node=debug".
+  # Log level: off, error, warn, info, debug or trace. Can be set per module, for example
+  # "info,evenkeel_node=debug".
   level: info
-  # text or json, one event a line, to the standard error output.
+  # Format of log messages on stderr, one per line: text or json.
   format: text

@@ -1,5 +1,5 @@
-//! Which keys exist, by what names the file, the environment and the flags know them, and how a
-//! wrong name is answered.
+//! Configuration keys: their names in the file, the environment and `--set` flags, and suggestions
+//! for misspelled names.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use serde_yaml_ng::Value;
 
 use super::{ConfigError, DEFAULT_TEXT, one_line};
 
-/// Every variable of ours begins with this.
+/// Prefix of all configuration environment variables.
 const ENVIRONMENT_PREFIX: &str = "EVENKEEL_";
-/// A name this many edits away from a real one is taken for a slip of the finger.
-const SLIP_EDITS_MAX: usize = 3;
+/// Maximum edit distance at which an unknown name is treated as a typo of a known key.
+const TYPO_DISTANCE_MAX: usize = 3;
 
-/// One key with a value, and where that was written.
+/// One setting: a key, its value and its source.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Override {
     origin: String,
@@ -21,7 +21,7 @@ pub(crate) struct Override {
 }
 
 impl Override {
-    /// Reads `section.key=value`; the value is YAML.
+    /// Parses `section.key=value`, where the value is YAML.
     pub(crate) fn from_flag(text: &str) -> Result<Override, ConfigError> {
         let origin = "--set".to_owned();
         match text.split_once('=') {
@@ -33,24 +33,25 @@ impl Override {
         }
     }
 
-    /// What this process's environment says.
-    pub(crate) fn of_this_process() -> Result<Vec<Override>, ConfigError> {
-        // A variable that is not UTF-8 cannot be a value of ours.
+    /// Returns the overrides in this process's environment.
+    pub(crate) fn from_process_environment() -> Result<Vec<Override>, ConfigError> {
+        // Variables that are not UTF-8 cannot hold a valid setting and are skipped.
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         Override::from_environment(variables)
     }
 
-    /// All variables that can say something.
+    /// Returns the names of all configuration environment variables.
     pub(crate) fn variables() -> impl Iterator<Item = String> {
         paths().into_iter().map(|path| environment_name(&path))
     }
 
-    /// Finds the variables that are keys of ours.
+    /// Returns an override for each variable that names a configuration key.
     ///
-    /// A name close to a key is refused; others that begin with `EVENKEEL_` are left alone, since
-    /// container platforms inject variables named after a service (`EVENKEEL_SERVICE_HOST`).
+    /// A name close to a known key is rejected as a typo. Other `EVENKEEL_` variables are ignored,
+    /// because container platforms inject variables named after a service
+    /// (`EVENKEEL_SERVICE_HOST`).
     pub(crate) fn from_environment(
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Vec<Override>, ConfigError> {
@@ -61,7 +62,7 @@ impl Override {
             if let Some(path) = keys.get(&name) {
                 overrides.push(Override::new(format!("the variable {name}"), path, &value)?);
             } else if ["tcp://", "udp://"].iter().any(|scheme| value.starts_with(scheme)) {
-                continue; // The address of a service with a name like ours.
+                continue; // A service address injected by a container platform.
             } else if let Some(near) = nearest(&name, keys.keys()) {
                 return Err(ConfigError::UnknownKey {
                     origin: "the environment".to_owned(),
@@ -73,7 +74,7 @@ impl Override {
         Ok(overrides)
     }
 
-    /// The error for a value that this key cannot have.
+    /// Returns the error that reports this setting's value as invalid.
     pub(crate) fn bad_value(&self, error: &serde_yaml_ng::Error) -> ConfigError {
         ConfigError::BadValue {
             origin: self.origin.clone(),
@@ -94,24 +95,24 @@ impl Override {
     }
 }
 
-/// The defaults as one YAML mapping.
+/// Returns the defaults as one YAML mapping.
 pub(crate) fn defaults() -> Value {
-    serde_yaml_ng::from_str(DEFAULT_TEXT).expect("a test reads the default file")
+    serde_yaml_ng::from_str(DEFAULT_TEXT).expect("default.yaml is valid YAML")
 }
 
-/// Every key that exists, as `section.key`, in the order of the default file.
+/// Returns every key as `section.key`, in the order of the default file.
 pub(crate) fn paths() -> Vec<String> {
     let mut settings = Vec::new();
     flatten("the defaults", "", &defaults(), &mut settings);
     settings.into_iter().map(|setting| setting.key).collect()
 }
 
-/// What a key is called in the environment.
+/// Returns the environment variable name for a key.
 pub(crate) fn environment_name(path: &str) -> String {
     format!("{ENVIRONMENT_PREFIX}{}", path.replace('.', "_").to_ascii_uppercase())
 }
 
-/// Appends every key that a file sets.
+/// Parses a configuration file and appends its settings to `settings`.
 pub(crate) fn read_file(
     name: &str,
     text: &str,
@@ -119,37 +120,37 @@ pub(crate) fn read_file(
 ) -> Result<(), ConfigError> {
     let syntax = |reason: String| ConfigError::Syntax { origin: name.to_owned(), reason };
     match serde_yaml_ng::from_str(text).map_err(|error| syntax(error.to_string()))? {
-        Value::Null => Ok(()), // An empty file, or one of comments only.
+        Value::Null => Ok(()), // The file is empty or has only comments.
         value @ Value::Mapping(_) => {
             flatten(name, "", &value, settings);
             Ok(())
         }
-        other => Err(syntax(format!("it holds `{}`", one_line(&other)))),
+        other => Err(syntax(format!("found `{}`", one_line(&other)))),
     }
 }
 
-/// Puts one setting into `target`, if it is a key there.
+/// Applies one setting to `target`. Fails if the key is unknown or names a section.
 pub(crate) fn set(target: &mut Value, setting: &Override) -> Result<(), ConfigError> {
-    let mut place = target;
+    let mut entry = target;
     for part in setting.key.split('.') {
-        place = match place.get_mut(part) {
+        entry = match entry.get_mut(part) {
             Some(value) => value,
             None => return Err(unknown(setting)),
         };
     }
-    if place.is_mapping() {
+    if entry.is_mapping() {
         return Err(ConfigError::BadValue {
             origin: setting.origin.clone(),
             key: setting.key.clone(),
             value: one_line(&setting.value),
-            reason: "it is a section, with keys below it".to_owned(),
+            reason: "it is a section, not a key".to_owned(),
         });
     }
-    *place = setting.value.clone();
+    *entry = setting.value.clone();
     Ok(())
 }
 
-/// Mappings become paths; everything else, lists included, is a value.
+/// Flattens nested mappings into dotted keys. Anything else, including a list, is a value.
 fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Override>) {
     let Value::Mapping(mapping) = value else {
         let (origin, key) = (origin.to_owned(), prefix.to_owned());
@@ -167,8 +168,8 @@ fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Overrid
 
 fn is_section(path: &str) -> bool {
     let defaults = defaults();
-    let place = path.split('.').try_fold(&defaults, |place, part| place.get(part));
-    place.is_some_and(|place| place.is_mapping())
+    let entry = path.split('.').try_fold(&defaults, |entry, part| entry.get(part));
+    entry.is_some_and(|entry| entry.is_mapping())
 }
 
 fn unknown(setting: &Override) -> ConfigError {
@@ -181,23 +182,22 @@ fn unknown(setting: &Override) -> ConfigError {
     ConfigError::UnknownKey { origin, key, suggestion }
 }
 
-/// The name that takes the fewest edits, if it is near enough. A key in the wrong section counts as
-/// near when its last part is right.
+/// Returns the name with the smallest edit distance, if it is within `TYPO_DISTANCE_MAX`. A correct
+/// key in the wrong section has distance 1.
 fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
     let last = |path: &str| path.rsplit('.').next().unwrap_or(path).to_owned();
     names
         .map(|name| {
             let misplaced = wrong.contains('.') && last(wrong) == last(name);
-            (if misplaced { 1 } else { edits(wrong, name) }, name.as_str())
+            (if misplaced { 1 } else { edit_distance(wrong, name) }, name.as_str())
         })
         .min()
-        .filter(|(edits, _)| *edits <= SLIP_EDITS_MAX)
+        .filter(|(edit_distance, _)| *edit_distance <= TYPO_DISTANCE_MAX)
         .map(|(_, name)| name)
 }
 
-/// Insertions, deletions and substitutions of one letter that turn `from` into `to`
-/// (Wagner & Fischer, 1974).
-fn edits(from: &str, to: &str) -> usize {
+/// Levenshtein distance between `from` and `to` (Wagner & Fischer, 1974).
+fn edit_distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (above, letter) in from.chars().enumerate() {

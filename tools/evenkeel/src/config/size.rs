@@ -1,4 +1,4 @@
-//! Sizes as people write them: `64 MiB`, or a number of bytes.
+//! Byte sizes in the configuration: a plain number, or a number with a unit such as `64 MiB`.
 
 use serde::de::{Deserialize, Deserializer, Error};
 use serde_yaml_ng::Value;
@@ -10,12 +10,12 @@ pub(crate) struct ByteSize(pub u64);
 const UNITS: [(&str, u32); 5] = [("", 0), ("B", 0), ("KiB", 10), ("MiB", 20), ("GiB", 30)];
 
 impl ByteSize {
-    /// The same as a size of something in memory; what no memory can hold is the largest size.
-    pub(crate) fn in_memory(self) -> usize {
+    /// Converts to `usize`, saturating at `usize::MAX`.
+    pub(crate) fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 
-    /// Reads `67108864`, `64MiB` or `64 MiB`; `None` for anything else, and for what overflows.
+    /// Parses `67108864`, `64MiB` or `64 MiB`. Returns `None` for other input and on overflow.
     pub(crate) fn parse(text: &str) -> Option<ByteSize> {
         let text = text.trim();
         let digits =

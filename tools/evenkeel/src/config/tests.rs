@@ -20,7 +20,7 @@ fn from_environment(name: &str, value: &str) -> Result<Config, String> {
     loaded.map_err(|error| error.to_string())
 }
 
-/// Where clients reach the configured node itself.
+/// Returns the advertised client address of the configured node.
 fn client_of(config: &Config) -> SocketAddr {
     let nodes = &config.cluster.nodes;
     nodes.iter().find(|member| member.name == config.node.name).unwrap().client.address().unwrap()
@@ -31,7 +31,7 @@ fn check_refused(text: &str, flags: &[&str], expected: &str) {
 }
 
 #[test]
-fn the_printed_default_file_is_the_defaults() {
+fn the_default_file_matches_the_built_in_defaults() {
     let printed = load(DEFAULT_TEXT, &[]).unwrap();
     assert_eq!(printed, load("", &[]).unwrap());
     assert_eq!(printed, Config::load(None, &[]).unwrap());
@@ -39,9 +39,9 @@ fn the_printed_default_file_is_the_defaults() {
     let (limits, highest) = (&printed.limits, Limits::default());
     assert_eq!(limits.connection_count_max, highest.connection_count_max);
     assert_eq!(limits.argument_count_max, highest.argument_count_max);
-    assert_eq!(limits.bulk_max.in_memory(), highest.bulk_size_max);
-    assert_eq!(limits.query_max.in_memory(), highest.query_size_max);
-    assert_eq!(limits.output_max.in_memory(), highest.output_size_max);
+    assert_eq!(limits.bulk_max.as_usize(), highest.bulk_size_max);
+    assert_eq!(limits.query_max.as_usize(), highest.query_size_max);
+    assert_eq!(limits.output_max.as_usize(), highest.output_size_max);
     assert_eq!(client_of(&printed), printed.listen.resp);
 }
 
@@ -69,7 +69,7 @@ fn nothing_is_encrypted_unless_a_key_file_is_named() {
 }
 
 #[test]
-fn flags_win_over_the_environment_and_the_environment_over_the_file() {
+fn precedence_is_flags_then_environment_then_file() {
     let text = "log: { level: error }\ncluster: { shards: 8 }\nnode: { name: a }";
     let variables = [("EVENKEEL_LOG_LEVEL", "warn"), ("EVENKEEL_CLUSTER_SHARDS", "16")];
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -117,10 +117,11 @@ fn an_unknown_key_is_refused_with_a_suggestion() {
 }
 
 #[test]
-fn variables_that_a_container_platform_injects_are_left_alone() {
+fn variables_injected_by_a_container_platform_are_ignored() {
     let injected = [
         ("EVENKEEL_SERVICE_HOST", "10.0.0.1"),
-        ("EVENKEEL_CLUSTER_PORT", "tcp://10.0.0.1:7001"), // Of a service that is called `evenkeel-cluster`.
+        // From a service named `evenkeel-cluster`.
+        ("EVENKEEL_CLUSTER_PORT", "tcp://10.0.0.1:7001"),
     ];
     for (name, value) in injected {
         assert_eq!(from_environment(name, value).unwrap(), load("", &[]).unwrap());
@@ -128,7 +129,7 @@ fn variables_that_a_container_platform_injects_are_left_alone() {
 }
 
 #[test]
-fn a_wrong_value_is_refused_by_name() {
+fn an_invalid_value_is_reported_with_its_key() {
     let error = load("cluster: { mode: both }", &[]).unwrap_err();
     assert!(error.starts_with("`cluster.mode` in node.yaml cannot be `both`: "), "{error}");
     let error = load("", &["listen.resp=7001"]).unwrap_err();
@@ -151,11 +152,11 @@ fn a_wrong_value_is_refused_by_name() {
     let error = load("keyspaces: 5", &[]).unwrap_err();
     assert!(error.contains("it is a section"), "{error}");
     let error = load("- 1", &[]).unwrap_err();
-    assert_eq!(error, "node.yaml is not a YAML mapping: it holds `[1]`");
+    assert_eq!(error, "node.yaml is not a YAML mapping: found `[1]`");
 }
 
 #[test]
-fn contradictions_are_refused() {
+fn out_of_range_and_conflicting_values_are_refused() {
     check_refused("cluster: { shards: 0 }", &[], "`cluster.shards` is 0, must be 1 to 4096");
     check_refused(
         "cluster: { replica_staleness_ms_max: 3600001 }",
@@ -170,7 +171,7 @@ fn contradictions_are_refused() {
     check_refused(
         "keyspaces: { cache: { disk_max: 1 MiB } }",
         &[],
-        "`keyspaces.cache.disk_max` is 1048576 bytes, must be 0 (none), or 64 MiB to 1024 GiB",
+        "`keyspaces.cache.disk_max` is 1048576 bytes, must be 0 (disabled), or 64 MiB to 1024 GiB",
     );
     check_refused("cluster: { id: 0 }", &[], "`cluster.id` is 0, must be at least 1");
     let two = r#"
@@ -184,7 +185,7 @@ cluster:
     check_refused(
         &two.replace("name: b", "name: a"),
         &["node.name=a"],
-        "`cluster.nodes` names `a` twice",
+        "`cluster.nodes` lists `a` twice",
     );
     check_refused(
         &two.replace(":3", ":2"),
@@ -194,7 +195,7 @@ cluster:
 }
 
 #[test]
-fn an_address_that_others_can_reach_must_be_asked_for() {
+fn a_non_loopback_address_requires_listen_exposed() {
     let error = load("listen: { resp: \"0.0.0.0:7001\" }", &[]).unwrap_err();
     assert!(error.contains("other machines can reach"), "{error}");
     let config = load("listen: { resp: \"0.0.0.0:7001\", exposed: true }", &[]).unwrap();
@@ -214,23 +215,26 @@ fn members_may_have_host_names() {
 }
 
 #[test]
-fn an_address_for_others_to_dial_must_be_one() {
+fn a_wildcard_advertised_address_is_refused() {
     let node = r#"cluster: { nodes: [{ name: node-1, peer: "10.0.0.1:1", client: "0.0.0.0:2" }] }"#;
     check_refused(
         node,
         &[],
-        "the client address of `node-1` in `cluster.nodes` is 0.0.0.0:2, which nobody can dial: name the \
-         one under which others reach it (`listen` may have 0.0.0.0 all the same)",
+        "the client address of `node-1` in `cluster.nodes` is the wildcard address 0.0.0.0:2: use an \
+         address that others can connect to (0.0.0.0 is allowed only in `listen`)",
     );
     let peer = node.replace("10.0.0.1", "[::]").replace("0.0.0.0", "10.0.0.1");
     assert!(load(&peer, &[]).unwrap_err().contains("the peer address of `node-1`"));
-    let alone = load("listen: { resp: \"0.0.0.0:7001\", exposed: true }", &[]);
-    assert!(alone.is_ok(), "a node alone says where its client has found it");
+    let single_node = load("listen: { resp: \"0.0.0.0:7001\", exposed: true }", &[]);
+    assert!(
+        single_node.is_ok(),
+        "a single node advertises the address that its client connected to"
+    );
 }
 
-/// Goal: a slip of the finger does not silence the log. Method: what tracing takes for the name of a module.
+/// `tracing` would treat these levels as module names and log nothing.
 #[test]
-fn a_level_that_does_not_exist_is_refused() {
+fn an_unknown_log_level_is_refused() {
     for level in
         ["off", "error", "warn", "info", "debug", "trace", "INFO", "info,evenkeel_node=debug"]
     {
@@ -244,14 +248,14 @@ fn a_level_that_does_not_exist_is_refused() {
         ("info,=debug", "=debug"),
     ] {
         let expected = format!(
-            "`{wrong}` in `log.level` is neither off, error, warn, info, debug or trace, nor module=level"
+            "`{wrong}` in `log.level` must be a level (off, error, warn, info, debug, trace) or module=level"
         );
         assert_eq!(load("", &[&format!("log.level={level}")]).unwrap_err(), expected);
     }
 }
 
 #[test]
-fn limits_that_would_shut_everybody_out_are_refused() {
+fn limits_that_would_block_all_clients_are_refused() {
     check_refused(
         "limits: { connection_count_max: 0 }",
         &[],
@@ -260,13 +264,13 @@ fn limits_that_would_shut_everybody_out_are_refused() {
     check_refused(
         "limits: { output_max: 0 }",
         &[],
-        "`limits.output_max` is 0 bytes, must be at least 32 MiB: a reply may have 15 MiB",
+        "`limits.output_max` is 0 bytes, must be at least 32 MiB: one reply can be up to 15 MiB",
     );
     assert!(load("limits: { output_max: 32 MiB }", &[]).is_ok());
 }
 
 #[test]
-fn sizes_are_read_as_people_write_them() {
+fn sizes_are_parsed_with_and_without_units() {
     let sizes =
         ["7", "64MiB", "64 mib", "2 GiB", " 5 B ", "", "MiB", "-1", "1 TiB", "99999999999 GiB"];
     let read = sizes.map(|size| ByteSize::parse(size).map(|ByteSize(bytes)| bytes));

@@ -15,7 +15,7 @@ fn a_failure_is_one_line_and_names_each_cause_once() {
     let error = Outer(Middle(io::Error::other("no such file")));
     let failure = Failure::new(Exit::Internal, "cannot\nopen")
         .because(&error)
-        .next("Give --dir another value.");
+        .hint("Give --dir another value.");
     assert_eq!(
         failure.to_string(),
         "cannot open: the outer layer: the middle layer: no such file. Give --dir another value."

@@ -6,10 +6,10 @@ use evenkeel_engine::inspect::inspect;
 use evenkeel_engine::{Engine, Identity, Options, Record, RecordKind};
 use evenkeel_runtime::block_on;
 
-use super::{Look, identity};
+use super::{Summary, identity};
 
-/// A folder with a log of five entries, stopped cleanly.
-fn data_folder(name: &str) -> PathBuf {
+/// Creates a cleanly closed data directory whose log has five entries.
+fn data_dir(name: &str) -> PathBuf {
     let dir = std::env::temp_dir().join(format!("evenkeel-inspect-{name}-{}", std::process::id()));
     fs::remove_dir_all(&dir).ok();
     let identity = Identity { cluster: 7, node: 3, name: "node-3".to_owned() };
@@ -29,16 +29,16 @@ fn data_folder(name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_folder_is_described() {
-    let dir = data_folder("described");
-    let mut look = Look { details: Some(String::new()), ..Look::default() };
-    inspect(&dir, &mut |finding| look.take(finding)).unwrap();
-    let text = look.describe();
+fn a_data_directory_is_summarized() {
+    let dir = data_dir("described");
+    let mut summary = Summary { details: Some(String::new()), ..Summary::default() };
+    inspect(&dir, &mut |finding| summary.add(finding)).unwrap();
+    let text = summary.describe();
     let lines = [
         "node         node-3 (replica 3)",
         "stopped      cleanly",
         "shard 8          5       0       0          35         35          4  1-5",
-        "Entry of shard 8, position 5, stamp 1.1, chosen to 4, 7 bytes",
+        "Entry of shard 8, position 5, stamp 1.1, committed to 4, 7 bytes",
     ];
     for line in lines {
         assert!(text.contains(line), "{line:?} is missing in:\n{text}");
@@ -48,8 +48,8 @@ fn a_folder_is_described() {
 }
 
 #[test]
-fn an_identity_is_read_from_the_copy_that_is_whole() {
-    let dir = data_folder("identity");
+fn the_identity_is_read_from_the_intact_superblock_copy() {
+    let dir = data_dir("identity");
     let (cluster, name) = (7, "node-3");
     let found = || identity(&dir).map(|found| found.map(|found| (found.cluster, found.name)));
     assert_eq!(found().unwrap(), Some((cluster, name.to_owned())));

@@ -1,6 +1,7 @@
-//! A root key in a file: 32 bytes, as 64 hexadecimal digits or as base64, with white space around them.
+//! Root key files. A file holds 32 bytes as 64 hexadecimal digits or as base64, with optional
+//! surrounding whitespace.
 //!
-//! Invariant: a key that others can read is not used.
+//! Invariant: a key file that other users can read is rejected.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -12,61 +13,64 @@ use zeroize::Zeroizing;
 
 use crate::failure::{Exit, Failure};
 
-/// Larger files hold something else, in bytes.
+/// Maximum size of a key file, in bytes.
 const FILE_SIZE_MAX: usize = 1024;
-/// What others may not do, and what the group may not: write. (The group may read: where secrets are
-/// mounted, it often has to.)
-const FORBIDDEN: u32 = 0o027;
+/// Permission bits that must be clear: all access by others, and write access by the group. Group
+/// read access is allowed because mounted secrets often need it.
+const FORBIDDEN_MODE_BITS: u32 = 0o027;
 
-/// Reads the key.
+/// Reads the root key from `path`.
 ///
 /// # Errors
-/// There is no such file, others can read it, or it holds no key.
+/// Fails if the file is missing, is accessible to other users, or does not contain a valid key.
 pub(crate) fn read(path: &Path) -> Result<RootKey, Failure> {
     let name = path.display();
-    let cannot = |error: io::Error| {
+    let to_failure = |error: io::Error| {
         let failure = Failure::new(Exit::Usage, format!("cannot read the key file `{name}`"));
-        failure.because(&error).next(format!("`evenkeel key new {name}` makes one."))
+        failure.because(&error).hint(format!("Create one with `evenkeel key new {name}`."))
     };
-    let mut file = File::open(path).map_err(cannot)?;
-    let metadata = file.metadata().map_err(cannot)?;
+    let mut file = File::open(path).map_err(to_failure)?;
+    let metadata = file.metadata().map_err(to_failure)?;
     if !metadata.is_file() {
-        return Err(Failure::new(Exit::Usage, format!("the key file `{name}` is no file")));
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("the key file `{name}` is not a regular file"),
+        ));
     }
     let mode = metadata.mode() & 0o777;
-    if mode & FORBIDDEN != 0 {
-        let what = format!("the key file `{name}` is open to others (its mode is {mode:03o})");
-        return Err(Failure::new(Exit::Usage, what).next(format!("`chmod 600 {name}` closes it.")));
+    if mode & FORBIDDEN_MODE_BITS != 0 {
+        let message =
+            format!("the key file `{name}` is accessible to other users (mode {mode:03o})");
+        return Err(Failure::new(Exit::Usage, message).hint(format!("Run `chmod 600 {name}`.")));
     }
     let mut text = Zeroizing::new([0; FILE_SIZE_MAX + 1]);
     let mut size = 0;
     while size < text.len() {
-        match file.read(&mut text[size..]).map_err(cannot)? {
+        match file.read(&mut text[size..]).map_err(to_failure)? {
             0 => break,
             count => size += count,
         }
     }
-    parse(&text[..size]).map_err(|why| {
-        Failure::new(Exit::Usage, format!("the key file `{name}` holds no key: {why}")).next(
-            "It should hold 32 random bytes as 64 hexadecimal digits or as base64; \
-             `evenkeel key new FILE` makes one.",
+    parse(&text[..size]).map_err(|reason| {
+        Failure::new(Exit::Usage, format!("the key file `{name}` is invalid: {reason}")).hint(
+            "It must contain 32 random bytes as 64 hexadecimal digits or as base64; \
+             create one with `evenkeel key new FILE`.",
         )
     })
 }
 
-/// Writes a key into a new file that only its owner can read, and makes it durable.
+/// Writes a key to a new file that only its owner can read, and fsyncs the file and its directory.
 ///
 /// # Errors
-/// The file is there already, or cannot be written.
-pub(crate) fn make(path: &Path, key: &[u8; KEY_SIZE]) -> Result<RootKey, Failure> {
+/// Fails if the file exists or cannot be written.
+pub(crate) fn create(path: &Path, key: &[u8; KEY_SIZE]) -> Result<RootKey, Failure> {
     let name = path.display();
-    let cannot = |error: io::Error| {
-        let failure = Failure::new(Exit::Usage, format!("cannot make the key file `{name}`"));
+    let to_failure = |error: io::Error| {
+        let failure = Failure::new(Exit::Usage, format!("cannot create the key file `{name}`"));
         let failure = failure.because(&error);
         match error.kind() {
-            io::ErrorKind::AlreadyExists => {
-                failure.next("Choose another name: a key that is lost takes the data with it.")
-            }
+            io::ErrorKind::AlreadyExists => failure
+                .hint("Choose another name: overwriting a key would make its data unreadable."),
             _ => failure,
         }
     };
@@ -76,11 +80,12 @@ pub(crate) fn make(path: &Path, key: &[u8; KEY_SIZE]) -> Result<RootKey, Failure
     }
     text.push(b'\n');
     let mut options = OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(path).map_err(cannot)?;
-    file.write_all(&text).and_then(|()| file.sync_all()).map_err(cannot)?;
+    let mut file =
+        options.write(true).create_new(true).mode(0o600).open(path).map_err(to_failure)?;
+    file.write_all(&text).and_then(|()| file.sync_all()).map_err(to_failure)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let parent = File::open(parent.unwrap_or(Path::new("."))).map_err(cannot)?;
-    parent.sync_all().map_err(cannot)?;
+    let parent = File::open(parent.unwrap_or(Path::new("."))).map_err(to_failure)?;
+    parent.sync_all().map_err(to_failure)?;
     Ok(RootKey::new(*key))
 }
 
@@ -90,12 +95,12 @@ fn parse(text: &[u8]) -> Result<RootKey, String> {
     }
     let text = text.trim_ascii();
     let mut key = Zeroizing::new([0; KEY_SIZE]);
-    let is_read = match text.len() {
+    let is_valid = match text.len() {
         64 => read_hex(text, &mut key),
         43 | 44 => read_base64(text, &mut key),
         size => return Err(format!("it has {size} characters, not 64 or 44")),
     };
-    if !is_read {
+    if !is_valid {
         return Err("it is neither hexadecimal nor base64".to_owned());
     }
     if key.iter().all(|byte| *byte == key[0]) {
@@ -113,7 +118,8 @@ fn read_hex(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
     true
 }
 
-/// RFC 4648, of either alphabet, with or without padding; 43 digits are 32 bytes and two bits of zero.
+/// Decodes RFC 4648 base64 in either alphabet, with or without padding. The 43 digits encode 32
+/// bytes and two zero bits.
 fn read_base64(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
     let digits = match text.strip_suffix(b"=") {
         Some(digits) if digits.len() == 43 => digits,

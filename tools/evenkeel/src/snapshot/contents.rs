@@ -1,4 +1,4 @@
-//! What is in a backup, for people and for programs.
+//! The summary of a backup's contents, as text or JSON.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::progress::{Progress, mib};
 use crate::status::write_table;
 
-/// The document of `--output json`. Fields are only ever added.
+/// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Contents {
     pub file: String,
@@ -24,9 +24,9 @@ pub(super) struct Contents {
     pub finished_ms: u64,
     pub file_bytes: u64,
     pub keys: u64,
-    /// Among them those that have a deadline.
+    /// Number of keys with a TTL.
     pub keys_volatile: u64,
-    /// Among those the ones whose deadline is over now: a restore leaves them out.
+    /// Number of keys that have already expired. A restore skips them.
     pub keys_expired: u64,
     pub entry_bytes: u64,
     pub shards: Vec<Shard>,
@@ -35,7 +35,7 @@ pub(super) struct Contents {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Shard {
     pub shard: u32,
-    /// The slot of the shard's log up to which it has everything, and nothing beyond.
+    /// Log index of the shard's snapshot: it includes all entries up to this index and no others.
     pub position: u64,
     pub taken_ms: u64,
     pub keys: u64,
@@ -55,12 +55,12 @@ impl Contents {
         }
     }
 
-    pub(super) fn note_deadline(&mut self, expires_at_ms: u64, now_ms: u64) {
+    pub(super) fn count_expiry(&mut self, expires_at_ms: u64, now_ms: u64) {
         self.keys_volatile += u64::from(expires_at_ms != 0);
         self.keys_expired += u64::from(expires_at_ms != 0 && expires_at_ms <= now_ms);
     }
 
-    pub(super) fn note_shard(&mut self, end: &ShardEnd) {
+    pub(super) fn add_shard(&mut self, end: &ShardEnd) {
         self.shards.push(Shard {
             shard: end.shard,
             position: end.position,
@@ -77,10 +77,10 @@ impl Contents {
         self.file_bytes = file_bytes;
     }
 
-    pub(super) fn for_people(&self) -> String {
+    pub(super) fn format_text(&self) -> String {
         let mut text = format!(
             "{}: backup {} of cluster {}, map epoch {}, written by {}\n\
-             taken from {} to {} UTC, {} shards, {} keys ({} with a deadline, {} of them over by now), \
+             taken from {} to {} UTC, {} shards, {} keys ({} with a TTL, {} of them expired), \
              {}\n\n",
             self.file,
             self.id,
@@ -96,7 +96,7 @@ impl Contents {
             mib(self.file_bytes),
         );
         let mut table =
-            vec![["shard", "as of (UTC)", "log slot", "keys", "bytes"].map(str::to_owned)];
+            vec![["shard", "as of (UTC)", "log index", "keys", "bytes"].map(str::to_owned)];
         table.extend(self.shards.iter().map(|shard| {
             let Shard { shard, position, taken_ms, keys, entry_bytes } = *shard;
             [
@@ -108,12 +108,12 @@ impl Contents {
             ]
         }));
         write_table(&mut text, &table);
-        writeln!(text, "\nwhole: every checksum and every count is right").ok();
+        writeln!(text, "\nok: all checksums and counts match").ok();
         text
     }
 }
 
-/// Reads a backup from its beginning to its end.
+/// Reads and verifies a whole backup, and returns its summary.
 pub(super) fn read(source: &mut Source) -> Result<Contents, Failure> {
     let file = source.path().display().to_string();
     let mut contents = Contents::default();
@@ -128,17 +128,15 @@ pub(super) fn read(source: &mut Source) -> Result<Contents, Failure> {
         let read = source.next(|frame| match frame {
             Frame::Header(header) => contents = Contents::begin(file.clone(), &header),
             Frame::Part(_, entries) => {
-                entries
-                    .iter()
-                    .for_each(|entry| contents.note_deadline(entry.expires_at_ms, now_ms));
+                entries.iter().for_each(|entry| contents.count_expiry(entry.expires_at_ms, now_ms));
             }
-            Frame::ShardEnd(end) => contents.note_shard(&end),
+            Frame::ShardEnd(end) => contents.add_shard(&end),
             Frame::End(end) => contents.end(&end, 0),
         })?;
         if read.is_none() {
             contents.file_bytes = source.offset();
             if contents.shards.is_empty() {
-                return Err(Failure::new(Exit::Failed, format!("{file} has no shard at all")));
+                return Err(Failure::new(Exit::Failed, format!("{file} contains no shards")));
             }
             return Ok(contents);
         }

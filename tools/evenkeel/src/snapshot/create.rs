@@ -1,4 +1,4 @@
-//! `evenkeel snapshot create`.
+//! `evenkeel snapshot create`: streams a snapshot of each shard in turn into a backup file.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,29 +13,28 @@ use super::show;
 use super::target::Target;
 use super::time::stamp;
 use crate::arguments::CreateArguments;
+use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 use crate::progress::{Progress, mib};
-use crate::talk::failure;
 
-/// A shard of which the snapshot was lost so often in a row is given up.
+/// Maximum number of attempts to fetch one shard's snapshot.
 const TRIES_MAX: u32 = 10;
-/// How long to wait before a shard is begun again.
-const PAUSE: Duration = Duration::from_millis(500);
-/// One answer may take so long.
-const REPLY_PATIENCE: Duration = Duration::from_secs(15);
+/// Delay before a shard is fetched again.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A backup in the making.
-struct Creation {
+/// A backup in progress.
+struct Backup {
     client: SnapshotClient,
     target: Target,
     writer: Writer,
     contents: Contents,
     progress: Progress,
-    /// Frames that are about to be written.
+    /// Encoded frames that have not been written to the file yet.
     frames: Vec<u8>,
     shard_count: u32,
     cluster: u64,
-    /// Bytes a second at most.
+    /// Rate limit in bytes per second.
     rate: Option<u64>,
 }
 
@@ -45,12 +44,12 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
         .to
         .clone()
         .unwrap_or_else(|| PathBuf::from(format!("evenkeel-{}.backup", stamp(started_ms))));
-    // First of all: a wrong name should not cost the time that a backup takes.
+    // Create the file first, so that a bad path fails before the backup is taken.
     let target = Target::create(&path, arguments.force)?;
     let (contents, seconds) = block_on(async {
-        let mut creation = Creation::begin(arguments, target, started_ms).await?;
-        creation.take_shards().await?;
-        creation.finish()
+        let mut backup = Backup::begin(arguments, target, started_ms).await?;
+        backup.copy_shards().await?;
+        backup.finish()
     })?;
     let rate = contents.entry_bytes as f64 / seconds.max(0.001);
     let text = format!(
@@ -64,21 +63,21 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
     show(arguments.output, &contents, &text)
 }
 
-impl Creation {
+impl Backup {
     async fn begin(
         arguments: &CreateArguments,
         target: Target,
         started_ms: u64,
-    ) -> Result<Creation, Failure> {
-        let arrangement = &arguments.target;
-        let reply_timeout = REPLY_PATIENCE.min(arrangement.patience());
+    ) -> Result<Backup, Failure> {
+        let cluster_args = &arguments.target;
+        let reply_timeout = REPLY_TIMEOUT.min(cluster_args.timeout());
         let options =
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
-        let nodes = vec![arrangement.address];
-        let mut client = SnapshotClient::new(nodes, options, arrangement.patience());
+        let nodes = vec![cluster_args.address];
+        let mut client = SnapshotClient::new(nodes, options, cluster_args.timeout());
         client.learn_nodes().await.map_err(failure)?;
         let first = client.begin(0).await.map_err(failure)?;
-        client.end(&first).await; // Asked for what it says of the cluster only.
+        client.end(&first).await; // This snapshot was needed only for its cluster metadata.
         let header = Header {
             id: random_u64().max(1),
             cluster: first.cluster,
@@ -93,7 +92,7 @@ impl Creation {
         let progress = Progress::new();
         let (shard_count, cluster) = (header.shard_count, header.cluster);
         let rate = arguments.rate.map(|mib| mib.saturating_mul(1 << 20));
-        Ok(Creation {
+        Ok(Backup {
             client,
             target,
             writer,
@@ -106,74 +105,79 @@ impl Creation {
         })
     }
 
-    async fn take_shards(&mut self) -> Result<(), Failure> {
+    async fn copy_shards(&mut self) -> Result<(), Failure> {
         self.write()?;
         for shard in 0..self.shard_count as u16 {
             let (before, contents) = (self.writer.progress().clone(), self.contents.clone());
             let mut tries = 1;
-            while let Some(why) = self.take_shard(shard).await? {
+            while let Some(reason) = self.copy_shard(shard).await? {
                 if TRIES_MAX <= tries {
-                    let what = format!("shard {shard} could not be fetched, {tries} times: {why}");
-                    return Err(Failure::new(Exit::Unavailable, what).next(
-                        "Try again later; the nodes' logs and `evenkeel status` may say more.",
-                    ));
+                    let message =
+                        format!("cannot fetch shard {shard} after {tries} attempts: {reason}");
+                    return Err(Failure::new(Exit::Unavailable, message)
+                        .hint("Check `evenkeel status` and the nodes' log messages, then retry."));
                 }
                 tries += 1;
-                self.progress.note(&format!("shard {shard} once more: {why}"));
-                self.target.cut(before.offset)?;
+                self.progress.note(&format!("retrying shard {shard}: {reason}"));
+                self.target.truncate(before.offset)?;
                 self.writer.back_to(before.clone());
                 self.contents = contents.clone();
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         Ok(())
     }
 
-    /// Why the shard has to be begun again, if it has to.
-    async fn take_shard(&mut self, shard: u16) -> Result<Option<String>, Failure> {
+    /// Copies one shard into the file. Returns the reason if the snapshot was lost and the shard
+    /// must be fetched again.
+    async fn copy_shard(&mut self, shard: u16) -> Result<Option<String>, Failure> {
         let begun = self.client.begin(shard).await.map_err(failure)?;
         if (begun.cluster, begun.shard_count) != (self.cluster, self.shard_count) {
-            let what = "the node that answers now belongs to another cluster";
-            return Err(Failure::new(Exit::Unavailable, what));
+            let message = "the responding node belongs to a different cluster";
+            return Err(Failure::new(Exit::Unavailable, message));
         }
         for index in 0.. {
             match self.client.next(&begun, index).await.map_err(failure)? {
                 Step::Part(part) => {
-                    self.keep(&begun, &part)?;
+                    self.append_part(&begun, &part)?;
                     self.write()?;
-                    self.slow_down().await;
+                    self.throttle().await;
                 }
                 Step::Done => break,
-                Step::Gone(why) => {
-                    self.client.end(&begun).await; // Should it be held all the same.
-                    return Ok(Some(why));
+                Step::Gone(reason) => {
+                    // Release the snapshot in case the node still holds it.
+                    self.client.end(&begun).await;
+                    return Ok(Some(reason));
                 }
             }
-            self.tell(shard);
+            self.report_progress(shard);
         }
         self.client.end(&begun).await;
         let Begun { position, taken_ms, .. } = begun;
         let end = self.writer.end_shard(position, taken_ms, &mut self.frames);
-        self.contents.note_shard(&end);
+        self.contents.add_shard(&end);
         self.write()?;
-        self.tell(shard);
+        self.report_progress(shard);
         Ok(None)
     }
 
-    fn keep(&mut self, begun: &Begun, part: &[u8]) -> Result<(), Failure> {
+    fn append_part(&mut self, begun: &Begun, part: &[u8]) -> Result<(), Failure> {
         if !self.writer.part(part, &mut self.frames) {
-            let what = format!("the node sent something else than a part of shard {}", begun.shard);
-            return Err(Failure::new(Exit::Failed, what).next("Is it of another release?"));
+            let message =
+                format!("the node sent an invalid snapshot part for shard {}", begun.shard);
+            return Err(Failure::new(Exit::Failed, message)
+                .hint("Check that it runs a compatible release."));
         }
-        let (_, entries) = evenkeel_wire::backup::part(part).expect("the writer has read it");
+        let (_, entries) =
+            evenkeel_wire::backup::part(part).expect("the writer validated this part");
         for entry in entries.iter() {
-            self.contents.note_deadline(entry.expires_at_ms, begun.taken_ms);
+            self.contents.count_expiry(entry.expires_at_ms, begun.taken_ms);
         }
         Ok(())
     }
 
-    /// Waits until what has been written is no more than it may be by now.
-    async fn slow_down(&self) {
+    /// Sleeps until the bytes written so far are within the rate limit.
+    async fn throttle(&self) {
         let Some(rate) = self.rate else { return };
         let due = self.writer.progress().offset as f64 / rate as f64;
         let early = due - self.progress.seconds();
@@ -188,7 +192,7 @@ impl Creation {
         Ok(())
     }
 
-    fn tell(&mut self, shard: u16) {
+    fn report_progress(&mut self, shard: u16) {
         let (size, shard_count) = (self.writer.progress().size, self.shard_count);
         self.progress.at(|seconds| {
             format!(

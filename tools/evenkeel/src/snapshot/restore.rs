@@ -1,7 +1,7 @@
-//! `evenkeel snapshot restore`.
+//! `evenkeel snapshot restore`: writes the keys of a backup into a cluster.
 //!
-//! Every key becomes an ordinary write, so nothing is promised that a client's own writes would not be:
-//! what was counted as restored is on the disks of a majority. A restore that ended early is run again.
+//! Each key is an ordinary write with the usual guarantees: a key counted as restored is durable on
+//! a majority of its replicas. An interrupted restore can be run again.
 
 use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::Frame;
@@ -15,23 +15,23 @@ use crate::arguments::RestoreArguments;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
 
-/// So many bytes of entries are on their way at a time, about.
+/// Approximate size limit of a batch, in bytes of entries.
 const BATCH_BYTES: usize = 512 * 1024;
-/// And so many keys.
+/// Approximate limit on the number of keys in a batch.
 const BATCH_COUNT: usize = 8_192;
 
-/// The document of `--output json`. Fields are only ever added.
+/// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     file: String,
     keys: u64,
-    /// Written, and acknowledged.
+    /// Keys written and acknowledged.
     restored: u64,
-    /// Left out: their time was over.
+    /// Keys skipped because they had expired.
     expired: u64,
-    /// Left as they were in the cluster (`--merge`).
+    /// Keys skipped because they exist in the cluster (`--merge`).
     kept: u64,
-    /// Refused by the cluster.
+    /// Keys that the cluster rejected.
     refused: u64,
     first_refusal: Option<String>,
     seconds: f64,
@@ -42,13 +42,13 @@ pub(super) fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
     let contents = contents::read(&mut source)?;
     source.rewind()?;
     let report = block_on(restore(arguments, &mut source, &contents))?;
-    show(arguments.output, &report, &for_people(&report))?;
+    show(arguments.output, &report, &format_text(&report))?;
     match &report.first_refusal {
         None => Ok(()),
         Some(reason) => {
-            let what = format!("{} of {} keys were refused", report.refused, report.keys);
-            Err(Failure::new(Exit::Failed, format!("{what}; the first: {reason}"))
-                .next(format!("See to the reason, then run it again with {}.", again(arguments))))
+            let message = format!("{} of {} keys were refused", report.refused, report.keys);
+            Err(Failure::new(Exit::Failed, format!("{message}; first error: {reason}"))
+                .hint(format!("Fix the cause, then rerun with {}.", rerun_flag(arguments))))
         }
     }
 }
@@ -59,25 +59,25 @@ async fn restore(
     contents: &Contents,
 ) -> Result<Report, Failure> {
     let target = &arguments.target;
-    let mut client = RestoreClient::connect(target.address, target.patience()).await?;
+    let mut client = RestoreClient::connect(target.address, target.timeout()).await?;
     if !arguments.merge && !arguments.replace {
         refuse_unless_empty(&mut client, target.address).await?;
     }
     let mut progress = Progress::new();
     let mut report = Report { file: contents.file.clone(), ..Report::default() };
     loop {
-        let batch = gather(source)?;
+        let batch = read_batch(source)?;
         report.keys += batch.keys;
         report.expired += batch.keys - batch.items.len() as u64;
         let outcomes = client.write(batch.items, arguments.merge).await.map_err(|failure| {
-            failure.next(format!(
-                "{} of {} keys have been restored: run it again with {} to go on",
+            failure.hint(format!(
+                "{} of {} keys have been restored: rerun with {} to continue",
                 report.restored,
                 contents.keys,
-                again(arguments)
+                rerun_flag(arguments)
             ))
         })?;
-        outcomes.into_iter().for_each(|outcome| report.note(outcome));
+        outcomes.into_iter().for_each(|outcome| report.record(outcome));
         progress.at(|seconds| {
             let rate = (report.keys as f64 / seconds) as u64;
             format!("{} of {} keys, {rate} keys/s", report.keys, contents.keys)
@@ -89,22 +89,23 @@ async fn restore(
     }
 }
 
-/// With what to go on: what `--merge` was to protect must not be replaced.
-fn again(arguments: &RestoreArguments) -> &'static str {
+/// Returns the flag to suggest for a rerun. After `--merge`, `--replace` would overwrite the keys
+/// that the user wanted to keep.
+fn rerun_flag(arguments: &RestoreArguments) -> &'static str {
     if arguments.merge { "--merge" } else { "--replace" }
 }
 
-/// What is written together.
+/// Keys that are written together.
 #[derive(Default)]
 struct Batch {
     items: Vec<Item>,
-    /// How many keys were read; those that are over by now are not among the items.
+    /// Number of keys read, including expired keys, which are not in `items`.
     keys: u64,
     is_last: bool,
 }
 
-/// Reads on until there is enough.
-fn gather(source: &mut Source) -> Result<Batch, Failure> {
+/// Reads frames until the batch is full or the file ends.
+fn read_batch(source: &mut Source) -> Result<Batch, Failure> {
     let (mut batch, mut bytes, now_ms) = (Batch::default(), 0, clock::wall_ms());
     while bytes < BATCH_BYTES && batch.items.len() < BATCH_COUNT {
         let read = source.next(|frame| {
@@ -112,7 +113,7 @@ fn gather(source: &mut Source) -> Result<Batch, Failure> {
                 bytes += entries.size();
                 batch.keys += u64::from(entries.count());
                 let items = entries.iter().map(|entry| Item::of(&entry));
-                batch.items.extend(items.filter(|item| !item.is_over(now_ms)));
+                batch.items.extend(items.filter(|item| !item.is_expired(now_ms)));
             }
         })?;
         if read.is_none() {
@@ -129,15 +130,16 @@ async fn refuse_unless_empty(
 ) -> Result<(), Failure> {
     let Some(key) = client.any_key().await? else { return Ok(()) };
     let key = key.escape_ascii();
-    let what = format!("the cluster of {address} has keys, `{key}` for one; nothing was written");
-    Err(Failure::new(Exit::Usage, what).next(
-        "Name an empty one, or say what wins where both have a key: --replace (the backup; also to \
-         go on with a restore that ended early) or --merge (the cluster).",
+    let message =
+        format!("the cluster at {address} is not empty (found key `{key}`); nothing was written");
+    Err(Failure::new(Exit::Usage, message).hint(
+        "Restore into an empty cluster, or use --replace (overwrite existing keys; also resumes an \
+         interrupted restore) or --merge (keep existing keys).",
     ))
 }
 
 impl Report {
-    fn note(&mut self, outcome: Outcome) {
+    fn record(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Restored => self.restored += 1,
             Outcome::Kept => self.kept += 1,
@@ -150,10 +152,10 @@ impl Report {
     }
 }
 
-fn for_people(report: &Report) -> String {
+fn format_text(report: &Report) -> String {
     let Report { file, keys, restored, expired, kept, refused, seconds, .. } = report;
     format!(
-        "{file}: {restored} of {keys} keys restored, {expired} left out because their time is over, \
-         {kept} left as they are in the cluster, {refused} refused, in {seconds:.1} s\n"
+        "{file}: {restored} of {keys} keys restored, {expired} expired, {kept} kept their existing \
+         value, {refused} refused, in {seconds:.1} s\n"
     )
 }

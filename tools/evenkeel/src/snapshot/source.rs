@@ -1,4 +1,4 @@
-//! A backup that is read: from the first byte to the last, each frame checked before it is used.
+//! Sequential reader of a backup file. Each frame is verified before it is used.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -8,7 +8,7 @@ use evenkeel_wire::backup::{Damage, Fault, Frame, Reader};
 
 use crate::failure::{Exit, Failure};
 
-/// Read from the file at once, in bytes.
+/// Number of bytes per file read.
 const READ_SIZE: usize = 256 * 1024;
 
 pub(super) struct Source {
@@ -16,20 +16,20 @@ pub(super) struct Source {
     file: File,
     reader: Reader,
     buffer: Vec<u8>,
-    /// How much of the buffer has been used.
+    /// Number of bytes of `buffer` already consumed.
     used: usize,
 }
 
 impl Source {
     pub(super) fn open(path: &Path) -> Result<Source, Failure> {
-        let refused = |error: std::io::Error| {
-            let what = format!("cannot read {}", path.display());
-            Failure::new(Exit::Usage, what).because(&error)
+        let to_failure = |error: std::io::Error| {
+            let message = format!("cannot read {}", path.display());
+            Failure::new(Exit::Usage, message).because(&error)
         };
-        let file = File::open(path).map_err(refused)?;
-        if file.metadata().map_err(refused)?.is_dir() {
-            let what = format!("{} is a folder, not a backup", path.display());
-            return Err(Failure::new(Exit::Usage, what));
+        let file = File::open(path).map_err(to_failure)?;
+        if file.metadata().map_err(to_failure)?.is_dir() {
+            let message = format!("{} is a directory, not a backup file", path.display());
+            return Err(Failure::new(Exit::Usage, message));
         }
         let (reader, buffer) = (Reader::new(), Vec::new());
         Ok(Source { path: path.to_owned(), file, reader, buffer, used: 0 })
@@ -39,12 +39,12 @@ impl Source {
         &self.path
     }
 
-    /// How many bytes have been read and found good.
+    /// Returns the number of bytes read and verified so far.
     pub(super) fn offset(&self) -> u64 {
         self.reader.offset()
     }
 
-    /// Hands the next frame to `take`; `None`: that was all, and it was whole.
+    /// Passes the next frame to `take`. Returns `None` at the end of a complete, valid backup.
     pub(super) fn next<T>(
         &mut self,
         take: impl FnOnce(Frame<'_>) -> T,
@@ -62,13 +62,13 @@ impl Source {
             }
             if !self.fill()? {
                 let left = self.buffer.len() - self.used;
-                let whole = self.reader.at_end(left);
-                return whole.map(|()| None).map_err(|damage| damaged(&self.path, damage));
+                let complete = self.reader.at_end(left);
+                return complete.map(|()| None).map_err(|damage| damaged(&self.path, damage));
             }
         }
     }
 
-    /// From the beginning again, the same file.
+    /// Restarts at the beginning of the same open file.
     pub(super) fn rewind(&mut self) -> Result<(), Failure> {
         self.file.rewind().map_err(|error| self.unreadable(&error))?;
         self.reader = Reader::new();
@@ -77,7 +77,7 @@ impl Source {
         Ok(())
     }
 
-    /// Reads on; `false` at the end of the file.
+    /// Reads more data into the buffer. Returns `false` at the end of the file.
     fn fill(&mut self) -> Result<bool, Failure> {
         self.buffer.drain(..self.used);
         self.used = 0;
@@ -93,10 +93,10 @@ impl Source {
 }
 
 fn damaged(path: &Path, damage: Damage) -> Failure {
-    let next = match damage.fault {
-        Fault::Newer(_) => "The file may be as good as new.",
-        _ => "Do not use it: take another copy, or another backup.",
+    let hint = match damage.fault {
+        Fault::Newer(_) => "The file may be intact; try a newer release.",
+        _ => "Do not use this file; use another copy or another backup.",
     };
-    let what = format!("{} is not a whole backup", path.display());
-    Failure::new(Exit::Failed, what).because(&damage).next(next)
+    let message = format!("{} is not a valid backup", path.display());
+    Failure::new(Exit::Failed, message).because(&damage).hint(hint)
 }

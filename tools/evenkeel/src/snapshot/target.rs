@@ -1,7 +1,8 @@
-//! A file that is there as a whole or not at all.
+//! Atomic creation of a backup file.
 //!
-//! **Invariant.** Under its own name there is never half a backup: it is written under another one in
-//! the same folder, flushed, and only then given its name, which is flushed as well.
+//! **Invariant.** A partial backup never appears under the final name. The data is written to a
+//! temporary file in the same directory, which is fsynced and renamed. The directory is then
+//! fsynced.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -12,10 +13,10 @@ use evenkeel_runtime::random_u64;
 
 use crate::failure::{Exit, Failure};
 
-/// Its owner only: the file has all the data.
+/// Owner-only permissions, because the file contains all of the cluster's data.
 const MODE: u32 = 0o600;
 
-/// A backup in the making; removed when it is dropped.
+/// A backup file being written. The temporary file is removed on drop unless `finish` renamed it.
 pub(super) struct Target {
     path: PathBuf,
     part: PathBuf,
@@ -27,32 +28,32 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn create(path: &Path, may_replace: bool) -> Result<Target, Failure> {
         let Some(name) = path.file_name() else {
-            let what = format!("{} is no name for a file", path.display());
-            return Err(Failure::new(Exit::Usage, what));
+            let message = format!("{} is not a valid file name", path.display());
+            return Err(Failure::new(Exit::Usage, message));
         };
-        match fs::symlink_metadata(path).map(|there| there.file_type()) {
+        match fs::symlink_metadata(path).map(|metadata| metadata.file_type()) {
             Ok(kind) if kind.is_dir() => {
-                let what = format!("{} is a folder", path.display());
-                return Err(Failure::new(Exit::Usage, what).next("Name a file in it."));
+                let message = format!("{} is a directory", path.display());
+                return Err(Failure::new(Exit::Usage, message).hint("Specify a file name."));
             }
             Ok(kind) if !kind.is_file() => {
-                let what = format!("{} is a link or a device, not a file", path.display());
-                return Err(Failure::new(Exit::Usage, what).next("Name the file itself."));
+                let message = format!("{} is not a regular file", path.display());
+                return Err(Failure::new(Exit::Usage, message)
+                    .hint("Specify a regular file, not a link or a device."));
             }
             Ok(_) if !may_replace => return Err(exists(path)),
             Ok(_) | Err(_) => (),
         }
         let mut part = name.to_owned();
-        // Not the process's number: in a container it is always the same.
+        // Use a random suffix, because in a container the process ID is always the same.
         part.push(format!(".part-{:016x}", random_u64()));
         let part = path.with_file_name(part);
         let file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&part);
         let file = file.map_err(|error| {
-            let what = format!("cannot write {}", part.display());
-            Failure::new(Exit::Internal, what).because(&error).next(
-                "The file is written in the folder that you named: it must exist, and be yours to \
-                 write to.",
-            )
+            let message = format!("cannot write {}", part.display());
+            Failure::new(Exit::Internal, message)
+                .because(&error)
+                .hint("The target directory must exist and be writable.")
         })?;
         Ok(Target { path: path.to_owned(), part, file, may_replace, is_done: false })
     }
@@ -62,37 +63,37 @@ impl Target {
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.file.write_all(bytes).map_err(|error| self.refused(&error))
+        self.file.write_all(bytes).map_err(|error| self.write_failure(&error))
     }
 
-    /// How many bytes have been written.
+    /// Returns the number of bytes written.
     pub(super) fn size(&self) -> Result<u64, Failure> {
-        self.file.metadata().map(|file| file.len()).map_err(|error| self.refused(&error))
+        self.file.metadata().map(|file| file.len()).map_err(|error| self.write_failure(&error))
     }
 
-    /// Takes back what is behind this many bytes.
-    pub(super) fn cut(&mut self, size: u64) -> Result<(), Failure> {
-        let cut = self.file.set_len(size).and_then(|()| self.file.seek(SeekFrom::Start(size)));
-        cut.map(|_| ()).map_err(|error| self.refused(&error))
+    /// Truncates the file to `size` bytes and continues writing from there.
+    pub(super) fn truncate(&mut self, size: u64) -> Result<(), Failure> {
+        let truncate = self.file.set_len(size).and_then(|()| self.file.seek(SeekFrom::Start(size)));
+        truncate.map(|_| ()).map_err(|error| self.write_failure(&error))
     }
 
-    /// Everything has been written: gives it its name.
+    /// Makes the complete file durable under its final name.
     pub(super) fn finish(mut self) -> Result<(), Failure> {
-        self.file.sync_all().map_err(|error| self.refused(&error))?;
-        self.name()?;
+        self.file.sync_all().map_err(|error| self.write_failure(&error))?;
+        self.publish()?;
         self.is_done = true;
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let folder = File::open(folder.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all());
-        folder.map_err(|error| {
-            let what =
-                format!("{} is written, and may be gone after a power cut", self.path.display());
-            Failure::new(Exit::Internal, what).because(&error)
+        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let parent = File::open(parent.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all());
+        parent.map_err(|error| {
+            let message =
+                format!("{} was written but may not survive a power loss", self.path.display());
+            Failure::new(Exit::Internal, message).because(&error)
         })
     }
 
-    fn name(&self) -> Result<(), Failure> {
+    fn publish(&self) -> Result<(), Failure> {
         if !self.may_replace {
-            // A link does not replace what came there meanwhile.
+            // Unlike a rename, a hard link fails if the target was created in the meantime.
             match fs::hard_link(&self.part, &self.path) {
                 Ok(()) => {
                     fs::remove_file(&self.part).ok();
@@ -101,19 +102,19 @@ impl Target {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                     return Err(exists(&self.path));
                 }
-                // A file system without links.
+                // The file system does not support hard links.
                 Err(_) if self.path.exists() => return Err(exists(&self.path)),
                 Err(_) => (),
             }
         }
-        fs::rename(&self.part, &self.path).map_err(|error| self.refused(&error))
+        fs::rename(&self.part, &self.path).map_err(|error| self.write_failure(&error))
     }
 
-    fn refused(&self, error: &io::Error) -> Failure {
-        let what = format!("cannot write the backup {}", self.path.display());
-        Failure::new(Exit::Internal, what).because(error).next(match self.may_replace {
-            true => "What was written of it is removed; a file of that name is as it was before.",
-            false => "There is no file of that name, and what was written of it is removed.",
+    fn write_failure(&self, error: &io::Error) -> Failure {
+        let message = format!("cannot write the backup {}", self.path.display());
+        Failure::new(Exit::Internal, message).because(error).hint(match self.may_replace {
+            true => "The partial file was removed; any existing backup is unchanged.",
+            false => "The partial file was removed; no backup was created.",
         })
     }
 }
@@ -127,6 +128,6 @@ impl Drop for Target {
 }
 
 fn exists(path: &Path) -> Failure {
-    Failure::new(Exit::Usage, format!("{} exists already", path.display()))
-        .next("Name another file, or replace it with --force.")
+    Failure::new(Exit::Usage, format!("{} already exists", path.display()))
+        .hint("Choose another file name, or overwrite it with --force.")
 }

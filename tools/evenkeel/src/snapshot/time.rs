@@ -1,8 +1,8 @@
-//! Moments for people: Unix milliseconds as a date of the proleptic Gregorian calendar, in UTC.
+//! Formats Unix milliseconds as UTC dates in the proleptic Gregorian calendar.
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// `2026-02-28 09:05:07`.
+/// Formats a time as `2026-02-28 09:05:07`.
 pub(super) fn utc(ms: u64) -> String {
     let (year, month, day) = date(ms / DAY_MS);
     let seconds = ms % DAY_MS / 1000;
@@ -10,17 +10,17 @@ pub(super) fn utc(ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
-/// The same for a file's name: `20260228T090507Z`.
+/// Formats a time for use in a file name: `20260228T090507Z`.
 pub(super) fn stamp(ms: u64) -> String {
     let text: String = utc(ms).chars().filter(|letter| letter.is_ascii_digit()).collect();
     format!("{}T{}Z", &text[..text.len() - 6], &text[text.len() - 6..])
 }
 
-/// Year, month and day, so many days after 1970-01-01. Counted from March, leap days come last
-/// (Hinnant, "chrono-Compatible Low-Level Date Algorithms").
+/// Converts days since 1970-01-01 to year, month and day. Years are counted from March, so that the
+/// leap day comes last (Hinnant, "chrono-Compatible Low-Level Date Algorithms").
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468; // Since 0000-03-01.
-    let era = days / 146_097; // Of 400 years.
+    let era = days / 146_097; // An era is 400 years.
     let day = days % 146_097;
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_those_of_the_calendar() {
+    fn dates_are_correct_around_leap_days() {
         for (ms, expected) in [
             (0, "1970-01-01 00:00:00"),
             (951_782_399_999, "2000-02-28 23:59:59"),

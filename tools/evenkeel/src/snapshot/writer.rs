@@ -1,7 +1,7 @@
-//! Writes a backup's keys into a cluster: pipelined, to whoever takes them, again where it does no harm.
+//! The client that writes a backup's keys into a cluster, with pipelining, redirects and retries.
 //!
-//! **Invariant.** An item is settled once, and `Restored` only if a node acknowledged it. What nobody
-//! knows is sent again: the same write twice leaves the same value.
+//! **Invariant.** Each item gets exactly one outcome, and is `Restored` only if a node acknowledged
+//! it. A write with an unknown outcome is retried, which is safe because the writes are idempotent.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,15 +15,15 @@ use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::backup::{self, Entry};
 use evenkeel_wire::reply::Reply;
 
+use crate::connection::failure;
 use crate::failure::{Exit, Failure};
-use crate::talk::failure;
 
-/// How long to wait before what was not taken is sent again.
-const PAUSE: Duration = Duration::from_millis(100);
-/// One pipeline may take so long.
-const REPLY_PATIENCE: Duration = Duration::from_secs(15);
+/// Delay before failed writes are retried.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Timeout for one pipeline.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A key on its way.
+/// A key to restore.
 pub(super) struct Item {
     key: Vec<u8>,
     value: Vec<u8>,
@@ -31,14 +31,14 @@ pub(super) struct Item {
     deadline: String,
 }
 
-/// What became of it.
+/// Result of restoring one key.
 pub(super) enum Outcome {
     Restored,
-    /// It was there already.
+    /// The key already existed (`--merge`).
     Kept,
-    /// Its time was up before it could be sent.
+    /// The key expired before it could be sent.
     Expired,
-    /// And why.
+    /// The cluster rejected the write, for the given reason.
     Refused(String),
 }
 
@@ -52,7 +52,7 @@ impl Item {
         }
     }
 
-    pub(super) fn is_over(&self, now_ms: u64) -> bool {
+    pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
     }
 
@@ -70,30 +70,30 @@ impl Item {
 
 pub(super) struct RestoreClient {
     cluster: SnapshotClient,
-    patience: Duration,
+    timeout: Duration,
     clients: BTreeMap<SocketAddr, Client>,
-    /// Where `MOVED` said that a hash slot is.
+    /// Node address for each hash slot, learned from `MOVED` replies.
     routes: BTreeMap<u16, SocketAddr>,
-    /// Who is asked about slots that have no route.
-    home: usize,
+    /// Index of the node that receives writes to hash slots without a known route.
+    default_node: usize,
 }
 
 impl RestoreClient {
     pub(super) async fn connect(
         address: SocketAddr,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<RestoreClient, Failure> {
-        let reply_timeout = REPLY_PATIENCE.min(patience);
+        let reply_timeout = REPLY_TIMEOUT.min(timeout);
         let options =
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
-        let mut cluster = SnapshotClient::new(vec![address], options, patience);
+        let mut cluster = SnapshotClient::new(vec![address], options, timeout);
         cluster.learn_nodes().await.map_err(failure)?;
         let (clients, routes) = Default::default();
-        Ok(RestoreClient { cluster, patience, clients, routes, home: 0 })
+        Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0 })
     }
 
-    /// A key of the cluster; `None` if the leader of every shard says that it has none. (`DBSIZE` would not do: where
-    /// clients follow the leaders, it says nothing of shards that have none just now.)
+    /// Returns any key in the cluster, or `None` if every shard's leader reports an empty shard.
+    /// `DBSIZE` is not sufficient: in redirect mode it omits shards that currently have no leader.
     pub(super) async fn any_key(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         let (mut shard, mut shard_count) = (0, 1);
         while u32::from(shard) < shard_count {
@@ -106,43 +106,45 @@ impl RestoreClient {
                     let first = backup::part(&part).and_then(|(_, entries)| entries.iter().next());
                     return Ok(Some(first.map_or(Vec::new(), |entry| entry.key.to_vec())));
                 }
-                Step::Gone(why) => {
-                    let what = format!("nobody says whether shard {shard} has keys: {why}");
-                    return Err(Failure::new(Exit::Unavailable, what).next("Try again."));
+                Step::Gone(reason) => {
+                    let message =
+                        format!("cannot determine whether shard {shard} is empty: {reason}");
+                    return Err(Failure::new(Exit::Unavailable, message).hint("Try again."));
                 }
             }
         }
         Ok(None)
     }
 
-    /// Writes all of them, and says what became of each, in no particular order.
+    /// Writes all items and returns their outcomes in unspecified order. Fails if no item completes
+    /// within the timeout.
     pub(super) async fn write(
         &mut self,
         items: Vec<Item>,
         if_absent: bool,
     ) -> Result<Vec<Outcome>, Failure> {
         let mut outcomes = Vec::with_capacity(items.len());
-        let mut left = items;
-        let mut moved_us = clock::monotonic_us();
+        let mut remaining = items;
+        let mut progress_us = clock::monotonic_us();
         let mut reason = String::new();
-        while !left.is_empty() {
-            let before = left.len();
-            left = self.write_once(left, if_absent, &mut outcomes, &mut reason).await;
+        while !remaining.is_empty() {
+            let before = remaining.len();
+            remaining = self.write_once(remaining, if_absent, &mut outcomes, &mut reason).await;
             let now_us = clock::monotonic_us();
-            if left.len() < before {
-                moved_us = now_us;
-            } else if self.patience.as_micros() as u64 <= now_us - moved_us {
-                let what = format!("no write was taken for {:?}", self.patience);
-                return Err(Failure::new(Exit::Unavailable, format!("{what}: {reason}")));
+            if remaining.len() < before {
+                progress_us = now_us;
+            } else if self.timeout.as_micros() as u64 <= now_us - progress_us {
+                let message = format!("no write succeeded for {:?}", self.timeout);
+                return Err(Failure::new(Exit::Unavailable, format!("{message}: {reason}")));
             }
-            if !left.is_empty() {
-                sleep(PAUSE).await;
+            if !remaining.is_empty() {
+                sleep(RETRY_DELAY).await;
             }
         }
         Ok(outcomes)
     }
 
-    /// Sends each to where it belongs; returns those that have to be sent again.
+    /// Sends each item to its node once. Returns the items that must be retried.
     async fn write_once(
         &mut self,
         items: Vec<Item>,
@@ -151,42 +153,42 @@ impl RestoreClient {
         reason: &mut String,
     ) -> Vec<Item> {
         let mut by_node: BTreeMap<SocketAddr, Vec<Item>> = BTreeMap::new();
-        // To set a key that is over would delete what has its name now.
+        // A `SET` with an expiry in the past would delete the key's current value.
         let now_ms = clock::wall_ms();
         for item in items {
-            if item.is_over(now_ms) {
+            if item.is_expired(now_ms) {
                 outcomes.push(Outcome::Expired);
                 continue;
             }
-            let home = self.cluster.nodes()[self.home];
-            let address = self.routes.get(&slots::slot(&item.key)).copied().unwrap_or(home);
+            let default_node = self.cluster.nodes()[self.default_node];
+            let address = self.routes.get(&slots::slot(&item.key)).copied().unwrap_or(default_node);
             by_node.entry(address).or_default().push(item);
         }
-        let mut again = Vec::new();
+        let mut retries = Vec::new();
         for (address, items) in by_node {
             let words: Vec<Vec<&[u8]>> = items.iter().map(|item| item.command(if_absent)).collect();
             let commands: Vec<&[&[u8]]> = words.iter().map(Vec::as_slice).collect();
-            match self.ask(address, &commands).await {
+            match self.send_pipeline(address, &commands).await {
                 Ok(replies) => {
                     for (item, reply) in items.into_iter().zip(replies) {
                         match self.outcome(&item, reply, reason) {
                             Some(outcome) => outcomes.push(outcome),
-                            None => again.push(item),
+                            None => retries.push(item),
                         }
                     }
                 }
                 Err(error) => {
                     *reason = error.to_string();
                     self.routes.retain(|_, route| *route != address);
-                    self.home = (self.home + 1) % self.cluster.nodes().len();
-                    again.extend(items);
+                    self.default_node = (self.default_node + 1) % self.cluster.nodes().len();
+                    retries.extend(items);
                 }
             }
         }
-        again
+        retries
     }
 
-    /// `None`: it has to be sent again.
+    /// Interprets the reply to one write. Returns `None` if the write must be retried.
     fn outcome(&mut self, item: &Item, reply: Reply, reason: &mut String) -> Option<Outcome> {
         match reply {
             Reply::Null => Some(Outcome::Kept),
@@ -196,7 +198,7 @@ impl RestoreClient {
                     return None;
                 }
                 reason.clone_from(&text);
-                let is_full = text.starts_with("DISKFULL "); // It may free itself.
+                let is_full = text.starts_with("DISKFULL "); // Compaction may free space.
                 let error = ClientError::Server(text);
                 if is_full || passes(&error) {
                     return None;
@@ -207,7 +209,7 @@ impl RestoreClient {
         }
     }
 
-    async fn ask(
+    async fn send_pipeline(
         &mut self,
         address: SocketAddr,
         commands: &[&[&[u8]]],

@@ -1,7 +1,8 @@
 use evenkeel_wire::reply::Reply;
 
 use super::{
-    ClusterStatus, Info, NodeDetails, NodeStatus, RangeStatus, for_people, judge, members, ranges,
+    ClusterStatus, Info, NodeDetails, NodeStatus, RangeStatus, check_health, format_text, members,
+    ranges,
 };
 use crate::cluster::Shard;
 
@@ -24,7 +25,7 @@ fn node(name: &str) -> NodeStatus {
     NodeStatus { id, address, reachable: true, details: Some(details) }
 }
 
-fn gone() -> NodeStatus {
+fn unreachable_node() -> NodeStatus {
     let (id, address) = ("0123456789abcdef".to_owned(), "127.0.0.1:7002".to_owned());
     NodeStatus { id, address, reachable: false, details: None }
 }
@@ -46,7 +47,7 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
 }
 
 #[test]
-fn a_person_reads_columns() {
+fn text_output_is_aligned_in_columns() {
     let expected = "\
 2 nodes, 64 shards, 64 with a leader, map epoch 1
 
@@ -57,20 +58,25 @@ a         127.0.0.1:7001  32             0    7     1.5 MiB of 512.0 MiB  64.0 M
 slots    leader  replicas
 0-16383  a       b, c
 ";
-    assert_eq!(for_people(&cluster(vec![node("a"), gone()])), expected);
+    assert_eq!(format_text(&cluster(vec![node("a"), unreachable_node()])), expected);
 }
 
 #[test]
-fn a_program_reads_the_exit_code() {
-    assert!(judge(&cluster(vec![node("a")])).is_ok());
-    let failure = judge(&cluster(vec![node("a"), gone()])).unwrap_err();
+fn unreachable_nodes_and_leaderless_shards_are_failures() {
+    assert!(check_health(&cluster(vec![node("a")])).is_ok());
+    let failure = check_health(&cluster(vec![node("a"), unreachable_node()])).unwrap_err();
     assert!(failure.to_string().starts_with("1 of 2 nodes cannot be reached"), "{failure}");
     let leaderless = ClusterStatus { shards_with_leader: 60, ..cluster(vec![node("a")]) };
-    assert!(judge(&leaderless).unwrap_err().to_string().contains("4 of 64 shards have no leader"));
+    assert!(
+        check_health(&leaderless)
+            .unwrap_err()
+            .to_string()
+            .contains("4 of 64 shards have no leader")
+    );
 }
 
 #[test]
-fn what_nodes_say_is_read() {
+fn cluster_nodes_and_info_replies_are_parsed() {
     let text = "bb 127.0.0.1:7002@17002 myself,master - 0 0 1 connected 0-5\n\
                 aa 127.0.0.1:7001@17001 master - 0 0 1 connected\n";
     let expected = [("aa", "127.0.0.1:7001"), ("bb", "127.0.0.1:7002")]
@@ -83,7 +89,7 @@ fn what_nodes_say_is_read() {
 }
 
 #[test]
-fn neighbours_that_are_alike_are_one_range() {
+fn adjacent_shards_with_the_same_replicas_are_merged() {
     let shards = |leaders: [Option<&str>; 3]| {
         let shard = |(number, leader): (i64, Option<&str>)| {
             let mut shard = Shard::default();

@@ -1,8 +1,8 @@
-//! One node of `evenkeel up`: a child process whose standard input is the leash.
+//! A node process started by `evenkeel up`.
 //!
-//! A child runs `serve --until-stdin-ends`. As long as the parent holds the other end of the pipe,
-//! the child runs; when the parent stops it, or dies in whatever way, the kernel closes the pipe and
-//! the child stops. No signal and no process id is needed, so no wrong process can be hit.
+//! The child runs `serve --until-stdin-ends`, and the parent holds the write end of its stdin pipe.
+//! When the parent closes the pipe or dies for any reason, the child stops. This needs no signal or
+//! process ID, so it cannot affect an unrelated process.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -13,30 +13,30 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use crate::config::Override;
 use crate::failure::{Exit, Failure};
 
-/// How much of a dead child's log is shown.
+/// Number of log file lines shown when a child exits.
 const TAIL_LINE_COUNT: usize = 8;
-/// How much of the log's end is read for that, in bytes.
+/// Number of bytes read from the end of the log file to find those lines.
 const TAIL_SIZE_MAX: u64 = 16 * 1024;
 
-/// A node as a process.
+/// The child process of one node.
 #[derive(Debug)]
 pub(super) struct NodeProcess {
     pub name: String,
     pub config: PathBuf,
     log: PathBuf,
     process: Child,
-    ended: bool,
+    exited: bool,
 }
 
 impl NodeProcess {
-    /// Starts the node that `DIR/NAME/evenkeel.yaml` describes.
+    /// Starts the node configured in `DIR/NAME/evenkeel.yaml`.
     pub(super) fn start(dir: &Path, name: &str) -> Result<NodeProcess, Failure> {
-        let cannot = |error: io::Error| {
+        let to_failure = |error: io::Error| {
             Failure::new(Exit::Internal, format!("cannot start {name}")).because(&error)
         };
         let (config, log) = (dir.join("evenkeel.yaml"), dir.join("log"));
-        let output = File::options().create(true).append(true).open(&log).map_err(cannot)?;
-        let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
+        let output = File::options().create(true).append(true).open(&log).map_err(to_failure)?;
+        let mut command = Command::new(std::env::current_exe().map_err(to_failure)?);
         Override::variables().for_each(|name| _ = command.env_remove(name));
         let process = command
             .arg("serve")
@@ -44,23 +44,25 @@ impl NodeProcess {
             .arg("--config")
             .arg(&config)
             .stdin(Stdio::piped())
-            .stdout(output.try_clone().map_err(cannot)?)
+            .stdout(output.try_clone().map_err(to_failure)?)
             .stderr(output)
-            // A Ctrl-C in the terminal is for the parent alone, which stops the children in turn.
+            // Use a separate process group, so that Ctrl-C reaches only the parent, which then
+            // stops the children.
             .process_group(0)
             .spawn()
-            .map_err(cannot)?;
-        Ok(NodeProcess { name: name.to_owned(), config, log, process, ended: false })
+            .map_err(to_failure)?;
+        Ok(NodeProcess { name: name.to_owned(), config, log, process, exited: false })
     }
 
-    /// How it ended, told once.
-    pub(super) fn newly_ended(&mut self) -> Option<ExitStatus> {
-        if self.ended {
+    /// Returns the exit status on the first call after the process has exited, and `None`
+    /// otherwise.
+    pub(super) fn poll_exit(&mut self) -> Option<ExitStatus> {
+        if self.exited {
             return None;
         }
-        // An error means that there is no such child any more: nothing to wait for.
+        // An error means that the child no longer exists.
         let status = self.process.try_wait().unwrap_or_else(|_| Some(ExitStatus::from_raw(0)))?;
-        self.ended = true;
+        self.exited = true;
         Some(status)
     }
 
@@ -68,42 +70,42 @@ impl NodeProcess {
         &self.log
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        self.ended
+    pub(super) fn has_exited(&self) -> bool {
+        self.exited
     }
 
-    /// Asks it to stop. `newly_ended` tells when it has.
-    pub(super) fn let_go(&mut self) {
+    /// Asks the node to stop by closing its stdin. `poll_exit` reports when it has exited.
+    pub(super) fn request_stop(&mut self) {
         drop(self.process.stdin.take());
     }
 
-    /// Ends it at once.
+    /// Kills the process.
     pub(super) fn kill(&mut self) {
-        // It fails only for a process that has ended.
+        // This fails only if the process has already exited.
         self.process.kill().ok();
     }
 
-    /// Why it ended, and the last words of its log.
-    pub(super) fn epitaph(&self, status: ExitStatus) -> String {
+    /// Describes the exit status and quotes the end of the node's log file.
+    pub(super) fn exit_report(&self, status: ExitStatus) -> String {
         let tail = tail(&self.log);
-        let how = match (status.code(), status.signal()) {
+        let cause = match (status.code(), status.signal()) {
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("signal {signal}"),
             (None, None) => "unknown status".to_owned(),
         };
         let log = self.log.display();
-        format!("{} ended ({how}); its log, {log}, ends with:\n{tail}", self.name)
+        format!("{} exited ({cause}); its log, {log}, ends with:\n{tail}", self.name)
     }
 
-    /// The last line of its log, for messages of one line.
-    pub(super) fn last_words(&self) -> String {
+    /// Returns the last line of the node's log file, for one-line error messages.
+    pub(super) fn last_log_line(&self) -> String {
         let tail = tail(&self.log);
         let last = tail.lines().last().unwrap_or("(nothing)").trim();
         last.strip_prefix("evenkeel: ").unwrap_or(last).to_owned()
     }
 }
 
-/// The last lines of a log, each indented.
+/// Returns the last lines of a log file, indented.
 fn tail(log: &Path) -> String {
     let end = read_end(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&end);

@@ -1,4 +1,4 @@
-//! A conversation with a node, as any client would have it: connect, ask, follow `MOVED`.
+//! The client connection that the commands use. It follows `MOVED` redirects.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use evenkeel_wire::reply::Reply;
 
 use crate::failure::{Exit, Failure};
 
-/// So often may an answer send us to another node before we think that they go in circles.
+/// Maximum number of redirects for one command, to stop redirect loops.
 const MOVED_COUNT_MAX: usize = 5;
 
-/// One connection to one node, in one keyspace; every step of it is bounded in time.
+/// A connection to one node with one keyspace selected. Every operation has a timeout.
 pub(crate) struct Connection {
     client: Client,
     keyspace: u8,
@@ -23,15 +23,16 @@ impl Connection {
     /// Connects to a node and selects a keyspace.
     pub(crate) async fn open(
         address: SocketAddr,
-        patience: Duration,
+        timeout: Duration,
         keyspace: u8,
     ) -> Result<Connection, Failure> {
         let options =
-            Options { connect_timeout: patience, reply_timeout: patience, ..Options::default() };
+            Options { connect_timeout: timeout, reply_timeout: timeout, ..Options::default() };
         Connection::open_with(address, options, keyspace).await
     }
 
-    /// One command and its reply. An error reply is a failure, `MOVED` is followed.
+    /// Sends a command and returns the reply, following `MOVED`. Any other error reply is a
+    /// failure.
     pub(crate) async fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
         for _ in 0..=MOVED_COUNT_MAX {
             match self.client.command(arguments).await.map_err(failure)? {
@@ -40,15 +41,18 @@ impl Connection {
                         *self = Connection::open_with(leader, self.options, self.keyspace).await?;
                     }
                     None => {
-                        let what = format!("{} answered: {text}", self.client.address());
-                        return Err(Failure::new(Exit::Failed, what));
+                        let message = format!("{} answered: {text}", self.client.address());
+                        return Err(Failure::new(Exit::Failed, message));
                     }
                 },
                 reply => return Ok(reply),
             }
         }
-        Err(Failure::new(Exit::Unavailable, "the nodes do not agree who leads")
-            .next("Try again in a moment."))
+        Err(Failure::new(
+            Exit::Unavailable,
+            "too many redirects: the nodes disagree about the leader",
+        )
+        .hint("Try again in a moment."))
     }
 
     async fn open_with(
@@ -70,11 +74,11 @@ pub(crate) fn failure(error: ClientError) -> Failure {
         ClientError::Refused { address, source } => {
             Failure::new(Exit::Unavailable, format!("cannot connect to {address}"))
                 .because(source)
-                .next("Start a cluster with `evenkeel up`, or name a node with --address.")
+                .hint("Start a cluster with `evenkeel up`, or specify a node with --address.")
         }
         ClientError::Server(text) => {
             Failure::new(Exit::Failed, format!("the node answered: {text}"))
         }
-        _ => Failure::new(Exit::Unavailable, "no answer").because(&error),
+        _ => Failure::new(Exit::Unavailable, "no response").because(&error),
     }
 }

@@ -1,20 +1,20 @@
-//! Other people's clients, unmodified, in single and in cluster mode.
+//! Tests with unmodified third-party Redis clients, in standalone and cluster mode.
 //!
-//! What is missing is installed into a folder of the target directory; what cannot be installed is
-//! skipped with a line that is visible although the test passes.
+//! A missing client is installed under the target directory. If that fails, its tests pass but
+//! print a `skipped:` line.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 
-use crate::binary::Folder;
+use crate::binary::TempDir;
 use crate::cluster::Cluster;
 
-/// In the folder of this package, where cargo runs its tests.
+/// Relative to the package directory, where Cargo runs the tests.
 const SCRIPTS: &str = "clients";
 
-/// Past the test runner's capture: who reads the log must see what was not tested.
+/// Reports a skipped test. Writes directly to stderr to bypass the test runner's output capture.
 fn skipped(what: &str, why: &str) {
     std::io::stderr().write_all(format!("skipped: {what}: {why}\n").as_bytes()).unwrap();
 }
@@ -31,7 +31,7 @@ fn succeeded(output: &Output) -> String {
     out
 }
 
-/// Debian's `redis-tools`.
+/// Returns whether `redis-cli` is installed (Debian package `redis-tools`).
 fn has_redis_tools() -> bool {
     static FOUND: OnceLock<bool> = OnceLock::new();
     *FOUND.get_or_init(|| {
@@ -46,7 +46,7 @@ fn has_redis_tools() -> bool {
     })
 }
 
-/// A Python that can `import redis`.
+/// Returns a Python interpreter that can `import redis`.
 fn python() -> Option<&'static PathBuf> {
     static PYTHON: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = PYTHON.get_or_init(|| {
@@ -69,23 +69,22 @@ fn python() -> Option<&'static PathBuf> {
     found.as_ref()
 }
 
-/// A folder whose `node_modules` has ioredis.
+/// Returns a directory whose `node_modules` contains ioredis.
 fn ioredis() -> Option<&'static PathBuf> {
-    static FOLDER: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let found = FOLDER.get_or_init(|| {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("ioredis");
-        std::fs::create_dir_all(&folder).unwrap();
+    static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let found = DIR.get_or_init(|| {
+        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("ioredis");
+        std::fs::create_dir_all(&dir).unwrap();
         let has_ioredis =
-            || works(Command::new("node").current_dir(&folder).args(["-e", "require('ioredis')"]));
+            || works(Command::new("node").current_dir(&dir).args(["-e", "require('ioredis')"]));
         let install = ["install", "--no-audit", "--no-fund", "--silent", "ioredis@5"];
         let installed = has_ioredis()
-            || works(
-                Command::new("npm").current_dir(&folder).arg("--prefix").arg(&folder).args(install),
-            ) && has_ioredis();
+            || works(Command::new("npm").current_dir(&dir).arg("--prefix").arg(&dir).args(install))
+                && has_ioredis();
         if !installed {
             skipped("ioredis", "`npm install ioredis` did not work");
         }
-        installed.then_some(folder)
+        installed.then_some(dir)
     });
     found.as_ref()
 }
@@ -101,7 +100,7 @@ fn redis_cli(cluster: &Cluster, flags: &[&str], command: &str) -> String {
     succeeded(&output).trim_end().to_owned()
 }
 
-/// The benchmark's own figures go to nobody: here it must only work.
+/// Checks that `redis-benchmark` runs without errors. Its measurements are ignored.
 fn redis_benchmark(cluster: &Cluster, flags: &[&str]) {
     let port = cluster.port_of(1).to_string();
     let output = Command::new("redis-benchmark")
@@ -130,11 +129,11 @@ fn redis_py(cluster: &Cluster, mode: &str) {
 }
 
 fn run_ioredis(cluster: &Cluster, mode: &str) {
-    let Some(folder) = ioredis() else { return };
+    let Some(dir) = ioredis() else { return };
     let output = Command::new("node")
         .arg(Path::new(SCRIPTS).join("ioredis.cjs"))
         .args([mode, &cluster.port_of(2).to_string()])
-        .env("NODE_PATH", folder.join("node_modules"))
+        .env("NODE_PATH", dir.join("node_modules"))
         .output()
         .unwrap();
     assert!(succeeded(&output).ends_with("all passed\n"));
@@ -145,8 +144,8 @@ fn redis_cli_works_against_any_node() {
     if !has_redis_tools() {
         return;
     }
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
     assert_eq!(redis_cli(&cluster, &[], "PING"), "PONG");
     assert_eq!(redis_cli(&cluster, &[], "SET fruit apple"), "OK");
     assert_eq!(redis_cli(&cluster, &[], "GET fruit"), "apple");
@@ -166,8 +165,8 @@ fn redis_benchmark_works_with_and_without_a_pipeline() {
     if !has_redis_tools() {
         return;
     }
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
     redis_benchmark(&cluster, &[]);
     redis_benchmark(&cluster, &["-P", "16"]);
     redis_benchmark(&cluster, &["-P", "16", "--dbnum", "1"]);
@@ -179,8 +178,8 @@ fn the_redis_tools_follow_a_cluster_that_redirects() {
     if !has_redis_tools() {
         return;
     }
-    let folder = Folder::new();
-    let cluster = Cluster::start_with(&folder.path, 3, &["--mode", "redirect"]);
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
     for index in 0..20 {
         assert_eq!(redis_cli(&cluster, &["-c"], &format!("SET key:{index} {index}")), "OK");
         assert_eq!(redis_cli(&cluster, &["-c"], &format!("GET key:{index}")), index.to_string());
@@ -191,8 +190,8 @@ fn the_redis_tools_follow_a_cluster_that_redirects() {
 
 #[test]
 fn redis_py_and_ioredis_work_as_with_a_single_server() {
-    let folder = Folder::new();
-    let cluster = Cluster::start(&folder.path, 3);
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
     redis_py(&cluster, "single");
     run_ioredis(&cluster, "single");
     assert_eq!(cluster.stop().code(), Some(0));
@@ -200,17 +199,17 @@ fn redis_py_and_ioredis_work_as_with_a_single_server() {
 
 #[test]
 fn redis_py_pages_through_a_range_that_it_writes_to() {
-    let folder = Folder::new();
+    let temp = TempDir::new();
     let ordered = ["--set", "keyspaces.default.ordered=true"];
-    let cluster = Cluster::start_with(&folder.path, 3, &ordered);
+    let cluster = Cluster::start_with(&temp.path, 3, &ordered);
     redis_py(&cluster, "ranges");
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
 fn redis_py_and_ioredis_work_as_with_a_cluster() {
-    let folder = Folder::new();
-    let cluster = Cluster::start_with(&folder.path, 3, &["--mode", "redirect"]);
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
     redis_py(&cluster, "cluster");
     run_ioredis(&cluster, "cluster");
     assert_eq!(cluster.stop().code(), Some(0));

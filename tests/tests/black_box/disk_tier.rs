@@ -1,0 +1,172 @@
+//! Tests of the `cache` keyspace's disk tier: it serves evicted keys, survives `kill -9`, and never
+//! returns a stale value.
+
+use std::fs;
+use std::process::Child;
+
+use crate::binary::{TempDir, run, signal};
+use crate::cluster::{free_ports, wait_until};
+use crate::resp::{Reply, Resp};
+use crate::serve::{serve, wait_until_serving};
+
+const KEY_COUNT: usize = 8_000;
+const VALUE_SIZE: usize = 1_000;
+/// Upper bound on the number of values that fit in memory.
+const IN_MEMORY_MAX: usize = (1 << 20) / VALUE_SIZE;
+
+fn start(temp: &TempDir, port: u16, key_file: &str) -> (Child, Resp) {
+    let settings = [
+        ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", "1 MiB"),
+        ("EVENKEEL_KEYSPACES_CACHE_DISK_MAX", "64 MiB"),
+        ("EVENKEEL_KEYSPACES_CACHE_DISK_WRITE_RATE_MAX", "0"),
+        ("EVENKEEL_STORAGE_ENCRYPTION_KEY_FILE", key_file),
+    ];
+    let node = serve(temp, port, &settings);
+    wait_until_serving(port);
+    let mut resp = Resp::connect(port).unwrap();
+    // The disk tier is scanned and its first segment is created in the background.
+    wait_until("the disk is ready", || {
+        disk_info(&mut resp, "on") == 1 && disk_info(&mut resp, "bytes") != 0
+    });
+    assert_eq!(resp.ask("SELECT 1"), Reply::Simple("OK".to_owned()));
+    (node, resp)
+}
+
+/// Returns the `INFO` field `cache_disk_{name}`.
+fn disk_info(resp: &mut Resp, name: &str) -> u64 {
+    let Reply::Bulk(info) = resp.ask("INFO evenkeel") else { panic!("expected a bulk reply") };
+    let info = String::from_utf8(info).unwrap();
+    let line = info.lines().find_map(|line| line.strip_prefix(&format!("cache_disk_{name}:")));
+    line.unwrap_or_else(|| panic!("{info}")).parse().unwrap()
+}
+
+/// Returns a value that starts with its key and version.
+fn value(key: usize, version: usize) -> Vec<u8> {
+    let mut value = format!("secret-{key}-{version}-").into_bytes();
+    value.resize(VALUE_SIZE, b'.');
+    value
+}
+
+fn set(resp: &mut Resp, key: usize, version: usize) {
+    let reply = resp.call(&[b"SET", format!("k{key}").as_bytes(), &value(key, version)]);
+    assert_eq!(reply.unwrap(), Reply::Simple("OK".to_owned()));
+}
+
+/// Counts the keys that are found. Each must have the version that `latest` returns, where `None`
+/// means deleted.
+fn count(resp: &mut Resp, latest: impl Fn(usize) -> Option<usize>) -> usize {
+    let mut found = 0;
+    for key in 0..KEY_COUNT {
+        match (resp.ask(&format!("GET k{key}")), latest(key)) {
+            (Reply::Null, _) => (),
+            (Reply::Bulk(bytes), Some(version)) if bytes == value(key, version) => found += 1,
+            (reply, version) => panic!("k{key} has version {version:?}, and is {reply:?}"),
+        }
+    }
+    found
+}
+
+fn contains_bytes(temp: &TempDir, needle: &[u8]) -> bool {
+    let files = fs::read_dir(temp.path.join("data/cache")).unwrap();
+    let mut texts = files.map(|file| fs::read(file.unwrap().path()).unwrap());
+    texts.any(|text| text.windows(needle.len()).any(|window| window == needle))
+}
+
+/// Writes eight times the memory budget and reads each key once, then updates and deletes some
+/// keys. Checks the contents after a kill, after a clean stop, and after `FLUSHDB` and another
+/// kill.
+#[test]
+fn evicted_keys_are_served_from_disk_survive_kill_9_and_are_never_stale() {
+    let temp = TempDir::new();
+    let port = free_ports(1);
+    let (mut node, mut resp) = start(&temp, port, "");
+    for key in 0..KEY_COUNT {
+        set(&mut resp, key, 1);
+        resp.ask(&format!("GET k{key}"));
+    }
+    let found = count(&mut resp, |_| Some(1));
+    assert!(4 * IN_MEMORY_MAX < found, "{found} keys");
+    assert!(contains_bytes(&temp, b"secret-"), "no value reached the disk");
+
+    let latest = |key: usize| match key % 10 {
+        0 => Some(2),
+        1 => None,
+        _ => Some(1),
+    };
+    for key in 0..KEY_COUNT {
+        match latest(key) {
+            Some(2) => set(&mut resp, key, 2),
+            Some(_) => (),
+            None => drop(resp.ask(&format!("DEL k{key}"))),
+        }
+    }
+    signal(node.id(), "KILL");
+    node.wait().unwrap();
+    (node, resp) = start(&temp, port, "");
+    assert!(disk_info(&mut resp, "keys_at_start") != 0);
+    let warm = count(&mut resp, latest);
+    assert!(2 * IN_MEMORY_MAX < warm, "{warm} keys of {found} are left");
+
+    signal(node.id(), "TERM");
+    assert_eq!(node.wait().unwrap().code(), Some(0));
+    (node, resp) = start(&temp, port, "");
+    let warm = count(&mut resp, latest);
+    assert!(2 * IN_MEMORY_MAX < warm, "{warm} keys of {found} are left after a clean stop");
+
+    assert_eq!(resp.ask("FLUSHDB"), Reply::Simple("OK".to_owned()));
+    signal(node.id(), "KILL");
+    node.wait().unwrap();
+    (node, resp) = start(&temp, port, "");
+    assert_eq!(count(&mut resp, |_| None), 0);
+    signal(node.id(), "TERM");
+    node.wait().unwrap();
+}
+
+#[test]
+fn the_disk_tier_is_encrypted_and_is_deleted_when_disabled() {
+    let temp = TempDir::new();
+    let port = free_ports(1);
+    let key = temp.path.join("root.key");
+    assert_eq!(run(&["key", "new", key.to_str().unwrap()]).code, Some(0));
+    let (mut node, mut resp) = start(&temp, port, key.to_str().unwrap());
+    for key in 0..KEY_COUNT {
+        set(&mut resp, key, 1);
+        resp.ask(&format!("GET k{key}"));
+    }
+    signal(node.id(), "KILL");
+    node.wait().unwrap();
+    (node, resp) = start(&temp, port, key.to_str().unwrap());
+    let warm = count(&mut resp, |_| Some(1));
+    assert!(2 * IN_MEMORY_MAX < warm, "{warm} keys are left");
+    assert!(!contains_bytes(&temp, b"secret-"), "a value is on disk in plaintext");
+    signal(node.id(), "TERM");
+    node.wait().unwrap();
+
+    let key_file = ("EVENKEEL_STORAGE_ENCRYPTION_KEY_FILE", key.to_str().unwrap());
+    node = serve(&temp, port, &[key_file]);
+    wait_until_serving(port);
+    assert_eq!(fs::read_dir(temp.path.join("data/cache")).unwrap().count(), 0);
+    signal(node.id(), "TERM");
+    node.wait().unwrap();
+}
+
+/// Key rotation must erase the disk tier's superblock, whose data key the old root key can decrypt.
+/// A hard link keeps the file's bytes observable after it is deleted.
+#[test]
+fn key_rotation_erases_the_disk_tier() {
+    let (temp, port) = (TempDir::new(), free_ports(1));
+    let [old, new, data, superblock] = ["old.key", "new.key", "data", "superblock"]
+        .map(|name| temp.path.join(name).to_str().unwrap().to_owned());
+    for key in [&old, &new] {
+        assert_eq!(run(&["key", "new", key]).code, Some(0));
+    }
+    let (mut node, _) = start(&temp, port, &old);
+    signal(node.id(), "TERM");
+    node.wait().unwrap();
+    fs::hard_link(temp.path.join("data/cache/SUPER"), &superblock).unwrap();
+    let is_blank = || fs::read(&superblock).unwrap().iter().all(|byte| *byte == 0);
+    assert!(!is_blank());
+    assert_eq!(run(&["key", "rotate", &data, "--old", &old, "--new", &new]).code, Some(0));
+    assert!(is_blank());
+    assert_eq!(fs::read_dir(temp.path.join("data/cache")).unwrap().count(), 0);
+}
