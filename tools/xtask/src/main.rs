@@ -1,21 +1,23 @@
-//! The chores of this repository: `cargo xtask NAME`.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks so")]
+//! Development tasks for this repository, run as `cargo xtask NAME`.
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
 use std::process::ExitCode;
 
 mod sim;
 
-const USAGE: &str = "usage: cargo xtask sim [...]    the simulator; `cargo sim help` says more";
+const USAGE: &str = "usage: cargo xtask sim [...]    run the simulator; see `cargo sim help`";
 
-/// As a shell says of a process that SIGPIPE has ended.
-const NOBODY_READS: i32 = 141;
+/// The exit status that a shell reports for a process killed by SIGPIPE.
+const EXIT_BROKEN_PIPE: i32 = 141;
 
 fn main() -> ExitCode {
-    // `println!` panics when its reader has gone (`| head`).
-    let usual = std::panic::take_hook();
+    // `println!` panics on a closed pipe (as with `| head`). Exit quietly instead.
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match panic.payload_as_str() {
-        Some(words) if words.contains("stdout: Broken pipe") => std::process::exit(NOBODY_READS),
-        _ => usual(panic),
+        Some(message) if message.contains("stdout: Broken pipe") => {
+            std::process::exit(EXIT_BROKEN_PIPE)
+        }
+        _ => default_hook(panic),
     }));
     let mut arguments = std::env::args().skip(1);
     match arguments.next().as_deref() {
@@ -25,7 +27,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Some(other) => {
-            eprintln!("no chore is called `{other}`\n{USAGE}");
+            eprintln!("unknown task `{other}`\n{USAGE}");
             ExitCode::FAILURE
         }
         None => {

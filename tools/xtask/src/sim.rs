@@ -1,4 +1,4 @@
-//! `cargo sim`: builds the simulator and runs seeds, each in a process of its own.
+//! `cargo sim`: builds the simulator and runs seeds, one process per seed.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,51 +21,54 @@ mod soak;
 mod tuned;
 
 const USAGE: &str = "\
-cargo sim                      fresh seeds until one fails, or the time is up; one line each
-cargo sim SEED                 that seed again, with the story of what happened
-cargo sim shrink SEED          the fewest faults and requests that still fail, as a file
-cargo sim timeline SEED        the run as one page for a browser
-cargo sim replay FILE          what a file of a failure or of a shrunk one says, with its story
-cargo sim soak                 all weather for a night; every failure becomes a file, and it goes on
-cargo sim check FILE..         histories of clients: is there an order that explains them?
-cargo sim audit                each seed twice, in two processes: the events must be the same
-cargo sim bugs [NAME]          every bug planted on purpose: found or not, after how many seeds
-cargo sim coverage             256 seeds: which kinds of trouble were asked for, and which were felt
-cargo sim bench [checker|costs]  simulated time for real time; the checker against the clock; or what
-                               an operation costs, in round trips and flushes
-cargo sim --real               scenario files with real processes, networks and disks, one after the other
-cargo sim scenarios            the weather there is, and what files in sim/scenarios say
-options
-  --seeds N        so many seeds; from 256 on every kind of trouble must have been felt
-                   (audit: 200; bench: 20; bugs: at most 200 a bug; coverage: 256)
-  --from SEED      the first one                 (drawn from the clock; audit, bench, bugs, coverage: 1)
-  --minutes M      the time is up after this     (10)
-  --scenario NAME  that weather only, or that file of sim/scenarios (swarm; --real: all files)
-  --mode MODE      clients rely on one thing only: paxos (all go by the leader), replica (every node answers
-                   reads), cache (values on a disk that may forget them)
-  --faults A,B     nothing else befalls the same worlds: crash, network, clock, disk, operator, series
-  --planted BUG    with this bug planted
-  --shrink         each bug's failure is made small    (bugs)
-  --older BINARY   nodes begin with that, and are upgraded when they start again    (--real)
-  --hours H        that long                     (soak: 8)
-  --out FILE       what is written goes here     (below target/sim; shrunk ones: sim/testdata/shrunk;
-                   bugs and coverage: their table, nowhere else)
-  --jobs N         at a time                     (one for each core)
-  --tuned          with a faster simulator, which takes two more builds and llvm-profdata
-  --keep-going     past the first failure
-exit status: 0 all is well, 1 a seed failed (or a bug was not found), 2 the command makes no sense";
+cargo sim                        run new seeds until one fails or the time limit is reached
+cargo sim SEED                   run one seed and print its report
+cargo sim shrink SEED            minimize the faults and requests of a failure; write a repro file
+cargo sim timeline SEED          write an HTML timeline of the run
+cargo sim replay FILE            replay a repro file and print its report
+cargo sim soak                   run all scenarios for hours; save a repro file for each failure
+cargo sim check FILE..           check client histories for linearizability
+cargo sim audit                  check determinism: run each seed twice and compare the events
+cargo sim bugs [NAME]            plant each known bug and count the seeds needed to find it
+cargo sim coverage               report which fault kinds were injected and which took effect
+cargo sim bench [checker|costs]  measure simulation speed, checker speed, or the round trips and
+                                 disk flushes per operation
+cargo sim --real                 run scenario files with real processes, networks and disks
+cargo sim scenarios              list the built-in scenarios and the files in sim/scenarios
+
+options:
+  --seeds N        number of seeds; with 256 or more, every fault kind must take effect
+                   (defaults: audit 200, bench 20, bugs at most 200 per bug, coverage 256)
+  --from SEED      first seed (default: from the clock; 1 for audit, bench, bugs and coverage)
+  --minutes M      time limit (default: 10)
+  --scenario NAME  run only this built-in scenario or file in sim/scenarios
+                   (default: swarm; all files with --real)
+  --mode MODE      restrict clients to one mode: paxos (all requests go to the leader), replica
+                   (every node serves reads) or cache (the cache keyspace with its disk tier)
+  --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, series
+  --planted BUG    enable this planted bug
+  --shrink         bugs: also shrink each failure
+  --older BINARY   --real: start the nodes with this binary and upgrade each when it restarts
+  --hours H        soak: time limit (default: 8)
+  --out FILE       output file (default: under target/sim, or sim/testdata/shrunk for shrink;
+                   bugs and coverage write their table to a file only with this option)
+  --jobs N         number of parallel runs (default: one per core)
+  --tuned          use a profile-guided build of the simulator (two more builds; needs llvm-profdata)
+  --keep-going     continue after a failure
+
+exit status: 0 success, 1 a seed failed or a bug was not found, 2 invalid usage";
 
 const HOURS: u64 = 8;
 const TIME_MAX: Duration = Duration::from_secs(600);
 
-/// What was typed.
+/// Parsed command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Options {
-    /// A word or a seed; none means a campaign.
-    subject: Option<String>,
-    /// What the subject is about: a bug's name.
-    object: Option<String>,
-    /// More of these.
+    /// The subcommand or seed. `None` runs a campaign over many seeds.
+    subcommand: Option<String>,
+    /// The subcommand's operand, such as a bug name, a seed or a file.
+    operand: Option<String>,
+    /// Further operands of `check`.
     files: Vec<String>,
     hours: u64,
     out: Option<String>,
@@ -93,7 +96,7 @@ pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if options.subject.as_deref() == Some("help") {
+    if options.subcommand.as_deref() == Some("help") {
         println!("{USAGE}");
         return ExitCode::SUCCESS;
     }
@@ -101,7 +104,7 @@ pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
         real::real(&options)
     } else {
         let built = if options.is_tuned { tuned::build() } else { Simulator::build() };
-        built.and_then(|simulator| act(&simulator, &options))
+        built.and_then(|simulator| dispatch(&simulator, &options))
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -113,88 +116,92 @@ pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
     }
 }
 
-fn act(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
-    match options.subject.as_deref() {
+fn dispatch(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
+    match options.subcommand.as_deref() {
         None => campaign(simulator, options),
         Some("audit") => audit::audit(simulator, options),
         Some("bugs") => bugs::bugs(simulator, options),
-        Some("bench") if options.object.as_deref() == Some("checker") => {
-            simulator.pass(&["bench-checker".to_owned()])
+        Some("bench") if options.operand.as_deref() == Some("checker") => {
+            simulator.run_inherited(&["bench-checker".to_owned()])
         }
-        Some("bench") if options.object.as_deref() == Some("costs") => {
-            simulator.pass(&["costs".to_owned()])
+        Some("bench") if options.operand.as_deref() == Some("costs") => {
+            simulator.run_inherited(&["costs".to_owned()])
         }
         Some("bench") => bench::bench(simulator, options),
-        Some("coverage") => campaign(simulator, &covering(options)),
+        Some("coverage") => campaign(simulator, &coverage_options(options)),
         Some("soak") => soak::soak(simulator, options),
         Some(word @ ("check" | "replay" | "shrink" | "timeline")) => {
-            about(simulator, options, word)
+            run_with_operand(simulator, options, word)
         }
         Some("scenarios") => {
             simulator.list("scenarios")?.iter().for_each(|line| println!("{line}"));
-            println!("\nand in files:");
-            simulator.pass(&["written".to_owned()])
+            println!("\nscenario files:");
+            simulator.run_inherited(&["written".to_owned()])
         }
         Some(seed) => {
-            let seed = seed.parse().map_err(|_| Error::new(format!("`{seed}` is no seed")))?;
-            simulator.tell(&options.run(seed))
+            let seed =
+                seed.parse().map_err(|_| Error::new(format!("`{seed}` is not a valid seed")))?;
+            simulator.run_with_report(&options.run(seed))
         }
     }
 }
 
-/// What is about one seed, or about files.
-fn about(simulator: &Simulator, options: &Options, word: &str) -> Result<bool, Error> {
-    let object = options.object.clone();
-    let object = object.ok_or_else(|| Error::new(format!("cargo sim {word}: which one?")))?;
+/// Runs a subcommand that takes a seed or files: `check`, `replay`, `shrink` or `timeline`.
+fn run_with_operand(simulator: &Simulator, options: &Options, word: &str) -> Result<bool, Error> {
+    let operand = options.operand.clone();
+    let operand = operand
+        .ok_or_else(|| Error::new(format!("cargo sim {word}: missing seed or file argument")))?;
     match word {
         "check" => {
-            let files = [object].into_iter().chain(options.files.clone());
-            simulator.pass(&["check".to_owned()].into_iter().chain(files).collect::<Vec<_>>())
+            let files = [operand].into_iter().chain(options.files.clone());
+            simulator
+                .run_inherited(&["check".to_owned()].into_iter().chain(files).collect::<Vec<_>>())
         }
-        "replay" => simulator.pass(&["replay".to_owned(), object, "--story".to_owned()]),
+        "replay" => simulator.run_inherited(&["replay".to_owned(), operand, "--story".to_owned()]),
         "shrink" => {
-            let name = options.planted.as_deref().map_or(object.clone(), file_name);
+            let name = options.planted.as_deref().map_or(operand.clone(), file_name);
             let default = || simulator.root().join(format!("sim/testdata/shrunk/{name}.json"));
             let out = options.out.clone().map_or_else(default, PathBuf::from);
-            let mut arguments = match object.parse() {
+            let mut arguments = match operand.parse() {
                 Ok(seed) => options.run(seed).arguments(),
-                Err(_) => vec!["run".to_owned(), object],
+                Err(_) => vec!["run".to_owned(), operand],
             };
             arguments[0] = word.to_owned();
             arguments.extend(["--out".to_owned(), out.to_string_lossy().into_owned()]);
             arguments.extend(["--jobs".to_owned(), options.jobs.to_string()]);
-            simulator.pass(&arguments)
+            simulator.run_inherited(&arguments)
         }
         _ => {
-            let default = || simulator.folder("timelines").join(format!("{object}.html"));
+            let default = || simulator.dir("timelines").join(format!("{operand}.html"));
             let out = options.out.clone().map_or_else(default, PathBuf::from);
-            let mut arguments = match object.parse() {
+            let mut arguments = match operand.parse() {
                 Ok(seed) => options.run(seed).arguments(),
-                Err(_) => vec!["replay".to_owned(), object],
+                Err(_) => vec!["replay".to_owned(), operand],
             };
             arguments.extend(["--timeline".to_owned(), out.to_string_lossy().into_owned()]);
-            // An old page must not pass for this one.
+            // Remove an old timeline, so that it is not mistaken for this run's.
             if out.exists() {
                 let removed = std::fs::remove_file(&out);
                 removed.map_err(|error| Error::new(format!("{}: {error}", out.display())))?;
             }
-            // That the seed fails is what the page is about.
-            simulator.pass(&arguments)?;
-            let is_there = out.exists();
-            let verdict = if is_there { "the page" } else { "there is no page" };
-            println!("\n{verdict}: {}", out.display());
-            Ok(is_there)
+            // Ignore the run's result: a timeline is usually made for a failing seed.
+            simulator.run_inherited(&arguments)?;
+            let exists = out.exists();
+            let label = if exists { "timeline" } else { "no timeline was written" };
+            println!("\n{label}: {}", out.display());
+            Ok(exists)
         }
     }
 }
 
-/// `core/vote-twice` is no name for a file.
+/// Converts a bug name such as `core/vote-twice` to a file name.
 fn file_name(name: &str) -> String {
     name.replace('/', "_")
 }
 
-/// Enough seeds to see every kind of trouble, always the same, and on past failures.
-fn covering(options: &Options) -> Options {
+/// Returns the options for `coverage`: a fixed seed range large enough to trigger every fault kind,
+/// without stopping at failures.
+fn coverage_options(options: &Options) -> Options {
     Options {
         seeds: options.seeds.or(Some(coverage::SEEDS_ENOUGH)),
         from: options.from.or(Some(1)),
@@ -206,7 +213,7 @@ fn covering(options: &Options) -> Options {
 
 fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
     let first = options.from.unwrap_or_else(seed_from_clock);
-    println!("seeds from {first} on");
+    println!("starting at seed {first}");
     let mut campaign = Campaign::new(options, first);
     campaign.seeds_max = options.seeds.unwrap_or(u64::MAX);
     campaign.time_max = options.time_max;
@@ -214,39 +221,39 @@ fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
     let coverage = Mutex::new(Coverage::new(simulator)?);
     let result = campaign.run(simulator, |outcome| {
         println!("{}", outcome.line);
-        coverage.lock().expect("no worker panics").add(outcome);
+        coverage.lock().expect("a worker thread panicked").add(outcome);
     })?;
-    let coverage = coverage.into_inner().expect("no worker panics");
+    let coverage = coverage.into_inner().expect("a worker thread panicked");
     for outcome in &result.failed {
         println!("\n{}", outcome.text);
-        println!("  capsule {}", simulator.capsule(&options.run(outcome.seed)).display());
+        println!("  repro file {}", simulator.repro_path(&options.run(outcome.seed)).display());
     }
-    let covers = options.has_all_trouble() && coverage.is_due();
-    if covers || options.subject.as_deref() == Some("coverage") {
+    let checks_coverage = options.has_all_faults() && coverage.is_due();
+    if checks_coverage || options.subcommand.as_deref() == Some("coverage") {
         println!("\n{coverage}");
         if let Some(out) = &options.out {
             std::fs::write(out, format!("{coverage}\n"))
-                .map_err(|error| Error::new(format!("{out} cannot be written: {error}")))?;
+                .map_err(|error| Error::new(format!("cannot write {out}: {error}")))?;
         }
     }
     println!("{} seeds, {} failed", result.count, result.failed.len());
     let is_complete = options.seeds.is_none_or(|wanted| wanted <= result.count);
     if !is_complete && result.failed.is_empty() {
-        println!("the time was up before the others had their turn: `--minutes` gives them more");
+        println!("the time limit was reached before all seeds ran; raise it with `--minutes`");
     }
-    Ok(result.failed.is_empty() && is_complete && (!covers || coverage.is_good()))
+    Ok(result.failed.is_empty() && is_complete && (!checks_coverage || coverage.is_good()))
 }
 
-#[expect(clippy::disallowed_methods, reason = "a fresh seed is wanted, and it is printed")]
+#[expect(clippy::disallowed_methods, reason = "picks a new seed, which is printed")]
 fn seed_from_clock() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    // Short enough to be typed again: seconds of this century, a thousand seeds each.
+    // Keep seeds short enough to type: Unix seconds modulo 10^9, with 1,000 seeds per second.
     now.map_or(1, |now| now.as_secs() % 1_000_000_000 * 1_000)
 }
 
 impl Options {
-    /// Whether something was asked for that only a simulator can do.
-    fn is_simulated(&self) -> bool {
+    /// Returns whether any option is set that applies only to simulated runs.
+    fn needs_simulator(&self) -> bool {
         let defaults = (self.hours, self.time_max) == (HOURS, TIME_MAX);
         let narrows = self.mode.is_some() || self.faults.is_some();
         !defaults
@@ -258,8 +265,9 @@ impl Options {
             || self.is_tuned
     }
 
-    /// Weather that was narrowed down need not have every kind.
-    fn has_all_trouble(&self) -> bool {
+    /// Returns whether all fault kinds can occur. A restricted run is not required to cover them
+    /// all.
+    fn has_all_faults(&self) -> bool {
         self.scenario.is_none() && self.mode.is_none() && self.faults.is_none()
     }
 
@@ -276,8 +284,8 @@ impl Options {
 
 fn parse(arguments: Vec<String>) -> Result<Options, String> {
     let mut options = Options {
-        subject: None,
-        object: None,
+        subcommand: None,
+        operand: None,
         files: Vec::new(),
         hours: HOURS,
         out: None,
@@ -297,7 +305,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
     };
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().ok_or_else(|| format!("{argument} wants a value"));
+        let mut value = || arguments.next().ok_or_else(|| format!("{argument} requires a value"));
         match argument.as_str() {
             "--seeds" => options.seeds = Some(at_least_one("--seeds", &value()?)?),
             "--from" => options.from = Some(number(&value()?)?),
@@ -317,20 +325,20 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
             "--tuned" => options.is_tuned = true,
             "--real" => options.is_real = true,
             "--older" => options.older = Some(binary(&value()?)?),
-            "--help" | "-h" => options.subject = Some("help".to_owned()),
-            _ if argument.starts_with('-') => return Err(format!("no option is `{argument}`")),
-            _ if options.subject.is_none() => options.subject = Some(argument),
-            _ if options.object.is_none() => options.object = Some(argument),
-            _ if options.subject.as_deref() == Some("check") => options.files.push(argument),
-            _ => return Err(format!("`{argument}` is one word too many")),
+            "--help" | "-h" => options.subcommand = Some("help".to_owned()),
+            _ if argument.starts_with('-') => return Err(format!("unknown option `{argument}`")),
+            _ if options.subcommand.is_none() => options.subcommand = Some(argument),
+            _ if options.operand.is_none() => options.operand = Some(argument),
+            _ if options.subcommand.as_deref() == Some("check") => options.files.push(argument),
+            _ => return Err(format!("unexpected argument `{argument}`")),
         }
     }
-    sensible(options)
+    validate(options)
 }
 
-/// Whether what was typed makes sense together.
-fn sensible(options: Options) -> Result<Options, String> {
-    let words = [
+/// Checks that the subcommand exists and that the options are compatible.
+fn validate(options: Options) -> Result<Options, String> {
+    let subcommands = [
         "audit",
         "bench",
         "bugs",
@@ -343,36 +351,36 @@ fn sensible(options: Options) -> Result<Options, String> {
         "soak",
         "timeline",
     ];
-    match options.subject.as_deref() {
+    match options.subcommand.as_deref() {
         _ if options.older.is_some() && !options.is_real => {
-            Err("--older needs --real: a simulated world has one binary".to_owned())
+            Err("--older needs --real: a simulation runs a single binary".to_owned())
         }
-        None if options.is_real && options.is_simulated() => {
-            Err("--real knows --scenario, --from, --seeds and --older".to_owned())
+        None if options.is_real && options.needs_simulator() => {
+            Err("--real supports only --scenario, --from, --seeds and --older".to_owned())
         }
         Some(word) if options.is_real => {
-            Err(format!("`{word}` says nothing about --real: see --from"))
+            Err(format!("`{word}` cannot be used with --real; to choose a seed, see --from"))
         }
-        Some(word) if !words.contains(&word) && word.parse::<u64>().is_err() => {
-            Err(format!("`{word}` is neither a seed nor one of {words:?}"))
+        Some(word) if !subcommands.contains(&word) && word.parse::<u64>().is_err() => {
+            Err(format!("`{word}` is neither a seed nor one of {subcommands:?}"))
         }
         _ => Ok(options),
     }
 }
 
-/// A file that is there, wherever it is looked for from.
+/// Resolves `path` to an absolute path. Fails if the file does not exist.
 fn binary(path: &str) -> Result<PathBuf, String> {
     std::fs::canonicalize(path).map_err(|error| format!("{path}: {error}"))
 }
 
-/// Of nothing all is well, and nothing is known.
+/// Parses a positive count. A count of zero would report success without testing anything.
 fn at_least_one(option: &str, text: &str) -> Result<u64, String> {
     let count = number(text)?;
     if count == 0 { Err(format!("{option} must be 1 or more")) } else { Ok(count) }
 }
 
 fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("`{text}` is no number"))
+    text.parse().map_err(|_| format!("`{text}` is not a number"))
 }
 
 #[cfg(test)]
@@ -383,40 +391,43 @@ mod tests {
         parse(line.split_whitespace().map(str::to_owned).collect())
     }
 
-    /// Goal: what the help says can be typed, and typing errors are named. Method: examples of each.
     #[test]
-    fn the_command_line_is_understood() {
+    fn options_are_parsed_and_errors_are_reported() {
         let options = parsed("4711 --scenario partition").unwrap();
-        assert_eq!(options.subject.as_deref(), Some("4711"));
+        assert_eq!(options.subcommand.as_deref(), Some("4711"));
         assert_eq!(options.run(7).scenario.as_deref(), Some("partition"));
         let options = parsed("--seeds 20 --from 5 --minutes 3 --jobs 2").unwrap();
         assert_eq!((options.seeds, options.from, options.jobs), (Some(20), Some(5), 2));
         assert_eq!(options.time_max, Duration::from_secs(180));
-        assert_eq!(parsed("bugs stale-read").unwrap().object.as_deref(), Some("stale-read"));
+        assert_eq!(parsed("bugs stale-read").unwrap().operand.as_deref(), Some("stale-read"));
         let options = parsed("shrink 17 --planted core/x --out a.json").unwrap();
-        assert_eq!(options.object.as_deref(), Some("17"));
+        assert_eq!(options.operand.as_deref(), Some("17"));
         assert_eq!(options.out.as_deref(), Some("a.json"));
         assert_eq!(parsed("check a b c").unwrap().files, ["b", "c"]);
         assert_eq!(parsed("soak --hours 3").unwrap().hours, 3);
         assert!(parsed("soak --tuned").unwrap().is_tuned);
-        assert!(parsed("--real --tuned").unwrap_err().contains("--real knows"));
+        assert!(parsed("--real --tuned").unwrap_err().contains("--real supports only"));
         assert!(parsed("bugs --shrink").unwrap().shrinks);
         assert!(parsed("--real --scenario ring").unwrap().is_real);
-        assert!(parsed("--real --planted x").unwrap_err().contains("--real knows"));
-        assert!(parsed("--real --minutes 3").unwrap_err().contains("--real knows"));
+        assert!(parsed("--real --planted x").unwrap_err().contains("--real supports only"));
+        assert!(parsed("--real --minutes 3").unwrap_err().contains("--real supports only"));
         assert!(parsed("audit --older /bin/sh").unwrap_err().contains("needs --real"));
         assert!(parsed("--older /bin/sh").unwrap_err().contains("needs --real"));
         assert!(parsed("--real --older /bin/sh").unwrap().older.is_some());
         assert!(parsed("--real --older /no/such").unwrap_err().contains("/no/such: "));
         assert!(parsed("7 --real").unwrap_err().contains("see --from"));
         assert!(parsed("adit").unwrap_err().contains("`adit` is neither"));
-        assert!(parsed("--seed 3").unwrap_err().contains("no option is `--seed`"));
-        assert!(parsed("--seeds many").unwrap_err().contains("`many` is no number"));
-        assert!(parsed("--seeds").unwrap_err().contains("wants a value"));
-        for nothing in ["--seeds 0", "--minutes 0", "soak --hours 0"] {
-            assert!(parsed(nothing).unwrap_err().contains("must be 1 or more"));
+        assert!(parsed("--seed 3").unwrap_err().contains("unknown option `--seed`"));
+        assert!(parsed("--seeds many").unwrap_err().contains("`many` is not a number"));
+        assert!(parsed("--seeds").unwrap_err().contains("requires a value"));
+        for zero in ["--seeds 0", "--minutes 0", "soak --hours 0"] {
+            assert!(parsed(zero).unwrap_err().contains("must be 1 or more"));
         }
-        let covers = |line| parsed(line).unwrap().has_all_trouble();
-        assert!(covers("") && !covers("--faults crash") && !covers("--mode cache"));
+        let checks_coverage = |line| parsed(line).unwrap().has_all_faults();
+        assert!(
+            checks_coverage("")
+                && !checks_coverage("--faults crash")
+                && !checks_coverage("--mode cache")
+        );
     }
 }

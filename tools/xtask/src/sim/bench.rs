@@ -1,4 +1,4 @@
-//! How much simulated time a second of one core buys.
+//! `cargo sim bench`: measures simulated time per second of real time on one core.
 
 use std::time::Instant;
 
@@ -8,23 +8,23 @@ use super::simulator::{Error, Simulator};
 
 const SEEDS: u64 = 20;
 
-/// Five nodes that nobody asks for anything.
-#[expect(clippy::disallowed_methods, reason = "real time is what a process takes")]
+/// Measures an idle cluster of five nodes.
+#[expect(clippy::disallowed_methods, reason = "measures real elapsed time")]
 fn idle(simulator: &Simulator) -> Result<bool, Error> {
     let begun = Instant::now();
-    let said = simulator.ask(&["idle".to_owned()])?;
+    let output = simulator.capture(&["idle".to_owned()])?;
     let real = begun.elapsed().as_secs_f64();
-    let simulated = said.split([' ', '=']).nth(1).and_then(|value| value.parse::<f64>().ok());
+    let simulated = output.split([' ', '=']).nth(1).and_then(|value| value.parse::<f64>().ok());
     let Some(simulated) = simulated else { return Ok(false) };
     println!("idle: {simulated:.0} s simulated in {real:.1} s real: {:.0} x", simulated / real);
     Ok(true)
 }
 
-/// Runs seeds of the standard, the faulted and the quiet scenario, one at a time, and prints the rates.
+/// Runs seeds of the `standard`, `swarm` and `quiet` scenarios one at a time and prints the rates.
 pub(super) fn bench(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
     let mut is_ok = options.scenario.is_some() || idle(simulator)?;
-    let chosen = options.scenario.clone();
-    let scenarios = chosen.map_or_else(
+    let selected = options.scenario.clone();
+    let scenarios = selected.map_or_else(
         || ["standard", "swarm", "quiet"].map(str::to_owned).to_vec(),
         |name| vec![name],
     );
@@ -41,7 +41,7 @@ pub(super) fn bench(simulator: &Simulator, options: &Options) -> Result<bool, Er
         let real: f64 = outcomes().map(|outcome| outcome.took.as_secs_f64()).sum();
         println!(
             "{scenario}: {} seeds ({} failed), {simulated:.0} s simulated in {real:.1} s real: \
-             {:.0} x; {:.0} simulated minutes per core-hour; {:.0} client operations a second",
+             {:.0} x; {:.0} simulated minutes per core-hour; {:.0} client operations per second",
             result.count,
             result.failed.len(),
             simulated / real,

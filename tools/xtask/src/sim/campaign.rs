@@ -1,4 +1,4 @@
-//! Many seeds, as many at a time as there are cores.
+//! Runs a range of seeds in parallel.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,21 +7,21 @@ use std::time::{Duration, Instant};
 use super::Options;
 use super::simulator::{Error, Outcome, Run, Simulator};
 
-/// What to run, and when to stop.
+/// The seeds to run and the conditions for stopping.
 pub(crate) struct Campaign<'a> {
     options: &'a Options,
     first: u64,
     pub(crate) seeds_max: u64,
     pub(crate) time_max: Duration,
-    /// The first failure ends it.
+    /// Whether to stop at the first failure.
     pub(crate) stops_at_failure: bool,
 }
 
-/// What came of it.
+/// The outcomes of a campaign.
 #[derive(Debug, Default)]
 pub(crate) struct Result {
     pub(crate) count: u64,
-    /// In order of their seeds.
+    /// Sorted by seed.
     pub(crate) failed: Vec<Outcome>,
     pub(crate) passed: Vec<Outcome>,
 }
@@ -37,20 +37,20 @@ impl<'a> Campaign<'a> {
         }
     }
 
-    /// A failure is kept, unless it was planted.
-    fn more(&self, simulator: &Simulator, run: &Run) -> Vec<String> {
+    /// Returns the arguments that save a repro file on failure. Planted bugs get none.
+    fn repro_arguments(&self, simulator: &Simulator, run: &Run) -> Vec<String> {
         if run.planted.is_some() {
             return Vec::new();
         }
-        let path = simulator.capsule(run);
+        let path = simulator.repro_path(run);
         vec!["--for-replay".to_owned(), "--capsule".to_owned(), path.to_string_lossy().into_owned()]
     }
 
-    /// Runs it; `tell` hears of every seed as it ends.
+    /// Runs the campaign and calls `on_outcome` as each seed finishes.
     pub(crate) fn run(
         &self,
         simulator: &Simulator,
-        tell: impl Fn(&Outcome) + Sync,
+        on_outcome: impl Fn(&Outcome) + Sync,
     ) -> std::result::Result<Result, Error> {
         let next = AtomicU64::new(0);
         let stop = AtomicBool::new(false);
@@ -65,24 +65,25 @@ impl<'a> Campaign<'a> {
                             break;
                         }
                         let run = self.options.run(self.first + index);
-                        let outcome = simulator.run_with(&run, &self.more(simulator, &run), &[]);
+                        let outcome =
+                            simulator.run_with(&run, &self.repro_arguments(simulator, &run), &[]);
                         let failed = outcome.as_ref().map_or(true, |outcome| !outcome.is_ok);
                         if failed && self.stops_at_failure {
                             stop.store(true, Ordering::Relaxed);
                         }
-                        outcome.iter().for_each(&tell);
-                        note(&mut result.lock().expect("no worker panics"), outcome);
+                        outcome.iter().for_each(&on_outcome);
+                        record(&mut result.lock().expect("a worker thread panicked"), outcome);
                     }
                 });
             }
         });
-        let mut result = result.into_inner().expect("no worker panics")?;
+        let mut result = result.into_inner().expect("a worker thread panicked")?;
         result.failed.sort_by_key(|outcome| outcome.seed);
         Ok(result)
     }
 }
 
-fn note(
+fn record(
     result: &mut std::result::Result<Result, Error>,
     outcome: std::result::Result<Outcome, Error>,
 ) {
@@ -97,7 +98,7 @@ fn note(
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a campaign lasts for real minutes")]
+#[expect(clippy::disallowed_methods, reason = "the time limit is in real time")]
 fn deadline(time_max: Duration) -> impl Fn() -> bool {
     let begun = Instant::now();
     move || begun.elapsed() >= time_max

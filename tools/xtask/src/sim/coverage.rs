@@ -1,51 +1,51 @@
-//! Which kinds of trouble many seeds have asked for, and which of them anybody felt.
+//! Fault coverage: how often each fault kind was injected and how often it took effect.
 //!
-//! **Invariant.** After so many seeds of all weather, a kind that nobody felt is a hole in the weather, and
-//! the command fails.
+//! **Invariant.** After `SEEDS_ENOUGH` unrestricted seeds, every fault kind must have taken effect.
+//! Otherwise the command fails.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::simulator::{Error, Outcome, Simulator};
 
-/// After so many seeds every kind must have been felt.
+/// Number of seeds after which every fault kind must have taken effect.
 pub(super) const SEEDS_ENOUGH: u64 = 256;
 
-/// Of one kind, over all seeds.
+/// Counts for one fault kind over all seeds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Count {
-    /// How often it was asked for, and in how many seeds.
+    /// Number of injections, and of seeds with at least one.
     reached: u64,
     seeds_reached: u64,
-    /// How many effects were felt, and in how many seeds.
+    /// Number of times the fault took effect, and of seeds in which it did.
     activated: u64,
     seeds_activated: u64,
 }
 
-/// Over all seeds that were added.
+/// Fault coverage accumulated over seeds.
 #[derive(Debug)]
 pub(super) struct Coverage {
-    /// The name of each kind, and what counts.
+    /// Each fault kind's name and a description of when it counts as taking effect.
     kinds: Vec<(String, String)>,
     counts: BTreeMap<String, Count>,
     seeds: u64,
 }
 
 impl Coverage {
-    /// Of the kinds that this simulator knows.
+    /// Creates empty coverage for the fault kinds that the simulator lists.
     pub(super) fn new(simulator: &Simulator) -> Result<Coverage, Error> {
         Ok(Coverage::of(&simulator.list("kinds")?))
     }
 
     fn of(lines: &[String]) -> Coverage {
         let split = |line: &String| {
-            let (name, words) = line.split_once(' ').unwrap_or((line, ""));
-            (name.to_owned(), words.to_owned())
+            let (name, description) = line.split_once(' ').unwrap_or((line, ""));
+            (name.to_owned(), description.to_owned())
         };
         Coverage { kinds: lines.iter().map(split).collect(), counts: BTreeMap::new(), seeds: 0 }
     }
 
-    /// What a run says of itself.
+    /// Adds the `coverage:` line of one run.
     pub(super) fn add(&mut self, outcome: &Outcome) {
         let lines = outcome.text.lines().rev();
         self.seeds += 1;
@@ -54,7 +54,7 @@ impl Coverage {
         }
     }
 
-    /// `kill=3/2`: asked for three times, felt twice.
+    /// Adds one item such as `kill=3/2`: injected three times, took effect twice.
     fn add_word(&mut self, word: &str) {
         let Some((name, counts)) = word.split_once('=') else { return };
         let Some((reached, activated)) = counts.split_once('/') else { return };
@@ -69,7 +69,7 @@ impl Coverage {
         count.seeds_activated += u64::from(activated > 0);
     }
 
-    /// Kinds that nobody has felt.
+    /// Returns the fault kinds that never took effect.
     fn missing(&self) -> Vec<&str> {
         let is_missing = |name: &&str| self.count(name).activated == 0;
         self.kinds.iter().map(|(name, _)| name.as_str()).filter(is_missing).collect()
@@ -79,40 +79,40 @@ impl Coverage {
         self.counts.get(name).copied().unwrap_or_default()
     }
 
-    /// Whether there were enough seeds to expect every kind.
+    /// Returns whether enough seeds have run to require every kind.
     pub(super) fn is_due(&self) -> bool {
         self.seeds >= SEEDS_ENOUGH
     }
 
-    /// Every kind was felt, or it is too early to say.
+    /// Returns whether every kind took effect, or too few seeds have run to require it.
     pub(super) fn is_good(&self) -> bool {
         !self.is_due() || self.missing().is_empty()
     }
 }
 
-/// A table for a terminal and for the docs.
+/// Formats the coverage as a Markdown table.
 impl fmt::Display for Coverage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(formatter, "| kind | asked for | felt | seeds with it | it counts when |")?;
+        writeln!(formatter, "| kind | injected | took effect | seeds | counts when |")?;
         writeln!(formatter, "| --- | ---: | ---: | ---: | --- |")?;
-        for (name, words) in &self.kinds {
+        for (name, description) in &self.kinds {
             let Count { reached, activated, seeds_reached, seeds_activated } = self.count(name);
             writeln!(
                 formatter,
-                "| `{name}` | {reached} | {activated} | {seeds_activated} of {seeds_reached} | {words} |"
+                "| `{name}` | {reached} | {activated} | {seeds_activated} of {seeds_reached} | {description} |"
             )?;
         }
         let missing = self.missing();
-        let felt = self.kinds.len() - missing.len();
+        let covered = self.kinds.len() - missing.len();
         write!(
             formatter,
-            "\n{felt} of {} kinds of trouble were felt in {} seeds.",
+            "\n{covered} of {} fault kinds took effect in {} seeds.",
             self.kinds.len(),
             self.seeds
         )?;
         match missing[..] {
             [] => Ok(()),
-            _ => write!(formatter, " Nobody felt: {}.", missing.join(", ")),
+            _ => write!(formatter, " Never took effect: {}.", missing.join(", ")),
         }
     }
 }
@@ -132,9 +132,9 @@ mod tests {
         Outcome { seed: 1, is_ok: true, line, text, took: Duration::ZERO }
     }
 
-    /// Goal: what seeds say adds up. Method: three seeds, one of which says nothing.
+    /// The third seed prints no coverage line.
     #[test]
-    fn seeds_add_up() {
+    fn counts_accumulate_over_seeds() {
         let mut coverage = coverage();
         coverage.add(&outcome("coverage: kill=3/2 rot=1/0\nseed=1 ok"));
         coverage.add(&outcome("coverage: kill=1/0\nseed=2 ok"));
@@ -147,13 +147,11 @@ mod tests {
             text.contains("| `kill` | 4 | 2 | 1 of 2 | a living process was killed |"),
             "{text}"
         );
-        assert!(text.ends_with("in 3 seeds. Nobody felt: rot."), "{text}");
+        assert!(text.ends_with("in 3 seeds. Never took effect: rot."), "{text}");
     }
 
-    /// Goal: a kind that nobody felt is a failure, but not before there were enough seeds. Method: one
-    /// seed less than that, and one more.
     #[test]
-    fn after_enough_seeds_every_kind_must_have_been_felt() {
+    fn after_enough_seeds_every_kind_must_have_taken_effect() {
         let mut coverage = coverage();
         (1..SEEDS_ENOUGH).for_each(|_| coverage.add(&outcome("coverage: kill=1/1 rot=1/0")));
         assert!(coverage.is_good());

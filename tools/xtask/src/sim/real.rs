@@ -1,7 +1,7 @@
-//! `cargo sim --real`: scenario files with real processes, one after the other.
+//! `cargo sim --real`: runs scenario files with real processes, one at a time.
 //!
-//! Each run gets a network, a mount and a process namespace of its own (`unshare`, of util-linux): it sees
-//! no other network, and whatever it started ends with it.
+//! Each run has its own network, mount and PID namespaces (`unshare` from util-linux), so it cannot
+//! reach other networks and all its processes exit with it.
 
 use std::fs;
 use std::path::Path;
@@ -10,102 +10,104 @@ use std::process::{Command, Output, Stdio};
 use super::Options;
 use super::simulator::{Error, cargo, root, target};
 
-/// A run says so if a simulator would be needed for all that happens in it.
+/// Exit code of a run whose faults can only be injected in simulation.
 const EXIT_SKIPPED: i32 = 77;
-/// Set on machines that check changes and cannot make namespaces.
+/// Set this variable on CI machines that cannot create namespaces.
 const SKIP: &str = "EVENKEEL_WITHOUT_NAMESPACES";
-/// A run lasts as long as its scenario, and what healing takes.
+/// Time limit of one run, in seconds. It must cover the scenario and the recovery afterwards.
 const REAL_TIME_MAX_S: &str = "180";
 
-/// Plays one scenario, or all there are; whether all went well.
+/// Runs the selected scenario, or all of them. Returns whether they passed.
 pub(crate) fn real(options: &Options) -> Result<bool, Error> {
     if let Err(reason) = probe() {
-        println!("skipped: this machine makes no network namespaces for us ({reason})");
+        println!("skipped: cannot create network namespaces on this machine ({reason})");
         let may_skip = may_skip(|name| std::env::var(name).ok());
         if !may_skip {
             println!(
-                "  `CI` is set, so this counts as a failure: let users make namespaces (on Ubuntu `sysctl -w \
-                 kernel.apparmor_restrict_unprivileged_userns=0`), or say `{SKIP}=1` where that cannot be"
+                "  `CI` is set, so this counts as a failure: allow unprivileged namespaces (on Ubuntu, \
+                 `sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`), or set `{SKIP}=1` to skip"
             );
         }
         return Ok(may_skip);
     }
     let root = root();
     let target = target(&root);
-    // With a test among the targets, dependencies have the features of `cargo test`: nothing is built twice.
+    // Including a test target gives dependencies the same features as `cargo test`, which avoids a
+    // rebuild.
     cargo(&root, &["build", "--quiet", "--bins", "--test", "repository"])?;
     let binaries = target.join("debug");
     let names = names(&binaries, options.scenario.as_deref())?;
-    let (mut played, mut failed, mut skipped) = (0, 0, 0);
+    let (mut run_count, mut failed, mut skipped) = (0, 0, 0);
     for name in &names {
         let first = options.from.unwrap_or(1);
         for seed in first..first + options.seeds.unwrap_or(1) {
-            let folder = target.join("sim/real").join(format!("{name}-{seed}"));
+            let dir = target.join("sim/real").join(format!("{name}-{seed}"));
             let older = options.older.as_deref();
-            let output = play(&binaries, older, (name, seed), &folder)?;
+            let output = run_scenario(&binaries, older, (name, seed), &dir)?;
             let text = String::from_utf8_lossy(&output.stdout);
             print!("{text}{}", String::from_utf8_lossy(&output.stderr));
             match output.status.code() {
                 Some(0) => {
-                    played += 1;
-                    let _leftovers = fs::remove_dir_all(&folder);
+                    run_count += 1;
+                    let _best_effort = fs::remove_dir_all(&dir);
                 }
                 Some(EXIT_SKIPPED) => {
                     skipped += 1;
-                    break; // Of another seed the same would be said.
+                    break; // Every other seed would be skipped too.
                 }
                 _ => {
-                    (played, failed) = (played + 1, failed + 1);
-                    println!("  data and logs: {}", folder.display());
+                    (run_count, failed) = (run_count + 1, failed + 1);
+                    println!("  data and logs: {}", dir.display());
                 }
             }
         }
     }
-    println!("{played} played with real processes, {failed} failed; {skipped} skipped");
-    Ok(failed == 0 && 0 < played)
+    println!("{run_count} runs with real processes, {failed} failed; {skipped} skipped");
+    Ok(failed == 0 && 0 < run_count)
 }
 
-/// Somebody who only looks need not be able to; a machine that checks changes must, unless it was said that it cannot.
+/// Returns whether missing namespace support may be skipped. In CI it is a failure unless `SKIP` is
+/// set.
 fn may_skip(variable: impl Fn(&str) -> Option<String>) -> bool {
     let is_set = |name| variable(name).is_some_and(|value| !value.is_empty());
     !is_set("CI") || is_set(SKIP)
 }
 
-fn play(
+fn run_scenario(
     binaries: &Path,
     older: Option<&Path>,
     (name, seed): (&str, u64),
-    folder: &Path,
+    dir: &Path,
 ) -> Result<Output, Error> {
-    let lost = |error: std::io::Error| Error::new(format!("{}: {error}", folder.display()));
-    if folder.exists() {
-        fs::remove_dir_all(folder).map_err(lost)?;
+    let io_error = |error: std::io::Error| Error::new(format!("{}: {error}", dir.display()));
+    if dir.exists() {
+        fs::remove_dir_all(dir).map_err(io_error)?;
     }
-    fs::create_dir_all(folder).map_err(lost)?;
+    fs::create_dir_all(dir).map_err(io_error)?;
     let mut command = Command::new("timeout");
-    // The first process of a namespace does not hear SIGTERM.
+    // PID 1 of a namespace ignores SIGTERM, so use SIGKILL.
     command.args(["--signal=KILL", REAL_TIME_MAX_S]).arg("unshare").args(NAMESPACES).arg("--");
     command.arg(binaries.join("evenkeel-sim")).args(["real", name, &seed.to_string()]);
-    command.arg(binaries.join("evenkeel")).arg(folder).args(older).stdin(Stdio::null());
-    command.output().map_err(|error| Error::new(format!("`timeout` cannot be started: {error}")))
+    command.arg(binaries.join("evenkeel")).arg(dir).args(older).stdin(Stdio::null());
+    command.output().map_err(|error| Error::new(format!("cannot start `timeout`: {error}")))
 }
 
-/// What a run has for itself. As root of its own user namespace it may make networks, whoever calls.
+/// `unshare` flags. As root of its own user namespace, an unprivileged run can create networks.
 const NAMESPACES: [&str; 7] =
     ["--user", "--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child"];
 
-/// Whether the kernel, and whoever set it up, allow that.
+/// Checks that this machine permits those namespaces.
 fn probe() -> Result<(), String> {
     let script = "mount -t tmpfs none /run && ip link add hub type bridge && mkdir /run/netns && \
                   ip netns add probe";
     let mut command = Command::new("unshare");
     command.args(NAMESPACES).args(["--", "sh", "-c", script]).stdin(Stdio::null());
     let output = command.output().map_err(|error| format!("`unshare`: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(said.trim().replace('\n', "; ")) }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() { Ok(()) } else { Err(stderr.trim().replace('\n', "; ")) }
 }
 
-/// All there are, or the one that was asked for.
+/// Returns the names of all scenario files, or only `wanted`.
 fn names(binaries: &Path, wanted: Option<&str>) -> Result<Vec<String>, Error> {
     let output = Command::new(binaries.join("evenkeel-sim")).arg("names").output();
     let output = output.map_err(|error| Error::new(format!("evenkeel-sim: {error}")))?;
@@ -115,7 +117,7 @@ fn names(binaries: &Path, wanted: Option<&str>) -> Result<Vec<String>, Error> {
         known.filter(|name| wanted.is_none_or(|wanted| name == wanted)).collect();
     match wanted {
         Some(wanted) if names.is_empty() => Err(Error::new(format!(
-            "no file in sim/scenarios is called `{wanted}`; `cargo sim scenarios` lists them"
+            "no scenario `{wanted}` in sim/scenarios; `cargo sim scenarios` lists them"
         ))),
         _ => Ok(names),
     }
@@ -125,9 +127,8 @@ fn names(binaries: &Path, wanted: Option<&str>) -> Result<Vec<String>, Error> {
 mod tests {
     use super::*;
 
-    /// Goal: what was not tested passes only where nobody relies on it, or where somebody has said so.
     #[test]
-    fn a_machine_that_checks_changes_skips_nothing_by_itself() {
+    fn ci_skips_only_if_explicitly_allowed() {
         let with = |set: &[&str]| may_skip(|name| set.contains(&name).then(|| "true".to_owned()));
         assert!(with(&[]) && with(&["CI", SKIP]));
         assert!(!with(&["CI"]));

@@ -1,15 +1,15 @@
-//! All kinds of weather in turn: what a night and a hunt go through, seed by seed.
+//! Assigns scenarios to seeds round-robin, for `soak` and `bugs`.
 //!
-//! **Invariant.** Which weather a seed gets depends on its place in the row and on nothing else; above
-//! all not on the bug that is planted.
+//! **Invariant.** A seed's scenario depends only on its offset from the first seed. In particular,
+//! it does not depend on the planted bug.
 
 use super::Options;
 use super::simulator::{Error, Run, Simulator};
 
-/// Files of `sim/scenarios` that have trouble which no drawn weather has: they come before the others.
+/// Scenario files with faults that no generated scenario has. They come before the other files.
 const FIRST_FILES: [&str; 4] = ["long-keys", "cache-on-disk", "clocks-set-right", "ranges"];
 
-/// The kinds of weather, in the order in which `cargo sim scenarios` lists them, and then all files.
+/// The built-in scenarios in the order of `cargo sim scenarios`, followed by all scenario files.
 #[derive(Debug)]
 pub(crate) struct Rotation {
     scenarios: Vec<String>,
@@ -17,7 +17,7 @@ pub(crate) struct Rotation {
 }
 
 impl Rotation {
-    /// Over all weather there is, or over the one that was asked for.
+    /// Creates a rotation over all scenarios, or only over the one given by `--scenario`.
     pub(crate) fn new(
         simulator: &Simulator,
         options: &Options,
@@ -36,17 +36,17 @@ impl Rotation {
         Ok(Rotation { scenarios, first })
     }
 
-    /// How many worlds it takes until each kind of weather was there.
+    /// Returns the number of seeds in one full rotation.
     pub(crate) fn len(&self) -> u64 {
         self.scenarios.len() as u64
     }
 
-    /// The kinds of weather.
+    /// Returns the scenario names.
     pub(crate) fn scenarios(&self) -> &[String] {
         &self.scenarios
     }
 
-    /// The world of a seed; seeds begin with the first.
+    /// Returns the run for `seed`, which must not be less than the first seed.
     pub(crate) fn run(&self, options: &Options, seed: u64) -> Run {
         let scenario = &self.scenarios[((seed - self.first) % self.len()) as usize];
         Run { scenario: Some(scenario.clone()), ..options.run(seed) }

@@ -1,4 +1,4 @@
-//! The simulator's binary: built once with `--cfg madsim`, then one process per seed.
+//! Builds the simulator binary with `--cfg madsim` and runs it, one process per seed.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The simulator could not be built or started; a seed that fails is no such error.
+/// The simulator could not be built or started. A failing seed is not an `Error`.
 #[derive(Debug)]
 pub(crate) struct Error(String);
 
@@ -22,13 +22,13 @@ impl fmt::Display for Error {
     }
 }
 
-/// One world.
+/// The parameters of one simulation.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     pub(crate) seed: u64,
     pub(crate) scenario: Option<String>,
     pub(crate) planted: Option<String>,
-    /// What it is narrowed to.
+    /// `--mode` and `--faults` restrict the run.
     pub(crate) mode: Option<String>,
     pub(crate) faults: Option<String>,
 }
@@ -51,48 +51,48 @@ impl Run {
     }
 }
 
-/// How a world ended.
+/// The result of one simulation.
 #[derive(Debug, Clone)]
 pub(crate) struct Outcome {
     pub(crate) seed: u64,
     pub(crate) is_ok: bool,
-    /// The one line that sums it up: `key=value` and words.
+    /// The summary line, with `key=value` pairs and free text.
     pub(crate) line: String,
-    /// Everything that was printed.
+    /// The complete output.
     pub(crate) text: String,
-    /// Real time.
+    /// Elapsed real time.
     pub(crate) took: Duration,
 }
 
 impl Outcome {
-    /// A value of the line.
+    /// Returns the value of `key` in the summary line.
     pub(crate) fn value(&self, key: &str) -> Option<&str> {
         self.line.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
     }
 
-    /// A value that is a number; zero if it is not there.
+    /// Returns a numeric value of the summary line, or 0 if it is missing.
     pub(crate) fn number(&self, key: &str) -> f64 {
         self.value(key).and_then(|value| value.parse().ok()).unwrap_or(0.0)
     }
 }
 
-/// The built binary.
+/// A built simulator binary.
 #[derive(Debug)]
 pub(crate) struct Simulator {
     binary: PathBuf,
     root: PathBuf,
-    /// Where what it writes may go: nothing there is kept in the repository.
+    /// Directory for the simulator's output files, which are not checked in.
     target: PathBuf,
 }
 
-/// The repository that Cargo runs in; where this was built may be another checkout.
+/// Returns the repository root at run time. This binary may have been built in another checkout.
 pub(crate) fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR");
     let package = package.map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
-    package.ancestors().nth(2).expect("tools/xtask is two folders down").to_owned()
+    package.ancestors().nth(2).expect("tools/xtask is two levels below the root").to_owned()
 }
 
-/// Where it builds.
+/// Returns Cargo's target directory.
 pub(crate) fn target(root: &Path) -> PathBuf {
     root.join(std::env::var_os("CARGO_TARGET_DIR").map_or("target".into(), PathBuf::from))
 }
@@ -101,127 +101,129 @@ fn cargo_path() -> OsString {
     std::env::var_os("CARGO").unwrap_or("cargo".into())
 }
 
-/// Runs Cargo there.
+/// Runs Cargo in `root`.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Result<(), Error> {
     let status = Command::new(cargo_path()).args(arguments).current_dir(root).status();
-    let status = status.map_err(|error| Error(format!("cargo cannot be started: {error}")))?;
-    let failed = || Error(format!("`cargo {}` fails; see above", arguments.join(" ")));
+    let status = status.map_err(|error| Error(format!("cannot start cargo: {error}")))?;
+    let failed = || Error(format!("`cargo {}` failed; see above", arguments.join(" ")));
     if status.success() { Ok(()) } else { Err(failed()) }
 }
 
-/// For mimalloc: a world lives a second and stays small, and large pages would have to be cleared.
+/// mimalloc settings. A simulation is short and small, so zeroing huge pages would be wasted work.
 const ALLOCATOR: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "-1")];
 
-/// A world that takes longer than this in real time has lost its way.
+/// A simulation that takes longer than this in real time is considered hung.
 const REAL_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// How it ends when it is asked for what it does not know.
-const NONSENSE: i32 = 2;
+/// The simulator's exit code for invalid arguments.
+const EXIT_USAGE: i32 = 2;
 
 impl Simulator {
-    /// Builds it, in `sim` below the usual target folder: the two worlds share no artifact.
+    /// Builds the simulator under `sim` in the target directory. It shares no artifacts with normal
+    /// builds.
     pub(crate) fn build() -> Result<Simulator, Error> {
         Simulator::build_with(&target(&root()), &[])
     }
 
-    /// The same below another folder, with more flags for the compiler.
-    pub(crate) fn build_with(folder: &Path, flags: &[&str]) -> Result<Simulator, Error> {
+    /// Builds the simulator in another target directory, with extra compiler flags.
+    pub(crate) fn build_with(dir: &Path, flags: &[&str]) -> Result<Simulator, Error> {
         let root = root();
         let target = target(&root).join("sim");
         let status = Command::new(cargo_path())
             .args(["build", "--quiet", "--package", "evenkeel-sim", "--bin", "evenkeel-sim"])
             .args(["--profile", "sim"])
             .current_dir(&root)
-            .env("CARGO_TARGET_DIR", folder)
+            .env("CARGO_TARGET_DIR", dir)
             .env("CARGO_ENCODED_RUSTFLAGS", [&["--cfg", "madsim"], flags].concat().join("\x1f"))
             .env_remove("CARGO_BUILD_TARGET")
             .status()
-            .map_err(|error| Error(format!("cargo cannot be started: {error}")))?;
+            .map_err(|error| Error(format!("cannot start cargo: {error}")))?;
         if !status.success() {
-            return Err(Error("the simulator does not build; see above".to_owned()));
+            return Err(Error("the simulator failed to build; see above".to_owned()));
         }
-        let binary = folder.join("sim/evenkeel-sim");
+        let binary = dir.join("sim/evenkeel-sim");
         Ok(Simulator { binary, root, target })
     }
 
-    /// The names of something: `bugs`, `scenarios`.
+    /// Runs a listing subcommand, such as `bugs` or `scenarios`, and returns its lines.
     pub(crate) fn list(&self, what: &str) -> Result<Vec<String>, Error> {
-        let output = self.command(&[what.to_owned()]).output().map_err(|error| self.lost(error))?;
+        let output =
+            self.command(&[what.to_owned()]).output().map_err(|error| self.spawn_error(error))?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
-            // A scenario file with a mistake must not just be left out.
+            // Report an invalid scenario file instead of silently omitting it.
             return Err(Error(format!("{text}{}", String::from_utf8_lossy(&output.stderr))));
         }
         Ok(text.lines().map(str::to_owned).collect())
     }
 
-    /// The repository.
+    /// Returns the repository root.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// A folder for files of one kind, beside the binary.
-    pub(crate) fn folder(&self, kind: &str) -> PathBuf {
-        let folder = self.target.join(kind);
-        // Whoever writes there says what went wrong.
-        let _ = std::fs::create_dir_all(&folder);
-        folder
+    /// Returns the output directory for one kind of file, creating it if needed.
+    pub(crate) fn dir(&self, kind: &str) -> PathBuf {
+        let dir = self.target.join(kind);
+        // If this fails, writing the file reports the error.
+        let _ = std::fs::create_dir_all(&dir);
+        dir
     }
 
-    /// Where a failure of this run is kept.
-    pub(crate) fn capsule(&self, run: &Run) -> PathBuf {
+    /// Returns the path of the repro file for `run`.
+    pub(crate) fn repro_path(&self, run: &Run) -> PathBuf {
         let scenario = run.scenario.as_deref().unwrap_or("swarm");
-        self.folder("capsules").join(format!("{scenario}-{}.json", run.seed))
+        self.dir("capsules").join(format!("{scenario}-{}.json", run.seed))
     }
 
-    /// Anything the binary can do, straight to the terminal and without a limit of time.
-    pub(crate) fn pass(&self, arguments: &[String]) -> Result<bool, Error> {
+    /// Runs the simulator with inherited output and no time limit. Returns whether it succeeded.
+    pub(crate) fn run_inherited(&self, arguments: &[String]) -> Result<bool, Error> {
         let status = self.unlimited(arguments).status();
-        Ok(status.map_err(|error| self.lost(error))?.success())
+        Ok(status.map_err(|error| self.spawn_error(error))?.success())
     }
 
-    /// Anything the binary can do, in silence: what it printed.
-    pub(crate) fn ask(&self, arguments: &[String]) -> Result<String, Error> {
+    /// Runs the simulator without a time limit and returns its stdout.
+    pub(crate) fn capture(&self, arguments: &[String]) -> Result<String, Error> {
         let output = self.unlimited(arguments).output();
-        let output = output.map_err(|error| self.lost(error))?;
+        let output = output.map_err(|error| self.spawn_error(error))?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// One seed, with its story, straight to the terminal.
-    pub(crate) fn tell(&self, run: &Run) -> Result<bool, Error> {
+    /// Runs one seed and prints its report.
+    pub(crate) fn run_with_report(&self, run: &Run) -> Result<bool, Error> {
         let mut arguments = run.arguments();
         arguments.push("--story".to_owned());
-        let status = self.command(&arguments).status().map_err(|error| self.lost(error))?;
+        let status = self.command(&arguments).status().map_err(|error| self.spawn_error(error))?;
         Ok(status.success())
     }
 
-    /// One seed, in silence.
+    /// Runs one seed and captures its output.
     pub(crate) fn run(&self, run: &Run) -> Result<Outcome, Error> {
         self.run_with(run, &[], &[])
     }
 
-    /// One seed, with more arguments and a changed environment.
-    #[expect(clippy::disallowed_methods, reason = "real time is what a process takes")]
+    /// Like `run`, with extra arguments and environment variables.
+    #[expect(clippy::disallowed_methods, reason = "measures real elapsed time")]
     pub(crate) fn run_with(
         &self,
         run: &Run,
-        more: &[String],
+        extra: &[String],
         environment: &[(&str, &str)],
     ) -> Result<Outcome, Error> {
         let begun = Instant::now();
         let mut arguments = run.arguments();
-        arguments.extend_from_slice(more);
+        arguments.extend_from_slice(extra);
         let mut command = self.command(&arguments);
         command.envs(environment.iter().copied());
-        // `timeout` belongs to coreutils; a hung world must not hang the campaign.
-        let output = command.output().map_err(|error| self.lost(error))?;
+        // The command runs under coreutils' `timeout`, so a hung run cannot block the campaign.
+        let output = command.output().map_err(|error| self.spawn_error(error))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
-        if output.status.code() == Some(NONSENSE) {
+        if output.status.code() == Some(EXIT_USAGE) {
             return Err(Error::new(stderr.lines().next().unwrap_or_default().to_owned()));
         }
         let line = stdout.lines().rev().find(|line| line.starts_with("seed="));
-        let line = line.map_or_else(|| self.obituary(run, output.status), str::to_owned);
+        let line = line.map_or_else(|| self.crash_summary(run, output.status), str::to_owned);
         let text = format!("{stdout}{}", if output.status.success() { "" } else { &stderr });
         Ok(Outcome {
             seed: run.seed,
@@ -232,8 +234,8 @@ impl Simulator {
         })
     }
 
-    fn obituary(&self, run: &Run, status: std::process::ExitStatus) -> String {
-        format!("seed={} FAILED oracle=process it died without a word: {status}", run.seed)
+    fn crash_summary(&self, run: &Run, status: std::process::ExitStatus) -> String {
+        format!("seed={} FAILED oracle=process exited without a summary line: {status}", run.seed)
     }
 
     fn unlimited(&self, arguments: &[String]) -> Command {
@@ -249,7 +251,7 @@ impl Simulator {
         command
     }
 
-    fn lost(&self, error: std::io::Error) -> Error {
-        Error(format!("{} cannot be started: {error}", self.binary.display()))
+    fn spawn_error(&self, error: std::io::Error) -> Error {
+        Error(format!("cannot start {}: {error}", self.binary.display()))
     }
 }

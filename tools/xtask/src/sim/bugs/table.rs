@@ -1,36 +1,36 @@
-//! What a hunt found, as a page of the docs.
+//! Formats the results of `cargo sim bugs` as a Markdown table.
 
 use std::fmt;
 use std::time::Duration;
 
-use super::small::{FAULTS_MAX, REQUESTS_MAX, SECONDS_MAX, Small};
+use super::shrunk::{FAULTS_MAX, REQUESTS_MAX, SECONDS_MAX, Shrunk};
 
-/// Who found a bug.
+/// The run and oracle that detected a bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Find {
+pub(super) struct Detection {
     pub(super) seed: u64,
-    /// How many seeds it took, this one included.
+    /// Number of seeds tried, including this one.
     pub(super) seeds: u64,
-    pub(super) weather: String,
+    pub(super) scenario: String,
     pub(super) oracle: String,
 }
 
-/// One bug.
+/// The result for one bug.
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) bug: String,
-    /// Seeds that were looked at, and the worlds among them that could have shown it.
+    /// `tried` counts the seeds considered, and `run` those that could detect the bug.
     pub(super) tried: u64,
     pub(super) run: u64,
-    /// `None` if nothing failed; an error if something did and no oracle spoke.
-    pub(super) find: Option<Result<Find, String>>,
-    /// Real time of the hunt, without shrinking.
+    /// `None` if no run failed, and an error if a run failed without an oracle report.
+    pub(super) find: Option<Result<Detection, String>>,
+    /// Elapsed time of the search, excluding shrinking.
     pub(super) took: Duration,
-    pub(super) small: Option<Small>,
+    pub(super) small: Option<Shrunk>,
 }
 
 impl Row {
-    /// How many seeds it took, if it was found.
+    /// Returns the number of seeds needed, if the bug was found.
     pub(super) fn seeds(&self) -> Option<u64> {
         match &self.find {
             Some(Ok(find)) => Some(find.seeds),
@@ -38,52 +38,52 @@ impl Row {
         }
     }
 
-    /// For a terminal, while the hunt goes on.
+    /// Formats the row as a progress line for the terminal.
     pub(super) fn plain(&self) -> String {
         let took_s = self.took.as_secs_f64();
         let bug = &self.bug;
         match &self.find {
-            Some(Ok(Find { seed, seeds, weather, oracle })) => {
+            Some(Ok(Detection { seed, seeds, scenario, oracle })) => {
                 let small = self.small.as_ref().map_or(String::new(), |small| format!("  {small}"));
                 format!(
-                    "{bug:<34} {seeds:>3}  seed {seed} in {weather}: {oracle}, {took_s:.1} s{small}"
+                    "{bug:<34} {seeds:>3}  seed {seed} in {scenario}: {oracle}, {took_s:.1} s{small}"
                 )
             }
             Some(Err(reason)) => format!("{bug:<34} NOT FOUND  {reason}"),
             None => {
                 let Row { tried, run, .. } = self;
-                format!("{bug:<34} NOT FOUND  {run} worlds of {tried} could show it, {took_s:.1} s")
+                format!("{bug:<34} NOT FOUND  {run} of {tried} runs could show it, {took_s:.1} s")
             }
         }
     }
 }
 
-/// The whole hunt, in seconds.
+/// Duration of the whole search, in seconds.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Took {
+pub(super) struct Timing {
     pub(super) real_s: u64,
     pub(super) processor_s: u64,
 }
 
-/// The page.
+/// The results for all bugs.
 #[derive(Debug)]
 pub(super) struct Table {
     pub(super) rows: Vec<Row>,
-    pub(super) took: Took,
+    pub(super) took: Timing,
     pub(super) cores: usize,
-    /// Worlds without a bug, and the lines of those that failed all the same.
+    /// Number of baseline runs, and the summary lines of those that failed.
     pub(super) healthy: (u64, Vec<String>),
     pub(super) is_shrunk: bool,
 }
 
 impl Table {
-    /// Everything was found, nothing was found where nothing is, and what was shrunk is small.
+    /// Returns whether every bug was found, no baseline run failed, and enough failures shrank.
     pub(super) fn is_good(&self) -> bool {
         let all_found = self.rows.iter().all(|row| row.seeds().is_some());
         all_found && self.healthy.1.is_empty() && self.small_enough()
     }
 
-    /// Nineteen of twenty.
+    /// Returns whether at least 95% of the shrunk failures are small.
     fn small_enough(&self) -> bool {
         let (small, all) = self.small_count();
         all == 0 || 20 * small >= 19 * all
@@ -100,8 +100,8 @@ impl fmt::Display for Row {
         let took_s = self.took.as_secs_f64();
         write!(formatter, "| `{}` | ", self.bug)?;
         match &self.find {
-            Some(Ok(Find { seed, seeds, weather, oracle })) => {
-                write!(formatter, "{seeds} | {weather} {seed} | {oracle} | {took_s:.1} |")?;
+            Some(Ok(Detection { seed, seeds, scenario, oracle })) => {
+                write!(formatter, "{seeds} | {scenario} {seed} | {oracle} | {took_s:.1} |")?;
             }
             Some(Err(reason)) => write!(formatter, "**not found** | | {reason} | {took_s:.1} |")?,
             None => {
@@ -124,7 +124,7 @@ impl fmt::Display for Table {
             }
             false => ("", ""),
         };
-        writeln!(formatter, "| bug | seeds | weather, seed | oracle | seconds |{more}")?;
+        writeln!(formatter, "| bug | seeds | scenario, seed | oracle | seconds |{more}")?;
         writeln!(formatter, "| --- | ---: | --- | --- | ---: |{line}")?;
         self.rows.iter().try_for_each(|row| writeln!(formatter, "{row}"))?;
         let mut needed: Vec<u64> = self.rows.iter().filter_map(Row::seeds).collect();
@@ -132,8 +132,7 @@ impl fmt::Display for Table {
         let at = |index: usize| needed.get(index).copied().unwrap_or(0);
         writeln!(
             formatter,
-            "\n{} of {} found; seeds needed: median {}, at most {}; {} s on {} cores, {} s of processor \
-             time.",
+            "\n{} of {} found; seeds needed: median {}, at most {}; {} s on {} cores, {} s of CPU time.",
             needed.len(),
             self.rows.len(),
             at(needed.len() / 2),
@@ -142,10 +141,10 @@ impl fmt::Display for Table {
             self.cores,
             self.took.processor_s,
         )?;
-        let (worlds, failed) = &self.healthy;
+        let (baseline_count, failed) = &self.healthy;
         writeln!(
             formatter,
-            "The same worlds without a bug: {worlds} run, {} failed.",
+            "The same seeds without a bug: {baseline_count} runs, {} failed.",
             failed.len()
         )?;
         failed.iter().try_for_each(|line| writeln!(formatter, "- {line}"))?;
@@ -153,8 +152,8 @@ impl fmt::Display for Table {
             let (small, all) = self.small_count();
             writeln!(
                 formatter,
-                "{small} of {all} failures became small: {FAULTS_MAX} faults and {REQUESTS_MAX} \
-                 requests at most, within {SECONDS_MAX} s, ten replays of ten."
+                "{small} of {all} failures shrank to a small repro: {FAULTS_MAX} faults and {REQUESTS_MAX} \
+                 requests at most, within {SECONDS_MAX} s, reproduced in 10 of 10 replays."
             )?;
         }
         Ok(())
@@ -167,22 +166,20 @@ mod tests {
 
     fn row(bug: &str, seeds: Option<u64>) -> Row {
         let find = |seeds| {
-            let (weather, oracle) = ("grace".to_owned(), "one-lease-at-a-time".to_owned());
-            Ok(Find { seed: seeds, seeds, weather, oracle })
+            let (scenario, oracle) = ("grace".to_owned(), "one-lease-at-a-time".to_owned());
+            Ok(Detection { seed: seeds, seeds, scenario, oracle })
         };
         let took = Duration::from_millis(1_500);
         Row { bug: bug.to_owned(), tried: 9, run: 4, find: seeds.map(find), took, small: None }
     }
 
     fn table(rows: Vec<Row>) -> Table {
-        let took = Took { real_s: 7, processor_s: 12 };
+        let took = Timing { real_s: 7, processor_s: 12 };
         Table { rows, took, cores: 2, healthy: (20, Vec::new()), is_shrunk: false }
     }
 
-    /// Goal: the page says what was found, and the verdict is that of its worst row. Method: pages of
-    /// three kinds.
     #[test]
-    fn a_hunt_is_good_if_all_is_found_and_nothing_else() {
+    fn a_search_passes_if_all_bugs_are_found_and_no_baseline_fails() {
         let good = table(vec![row("a", Some(1)), row("b", Some(3)), row("c", Some(40))]);
         assert!(good.is_good());
         let text = good.to_string();
@@ -196,12 +193,12 @@ mod tests {
             "{missed}"
         );
 
-        let mut alarmed = table(vec![row("a", Some(1))]);
-        alarmed.healthy.1.push("seed=4 FAILED".to_owned());
-        assert!(!alarmed.is_good());
+        let mut false_alarm = table(vec![row("a", Some(1))]);
+        false_alarm.healthy.1.push("seed=4 FAILED".to_owned());
+        assert!(!false_alarm.is_good());
 
-        let mut mute = table(vec![row("a", Some(1))]);
-        mute.rows[0].find = Some(Err("it died without a word".to_owned()));
-        assert!(!mute.is_good());
+        let mut crashed = table(vec![row("a", Some(1))]);
+        crashed.rows[0].find = Some(Err("the process died".to_owned()));
+        assert!(!crashed.is_good());
     }
 }
