@@ -1,10 +1,11 @@
-//! `at-rest`: what compression and encryption cost the engine, and what compression saves, by themselves.
+//! `at-rest`: measures the engine's CPU cost for compression and encryption, and the space that
+//! compression saves.
 //!
-//! The log of the product takes puts as a leader hands them to it, in groups that share a flush; the disk
-//! behind it takes everything and keeps nothing, so what is measured is what the processor does: copies,
-//! checksums, compression, encryption. What a whole node takes beside that is for `compare` to measure.
+//! Puts are appended to the real log in groups that share a flush, as on a leader. The disk
+//! discards all data, so only CPU work is measured: copies, checksums, compression and encryption.
+//! Use `compare` to measure a whole node.
 //!
-//! **Invariant.** In each round every way of storing gets the same puts, and the ways take turns.
+//! **Invariant.** In each round, every storage mode gets the same puts, one mode after the other.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,35 +22,36 @@ use crate::cpu;
 use crate::error::BenchError;
 use crate::report::median;
 
-/// Puts that share a flush, as they do on a node that has something to do.
+/// Number of puts per flush, typical of a busy node.
 const GROUP_SIZE: u64 = 32;
-/// How payloads are stored: whether they are compressed, and encrypted.
-const WAYS: [(&str, bool, bool); 4] = [
+/// Storage modes: name, whether to compress, whether to encrypt.
+const MODES: [(&str, bool, bool); 4] = [
     ("plain", false, false),
     ("lz4", true, false),
     ("encrypted", false, true),
     ("both", true, true),
 ];
 
-/// `at-rest`'s part of a command line.
+/// Arguments of `at-rest`.
 #[derive(Debug, Args)]
 pub struct AtRestArguments {
-    /// Sizes of values, in bytes.
+    /// Value sizes in bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [256, 1024, 4096])]
     pub(crate) value_sizes: Vec<usize>,
-    /// Puts of one turn; the kernel counts a thread's time in steps of some milliseconds.
+    /// Puts per measurement. Use many: the kernel accounts thread CPU time in steps of
+    /// milliseconds.
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) puts: u64,
-    /// Rounds; of each figure the median is given, of the ratios to `plain` the range too.
+    /// Number of rounds. Reports medians, and the range of the ratios to `plain`.
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) rounds: u64,
 }
 
-/// One turn.
+/// The result of one measurement.
 #[derive(Debug, Clone, Copy)]
-struct Turn {
+struct Sample {
     cpu_ns: f64,
-    /// Payload as stored, a put.
+    /// Stored payload bytes per put.
     stored: f64,
 }
 
@@ -57,26 +59,26 @@ pub(crate) fn run(arguments: &AtRestArguments) -> Result<(), BenchError> {
     say("| value | stored | CPU ns/put | ÷ plain, median (min–max) | bytes/put |");
     say("| --- | --- | ---: | ---: | ---: |");
     for &size in &arguments.value_sizes {
-        for (what, repeats) in [("text", true), ("noise", false)] {
+        for (kind, repeats) in [("text", true), ("noise", false)] {
             let values: Vec<Vec<u8>> =
                 (1..=64).map(|number| value(number, size, repeats)).collect();
-            let mut turns: [Vec<Turn>; WAYS.len()] = Default::default();
+            let mut samples: [Vec<Sample>; MODES.len()] = Default::default();
             for _ in 0..arguments.rounds {
-                for (turns, (_, compress, encrypt)) in turns.iter_mut().zip(WAYS) {
-                    turns.push(turn(&values, arguments.puts, compress, encrypt)?);
+                for (samples, (_, compress, encrypt)) in samples.iter_mut().zip(MODES) {
+                    samples.push(sample(&values, arguments.puts, compress, encrypt)?);
                 }
             }
-            for (way, (name, ..)) in WAYS.iter().enumerate() {
-                let cpu = median(turns[way].iter().map(|turn| turn.cpu_ns));
-                let ratios = turns[way].iter().zip(&turns[0]);
+            for (mode, (name, ..)) in MODES.iter().enumerate() {
+                let cpu = median(samples[mode].iter().map(|sample| sample.cpu_ns));
+                let ratios = samples[mode].iter().zip(&samples[0]);
                 let ratios: Vec<f64> =
-                    ratios.map(|(turn, plain)| turn.cpu_ns / plain.cpu_ns).collect();
+                    ratios.map(|(sample, plain)| sample.cpu_ns / plain.cpu_ns).collect();
                 let low = ratios.iter().copied().fold(f64::INFINITY, f64::min);
                 let high = ratios.iter().copied().fold(0.0, f64::max);
                 let ratio = median(ratios.into_iter());
-                let stored = median(turns[way].iter().map(|turn| turn.stored));
+                let stored = median(samples[mode].iter().map(|sample| sample.stored));
                 say(&format!(
-                    "| {size} B of {what} | {name} | {cpu:.0} | {ratio:.2} ({low:.2}–{high:.2}) | \
+                    "| {size} B of {kind} | {name} | {cpu:.0} | {ratio:.2} ({low:.2}–{high:.2}) | \
                      {stored:.0} |"
                 ));
             }
@@ -85,12 +87,12 @@ pub(crate) fn run(arguments: &AtRestArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// Something like what applications store: records with the same names and other values; or bytes that
-/// nothing compresses.
+/// Generates a value: JSON-like records with repeated field names if `repeats` is set, and
+/// otherwise incompressible bytes.
 fn value(number: u64, size: usize, repeats: bool) -> Vec<u8> {
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
-        // xorshift64 (Marsaglia, 2003): no more than noise needs.
+        // xorshift64 (Marsaglia, 2003), which is good enough for incompressible data.
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
@@ -114,7 +116,12 @@ fn value(number: u64, size: usize, repeats: bool) -> Vec<u8> {
     value
 }
 
-fn turn(values: &[Vec<u8>], puts: u64, compress: bool, encrypt: bool) -> Result<Turn, BenchError> {
+fn sample(
+    values: &[Vec<u8>],
+    puts: u64,
+    compress: bool,
+    encrypt: bool,
+) -> Result<Sample, BenchError> {
     let broken = |error: evenkeel_engine::EngineError| BenchError::Broken(error.to_string());
     let encryption = encrypt
         .then(|| Encryption { root: RootKey::new([1; KEY_SIZE]), seed: Seed::new([2; KEY_SIZE]) });
@@ -122,9 +129,9 @@ fn turn(values: &[Vec<u8>], puts: u64, compress: bool, encrypt: bool) -> Result<
     let identity = Identity { cluster: 1, node: 1, name: "bench".to_owned() };
     let mut context = Context::from_waker(Waker::noop());
     let mut events = Vec::new();
-    let create = std::pin::pin!(Engine::create(Box::new(Void::default()), options, identity));
+    let create = std::pin::pin!(Engine::create(Box::new(NullDisk::default()), options, identity));
     let Poll::Ready(engine) = create.poll(&mut context) else {
-        return Err(BenchError::Broken("a disk that never waits was waited for".to_owned()));
+        return Err(BenchError::Broken("the null disk unexpectedly blocked".to_owned()));
     };
     let mut engine = engine.map_err(broken)?;
     let before_ns = cpu::thread_ns()?;
@@ -144,18 +151,18 @@ fn turn(values: &[Vec<u8>], puts: u64, compress: bool, encrypt: bool) -> Result<
         }
     }
     let cpu_ns = (cpu::thread_ns()? - before_ns) as f64 / puts as f64;
-    Ok(Turn { cpu_ns, stored: engine.status().stored_bytes as f64 / puts as f64 })
+    Ok(Sample { cpu_ns, stored: engine.status().stored_bytes as f64 / puts as f64 })
 }
 
-/// Takes everything at once, and remembers the superblock only.
+/// A disk that completes every operation immediately and stores only the superblock.
 #[derive(Debug, Default)]
-struct Void {
+struct NullDisk {
     areas: Vec<(Area, u64)>,
     superblock: Vec<u8>,
     done: VecDeque<Completion>,
 }
 
-impl Disk for Void {
+impl Disk for NullDisk {
     fn areas(&mut self) -> io::Result<Vec<(Area, u64)>> {
         Ok(self.areas.clone())
     }

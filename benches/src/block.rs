@@ -1,4 +1,4 @@
-//! Waiting in one thread for what others do, and folders that go when nobody needs them.
+//! A minimal single-threaded executor, and a directory guard.
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-/// Wakes a thread that has nothing else to do.
+/// Unparks a waiting thread.
 struct Parked(Thread);
 
 impl Wake for Parked {
@@ -15,12 +15,12 @@ impl Wake for Parked {
     }
 }
 
-/// Ends a `thread::park` of this thread.
+/// Returns a waker that unparks the current thread.
 pub(crate) fn waker() -> Waker {
     Waker::from(Arc::new(Parked(thread::current())))
 }
 
-/// Waits in this thread.
+/// Runs a future to completion on the current thread.
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     let waker = waker();
     let mut future = pin!(future);
@@ -32,10 +32,10 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// A folder that goes when it is dropped.
-pub(crate) struct Folder(pub(crate) PathBuf);
+/// Removes a directory on drop.
+pub(crate) struct TempDir(pub(crate) PathBuf);
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.0).ok();
     }

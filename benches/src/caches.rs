@@ -1,7 +1,7 @@
-//! `caches`: the store of the product beside other caches, all in this process.
+//! `caches`: compares Evenkeel's store with other in-memory caches, all in this process.
 //!
-//! **Invariant.** All caches hold the same keys, and the same keys are asked for; where one may choose, the
-//! others get what suits them best: they keep numbers side by side, where the product keeps bytes.
+//! **Invariant.** All caches hold the same keys and get the same lookups. Where there is a choice,
+//! it favours the other caches: they store integers inline, while Evenkeel stores byte strings.
 
 use std::path::PathBuf;
 
@@ -14,34 +14,34 @@ mod hits;
 mod lookups;
 mod memory;
 
-/// `caches`' part of a command line.
+/// Arguments of `caches`.
 #[derive(Debug, Args)]
 pub struct CachesArguments {
-    /// What is asked of the caches.
+    /// What to measure.
     #[arg(value_enum)]
     question: Question,
-    /// How many keys there are.
+    /// Number of keys.
     #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// How often each has its turn.
+    /// Number of rounds.
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Lookups of a turn.
+    /// Lookups per cache and round.
     #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     requests: u64,
-    /// For `hits`: a trace, and what it looks like.
+    /// For `hits`: the trace file and its format.
     #[arg(long, value_name = "FORMAT:FILE", value_parser = crate::hit_ratio::named)]
     trace: Option<(Format, PathBuf)>,
-    /// For `hits`: the cache's size in percent of all different keys.
+    /// For `hits`: cache sizes, in percent of the trace's distinct keys.
     #[arg(long, value_delimiter = ',', default_values_t = [1.0, 10.0, 25.0])]
     percent: Vec<f64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Question {
-    /// How long a lookup takes, one by one and many at a time, and what an entry takes of memory.
+    /// Lookup time, for single and batched lookups, and memory per entry.
     Lookups,
-    /// How often a real client would have found what it asked for.
+    /// Hit ratio on a real trace.
     Hits,
 }
 

@@ -1,7 +1,7 @@
-//! `compare`: the same load on several servers in turn, and the ratios of what it came to.
+//! `compare`: runs the same load against several servers in turn and reports ratios.
 //!
-//! A machine that others use as well is never twice the same; what it was during one round it was for
-//! each server of that round. So figures of one round make one ratio, and the ratios have a median.
+//! Performance on a shared machine varies over time, but the servers of one round see similar
+//! conditions. Ratios are therefore computed per round and summarized by their median.
 
 use std::path::PathBuf;
 
@@ -14,13 +14,13 @@ use crate::report::{self, Report};
 use crate::target::{self, Kind, ServerArguments, Target};
 use crate::workload::WorkloadArguments;
 
-/// `compare`'s part of a command line.
+/// Arguments of `compare`.
 #[derive(Debug, Args)]
 pub struct CompareArguments {
-    /// The servers, in the order of their turns; ratios are to the first.
+    /// Servers to measure, in order. Ratios are relative to the first.
     #[arg(value_enum, required = true, num_args = 1..=4)]
     pub(crate) targets: Vec<Kind>,
-    /// How often each has its turn.
+    /// Number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
     /// Write the latencies of all rounds to FILE-TARGET.hgrm, FILE-TARGET.hlog and FILE.svg.
@@ -34,13 +34,13 @@ pub struct CompareArguments {
     pub(crate) server: ServerArguments,
 }
 
-/// Something that a turn came to.
-type Figure = fn(&Report) -> f64;
+/// Extracts one metric from a report.
+type Metric = fn(&Report) -> f64;
 
-/// One server, and what each of its turns came to.
+/// One server and its report for each round.
 struct Row {
     target: Target,
-    turns: Vec<Report>,
+    reports: Vec<Report>,
 }
 
 pub(crate) fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
@@ -49,20 +49,20 @@ pub(crate) fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
     for (index, &kind) in (0..).zip(&arguments.targets) {
         let target = Target::start(kind, index, &arguments.server)?;
         fill(&target, &arguments.workload)?;
-        rows.push(Row { target, turns: Vec::new() });
+        rows.push(Row { target, reports: Vec::new() });
     }
     say(&report::HEADER);
     for _ in 0..arguments.rounds {
         for row in &mut rows {
-            let report = turn(&row.target, &arguments.workload, &arguments.pace)?;
+            let report = measure(&row.target, &arguments.workload, &arguments.pace)?;
             say(&report.line(&row.target.kind.name()));
-            report.complain();
-            row.turns.push(report);
+            report.print_first_error();
+            row.reports.push(report);
         }
     }
-    say("\nall rounds together");
+    say("\ntotal over all rounds");
     let totals: Vec<(String, Report)> =
-        rows.iter().map(|row| (row.target.kind.name(), report::total(&row.turns))).collect();
+        rows.iter().map(|row| (row.target.kind.name(), report::total(&row.reports))).collect();
     totals.iter().for_each(|(name, total)| say(&total.line(name)));
     for row in &rows[1..] {
         compare(&rows[0], row);
@@ -82,7 +82,7 @@ fn fill(target: &Target, workload: &WorkloadArguments) -> Result<(), BenchError>
     }
 }
 
-fn turn(
+fn measure(
     target: &Target,
     workload: &WorkloadArguments,
     pace: &PaceArguments,
@@ -94,24 +94,24 @@ fn turn(
     }
 }
 
-/// Prints the ratios of one server to another, round by round.
+/// Prints the minimum, median and maximum of the per-round ratios of `other` to `base`.
 fn compare(base: &Row, other: &Row) {
     say(&format!(
         "\n{} / {}, min  median  max of {} rounds",
         other.target.kind.name(),
         base.target.kind.name(),
-        base.turns.len()
+        base.reports.len()
     ));
-    let figures: [(&str, Figure); 4] = [
+    let metrics: [(&str, Metric); 4] = [
         ("ops/s", Report::rate),
         ("CPU µs/op", Report::cpu_us_per_operation),
         ("p50", |report| report.latency_ms(0.5)),
         ("p99", |report| report.latency_ms(0.99)),
     ];
-    for (name, figure) in figures {
-        let turns = base.turns.iter().zip(&other.turns);
+    for (name, metric) in metrics {
+        let reports = base.reports.iter().zip(&other.reports);
         let mut ratios: Vec<f64> =
-            turns.map(|(base, other)| figure(other) / figure(base)).collect();
+            reports.map(|(base, other)| metric(other) / metric(base)).collect();
         ratios.sort_by(f64::total_cmp);
         let (min, max) = (ratios[0], ratios[ratios.len() - 1]);
         let median = ratios[ratios.len() / 2];

@@ -1,8 +1,9 @@
-//! Lines for whoever watches.
+//! Console output.
 
 use std::io::Write;
 
-/// A line on the standard output, at once. Whoever went away (`| head`) does not end a measurement.
+/// Prints a line to stdout and flushes it. A closed pipe (as with `| head`) does not abort the
+/// benchmark.
 pub(crate) fn say(line: &str) {
     let mut output = std::io::stdout().lock();
     writeln!(output, "{line}").and_then(|()| output.flush()).ok();

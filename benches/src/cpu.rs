@@ -1,13 +1,15 @@
-//! CPU time of processes, from `/proc`: the figure that a busy machine distorts least.
+//! Process statistics from `/proc`. CPU time is the metric least distorted by other load on the
+//! machine.
 
 use std::fs;
 
 use crate::error::BenchError;
 
-/// The kernel counts in hundredths of a second (`USER_HZ`), on every Linux that we know.
+/// Length of a clock tick (`USER_HZ` is 100 on Linux).
 const TICK_US: u64 = 10_000;
 
-/// User and system time of processes, all threads together, in microseconds; one that is gone counts 0.
+/// Returns the total user and system time of `processes` in microseconds. A process that has exited
+/// counts as 0.
 pub(crate) fn used_us(processes: &[u32]) -> u64 {
     processes.iter().filter_map(|&process| ticks(process)).sum::<u64>() * TICK_US
 }
@@ -17,7 +19,7 @@ fn ticks(process: u32) -> Option<u64> {
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
 }
 
-/// User and system time of all processes that this one has started, and that have ended, in microseconds.
+/// Returns the user and system time of this process's reaped children, in microseconds.
 #[cfg(feature = "peers")]
 pub(crate) fn used_by_ended_us() -> u64 {
     let fields = fields(std::process::id()).unwrap_or_default();
@@ -25,18 +27,19 @@ pub(crate) fn used_by_ended_us() -> u64 {
         * TICK_US
 }
 
-/// What this thread has run so far, in nanoseconds.
+/// Returns the current thread's CPU time in nanoseconds.
 ///
 /// # Errors
-/// The kernel does not tell (`CONFIG_SCHED_INFO`).
+/// Fails if the kernel lacks `CONFIG_SCHED_INFO`.
 pub(crate) fn thread_ns() -> Result<u64, BenchError> {
     run_ns("/proc/thread-self/schedstat")
 }
 
-/// The same of the threads that a process has now: `used_us` is too coarse for one that does next to nothing.
+/// Returns the CPU time of a process's live threads in nanoseconds. `used_us` is too coarse for a
+/// nearly idle process.
 ///
 /// # Errors
-/// As `thread_ns`, or the process is gone.
+/// Fails like `thread_ns`, or if the process has exited.
 pub(crate) fn threads_ns(process: u32) -> Result<u64, BenchError> {
     let path = format!("/proc/{process}/task");
     let threads = fs::read_dir(&path).map_err(BenchError::file(&path))?;
@@ -46,13 +49,13 @@ pub(crate) fn threads_ns(process: u32) -> Result<u64, BenchError> {
 fn run_ns(path: &str) -> Result<u64, BenchError> {
     let text = fs::read_to_string(path).map_err(BenchError::file(path))?;
     let first = text.split_whitespace().next().and_then(|word| word.parse().ok());
-    first.ok_or_else(|| BenchError::Broken(format!("`{path}` says `{}`", text.trim())))
+    first.ok_or_else(|| BenchError::Broken(format!("cannot parse `{path}`: `{}`", text.trim())))
 }
 
-/// The most that a process has had in memory, its program included.
+/// Returns the peak resident set size of a process, in bytes.
 ///
 /// # Errors
-/// It is gone.
+/// Fails if the process has exited.
 pub(crate) fn resident_bytes_max(process: u32) -> Result<u64, BenchError> {
     let path = format!("/proc/{process}/status");
     let text = fs::read_to_string(&path).map_err(BenchError::file(&path))?;
@@ -61,7 +64,7 @@ pub(crate) fn resident_bytes_max(process: u32) -> Result<u64, BenchError> {
     kib.map(|kib| kib << 10).ok_or_else(|| BenchError::Broken(format!("`{path}` has no `VmHWM`")))
 }
 
-/// The processes that a process started and that still run, in the order of their numbers.
+/// Returns the IDs of a process's running children, in ascending order.
 pub(crate) fn children(parent: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -72,14 +75,15 @@ pub(crate) fn children(parent: u32) -> Vec<u32> {
     children
 }
 
-/// What a process was started with.
+/// Returns the command line of a process.
 pub(crate) fn command_line(process: u32) -> Vec<String> {
     let bytes = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     let words = bytes.split(|&byte| byte == 0).filter(|word| !word.is_empty());
     words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
 }
 
-/// The words of `/proc/N/stat` after the name, which may itself contain spaces and brackets.
+/// Returns the fields of `/proc/PID/stat` after the command name, which may contain spaces and
+/// parentheses.
 fn fields(process: u32) -> Option<Vec<String>> {
     let text = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     let (_, after) = text.rsplit_once(") ")?;

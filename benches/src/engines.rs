@@ -1,10 +1,11 @@
-//! `engines`: the log and its index beside other engines, and beside the device that they all stand on.
+//! `engines`: compares Evenkeel's log and index with other storage engines and with the raw device.
 //!
-//! One small trait is all that an engine is here: puts that outlive a power cut, and reads. What it costs is
-//! read off its process: time from `/proc/PID/stat`, bytes from `/proc/PID/io`, and what its folder takes.
+//! Each engine implements a small trait with durable puts and reads. Costs are measured from
+//! outside: CPU time from `/proc/PID/stat`, I/O bytes from `/proc/PID/io`, and the size of the data
+//! directory.
 //!
-//! **Invariant.** Engines take turns, with the same keys and values; whatever stands beside the device is
-//! measured in the same minute as the device.
+//! **Invariant.** The engines run in turn with the same keys and values. Results that are compared
+//! with the raw device are measured within the same minute as the device.
 
 use std::path::{Path, PathBuf};
 
@@ -31,36 +32,36 @@ mod reads;
 mod redb;
 mod usage;
 
-/// Reads that are under way at a time.
+/// Number of concurrent reads.
 const DEPTH: usize = 32;
-/// Puts that share a commit while an engine is filled.
+/// Number of puts per commit during the initial fill.
 const FILL_SIZE: u64 = 1000;
 
-/// `engines`' part of a command line.
+/// Arguments of `engines`.
 #[derive(Debug, Args)]
 pub struct EnginesArguments {
-    /// What is asked of the engines.
+    /// What to measure.
     #[arg(value_enum)]
     question: Question,
-    /// Who is asked; all that can answer, if nobody is named.
+    /// Engines to measure. Defaults to all that support the measurement.
     #[arg(value_enum)]
     engines: Vec<Name>,
-    /// How many keys there are.
+    /// Number of keys.
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// The size of a value, in bytes.
+    /// Value size in bytes.
     #[arg(long, default_value_t = 1000)]
     value_size: usize,
-    /// Puts that share a commit.
+    /// Number of puts per commit.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     group: u64,
-    /// For `overwrites`: so many times as many puts as there are keys.
+    /// For `overwrites`: number of puts, as a multiple of the number of keys.
     #[arg(long, default_value_t = 3)]
     times: u64,
-    /// How often each has its turn.
+    /// Number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// How long a turn takes, for `commits` and `reads`.
+    /// For `commits` and `reads`: duration of each measurement.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// For `commits`: write the latencies to FILE-ENGINE.hgrm, FILE-ENGINE.hlog and FILE.svg.
@@ -72,58 +73,58 @@ pub struct EnginesArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Question {
-    /// How long a durable commit takes, beside a write and a flush of the bare device.
+    /// Latency of a durable commit, compared with a write and fsync on the raw device.
     Commits,
-    /// What keys cost that are written again and again: bytes written, and bytes taken, for each byte put.
+    /// Write amplification and space amplification under repeated overwrites.
     Overwrites,
-    /// Values that are not in memory, beside `fio`.
+    /// Reads of values that are not in memory, compared with `fio`.
     Reads,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Name {
-    /// Our log and index, in this process; nobody compacts it.
+    /// Evenkeel's log and index in this process, without compaction.
     Log,
-    /// One of our nodes, over its socket: the only place where everything that a log needs is done for it.
+    /// An Evenkeel node over its socket, including compaction and checkpoints.
     Node,
     /// fjall, an LSM tree.
     Fjall,
     /// redb, a copy-on-write B-tree.
     Redb,
-    /// foyer, a cache that overflows to disk.
+    /// foyer, a hybrid memory and disk cache.
     Foyer,
-    /// No engine: blocks of a file.
+    /// No engine: direct block writes to a file.
     Raw,
 }
 
-/// Something that keeps values on a disk.
+/// A storage engine under test.
 trait Engine {
-    /// Puts these keys, each with this value. When it returns, no power cut takes them back.
+    /// Writes `value` to all `keys`. The writes are durable when this returns.
     fn commit(&mut self, keys: &[u64], value: &[u8]) -> Result<(), BenchError>;
 
-    /// Reads these keys, `DEPTH` at a time. Returns how many had a value.
+    /// Reads `keys`, `DEPTH` at a time, and returns how many were found.
     fn read(&mut self, keys: &[u64]) -> Result<usize, BenchError>;
 
-    /// Where everything is that it keeps.
-    fn folder(&self) -> &Path;
+    /// Returns the directory that holds all of the engine's files.
+    fn data_dir(&self) -> &Path;
 
-    /// Whose time and whose writes are its own.
+    /// Returns the process whose CPU time and I/O are attributed to the engine.
     fn process(&self) -> u32 {
         std::process::id()
     }
 }
 
 pub(crate) fn run(arguments: &EnginesArguments) -> Result<(), BenchError> {
-    let able: &[Name] = match arguments.question {
+    let supported: &[Name] = match arguments.question {
         Question::Commits => &[Name::Raw, Name::Log, Name::Node, Name::Fjall, Name::Redb],
         Question::Overwrites => &[Name::Node, Name::Fjall, Name::Redb],
         Question::Reads => &[Name::Log, Name::Fjall, Name::Redb, Name::Foyer],
     };
-    if let Some(name) = arguments.engines.iter().find(|name| !able.contains(name)) {
+    if let Some(name) = arguments.engines.iter().find(|name| !supported.contains(name)) {
         let question = arguments.question;
-        return Err(BenchError::Usage(format!("`{name:?}` has no answer to `{question:?}`")));
+        return Err(BenchError::Usage(format!("`{name:?}` does not support `{question:?}`")));
     }
-    let names = if arguments.engines.is_empty() { able } else { &arguments.engines };
+    let names = if arguments.engines.is_empty() { supported } else { &arguments.engines };
     match arguments.question {
         Question::Commits => commits::run(arguments, names),
         Question::Overwrites => overwrites::run(arguments, names),
@@ -131,7 +132,7 @@ pub(crate) fn run(arguments: &EnginesArguments) -> Result<(), BenchError> {
     }
 }
 
-/// An engine in a folder of its own.
+/// Opens an engine in a new directory.
 fn open(name: Name, arguments: &EnginesArguments) -> Result<Box<dyn Engine>, BenchError> {
     let named = format!("{}-{name:?}", std::process::id()).to_lowercase();
     let dir = arguments.server.dir.join(named);
@@ -148,7 +149,7 @@ fn open(name: Name, arguments: &EnginesArguments) -> Result<Box<dyn Engine>, Ben
     })
 }
 
-/// Every key once.
+/// Writes every key once.
 fn fill(engine: &mut dyn Engine, keys: u64, value: &[u8]) -> Result<(), BenchError> {
     for first in (0..keys).step_by(FILL_SIZE as usize) {
         let group: Vec<u64> = (first..keys.min(first + FILL_SIZE)).collect();
@@ -161,7 +162,7 @@ fn failed(what: &str) -> impl Fn(Box<dyn std::error::Error>) -> BenchError + '_ 
     move |error| BenchError::Broken(format!("{what}: {error}"))
 }
 
-/// The median of the rounds' ratios of something to the first of its row.
+/// Returns the median of the per-round ratios of `figures` to `base`.
 fn ratio(figures: &[f64], base: &[f64]) -> f64 {
     median(figures.iter().zip(base).map(|(figure, base)| figure / base))
 }

@@ -1,40 +1,40 @@
-//! What keeps an experiment from being made, and what an experiment finds that must not be.
+//! The error type of the benchmarks.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why there are no figures.
+/// The reason that a benchmark failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BenchError {
-    /// What was asked for cannot be done, or not together. Ask differently.
+    /// The arguments are invalid or incompatible.
     #[error("{0}")]
     Usage(String),
-    /// A server did not start, ended, or went away. Its log says more.
+    /// A server failed to start, exited or disconnected. Its log file may have details.
     #[error("{what}: {reason}")]
     Server {
-        /// Which server, and what it failed to do.
+        /// The server and the operation that failed.
         what: String,
-        /// What was seen of it.
+        /// The underlying error.
         reason: String,
     },
-    /// A server answered something that is no answer.
-    #[error("{server} does not speak the protocol: {reason}")]
+    /// A server sent an invalid reply.
+    #[error("protocol error from {server}: {reason}")]
     Protocol {
-        /// Who.
+        /// The server's name or address.
         server: String,
-        /// What it said.
+        /// The invalid reply.
         reason: String,
     },
     /// A file cannot be read or written.
     #[error("`{}`: {reason}", .path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         reason: io::Error,
     },
-    /// The experiment was made, and a promise was found broken. The ledger's lines say which.
+    /// The benchmark ran but a check failed, for example because an acknowledged write was lost.
     #[error("{0}")]
     Broken(String),
 }

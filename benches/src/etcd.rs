@@ -1,7 +1,7 @@
-//! As much of etcd's gRPC as a load needs: `Put` and linearizable `Range`, over HTTP/2.
+//! A minimal gRPC client for etcd load generation: `Put` and linearizable `Range` over HTTP/2.
 //!
-//! Messages are those of etcd's `rpc.proto` (v3.4), with only the fields that are used here. Each
-//! connection carries as many requests at a time as the clients on it, as etcd's own benchmark does.
+//! The messages follow etcd's `rpc.proto` (v3.4) and have only the fields used here. Several
+//! clients share a connection with one request in flight each, as in etcd's own benchmark.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -20,9 +20,9 @@ use crate::report::{Report, Tally};
 use crate::resp::Outcome;
 use crate::workload::{self, Fill, Workload, WorkloadArguments};
 
-/// How many clients share a connection.
+/// Number of clients that share a connection.
 const CLIENTS_PER_CONNECTION: usize = 10;
-/// The size of a gRPC message's head: a flag and the length.
+/// Size of a gRPC message header: a compression flag and the length.
 const HEAD_SIZE: usize = 5;
 
 #[derive(Clone, PartialEq, Message)]
@@ -71,7 +71,7 @@ impl Channel {
         Ok(Channel { requests, authority: address.to_string().into() })
     }
 
-    /// A unary call: its answer, or what went wrong.
+    /// Makes a unary call and returns the response message.
     async fn call(&self, method: &str, message: &impl Message) -> Result<Bytes, Failed> {
         let request = http::Request::builder()
             .method("POST")
@@ -84,7 +84,7 @@ impl Channel {
         let size = message.encoded_len();
         let mut frame = BytesMut::with_capacity(HEAD_SIZE + size);
         frame.put_u8(0);
-        // gRPC's own format: this one integer is big-endian.
+        // gRPC encodes the length as big-endian.
         frame.put_u32(u32::try_from(size)?);
         message.encode(&mut frame)?;
         body.send_data(frame.freeze(), true)?;
@@ -102,7 +102,7 @@ impl Channel {
             return Err(format!("status {}: {}", text("grpc-status"), text("grpc-message")).into());
         }
         if answer.len() < HEAD_SIZE {
-            return Err("an answer without a message".into());
+            return Err("the response has no message".into());
         }
         Ok(answer.split_off(HEAD_SIZE).freeze())
     }
@@ -112,7 +112,7 @@ impl Channel {
         self.call("Put", &PutRequest { key, value: value.clone() }).await.map(drop)
     }
 
-    /// Whether the key is there, as of now (linearizable, etcd's default).
+    /// Returns whether the key exists, using a linearizable read (etcd's default).
     async fn get(&self, key: &[u8]) -> Result<bool, Failed> {
         let request = RangeRequest { key: Bytes::copy_from_slice(key) };
         let answer = RangeResponse::decode(self.call("Range", &request).await?)?;
@@ -126,7 +126,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> Result<T, BenchError> {
     Ok(LocalSet::new().block_on(&runtime, work))
 }
 
-/// Whether a server takes writes.
+/// Checks that the server accepts writes.
 pub(crate) fn probe(address: SocketAddr) -> Result<(), BenchError> {
     let put =
         async { Channel::open(address).await?.put(b"probe", &Bytes::from_static(b"1")).await };
@@ -135,7 +135,7 @@ pub(crate) fn probe(address: SocketAddr) -> Result<(), BenchError> {
     put.map_err(|elapsed| failed(elapsed.to_string()))?.map_err(|error| failed(error.to_string()))
 }
 
-/// Puts every key once.
+/// Writes every key once.
 pub(crate) fn fill(place: &Place, workload: &WorkloadArguments) -> Result<(), BenchError> {
     let window = Window { begin_ns: 0, end_ns: u64::MAX };
     let value = workload::value(workload.value_size).into();
@@ -143,7 +143,7 @@ pub(crate) fn fill(place: &Place, workload: &WorkloadArguments) -> Result<(), Be
     block_on(run(place, 100, sources, value, window)).and_then(|tally| tally).map(drop)
 }
 
-/// What `load::measure` does, with gRPC. One thread; a closed loop of `connections` clients.
+/// The gRPC equivalent of `load::measure`: a closed loop of `connections` clients on one thread.
 pub(crate) fn measure(
     place: &Place,
     workload: &WorkloadArguments,
@@ -151,8 +151,7 @@ pub(crate) fn measure(
 ) -> Result<Report, BenchError> {
     if pace.rate.is_some() || 1 < pace.pipeline {
         return Err(BenchError::Usage(
-            "etcd is measured without --rate and --pipeline: a client has one request at a time"
-                .to_owned(),
+            "--rate and --pipeline are not supported for etcd".to_owned(),
         ));
     }
     let window = load::window(pace);
@@ -164,13 +163,13 @@ pub(crate) fn measure(
         let watch = scope.spawn(|| load::watch(&place.processes, window));
         let clients = usize::from(pace.connections);
         let tally = block_on(run(place, clients, sources, value, window)).and_then(|tally| tally);
-        (tally, watch.join().expect("watching does not panic"))
+        (tally, watch.join().expect("the CPU monitor does not panic"))
     });
     let seconds = (window.end_ns - window.begin_ns) as f64 / 1e9;
     Ok(Report { tally: tally?, seconds, cpu_us, open_loop: false })
 }
 
-/// Runs so many clients until the window or their source ends.
+/// Runs `clients` clients until the window ends or their source is exhausted.
 async fn run<S: Source + 'static>(
     place: &Place,
     clients: usize,
@@ -199,12 +198,12 @@ async fn run<S: Source + 'static>(
         })
         .collect();
     for client in clients {
-        client.await.map_err(|error| BenchError::server("a client of etcd ended", error))?;
+        client.await.map_err(|error| BenchError::server("an etcd client task failed", error))?;
     }
     Ok(Rc::into_inner(tally).expect("all clients have ended").into_inner())
 }
 
-/// One client: one request at a time.
+/// Runs one client, with one request in flight at a time.
 async fn client<S: Source>(
     channel: &Channel,
     source: &std::cell::RefCell<S>,

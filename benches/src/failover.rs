@@ -1,8 +1,9 @@
-//! `failover`: nodes are killed under load and started again, and a ledger is kept of every write.
+//! `failover`: kills and restarts nodes under load, measures the downtime, and verifies every
+//! write.
 //!
-//! The time without service is that of the clients: for each kill, the longest time between two
-//! acknowledged writes of the client that waited longest. Each client writes to keys all over the
-//! cluster, one after the other, so it soon asks for a shard that the dead node led, and waits there.
+//! Downtime is measured at the clients: for each kill, it is the longest gap between two
+//! acknowledged writes of any client. Each client writes sequentially to keys across all shards, so
+//! it soon blocks on a shard that the killed node led.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -16,70 +17,70 @@ use clap::{Args, ValueEnum};
 use self::client::{Client, Gap};
 use crate::console::say;
 use crate::error::BenchError;
-use crate::ledger::Ledger;
+use crate::history::History;
 use crate::talk::{self, Talk};
 use crate::target::{self, Kind, ServerArguments, Target};
-use crate::{clock, cpu, picture};
+use crate::{clock, cpu, plot};
 
 mod client;
 
-/// How far a replica may be behind, in entries, when the next node is killed.
+/// Maximum replica lag, in entries, before the next node is killed.
 const LAG_MAX: u64 = 1000;
-/// The longest time without service that is told apart from longer ones, in microseconds.
+/// Upper bound of the downtime histogram, in microseconds.
 const GAP_US_MAX: u64 = 600_000_000;
 
-/// Which node dies.
+/// How the node to kill is selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Victim {
-    /// The one that leads most shards.
+    /// The node that leads the most shards.
     Leader,
-    /// Each in turn.
+    /// Each node in turn.
     Turns,
 }
 
-/// `failover`'s part of a command line.
+/// Arguments of `failover`.
 #[derive(Debug, Args)]
 pub struct FailoverArguments {
-    /// How many times a node is killed.
+    /// Number of kills.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) kills: u16,
-    /// Which node.
+    /// Which node to kill.
     #[arg(long, value_enum, default_value_t = Victim::Leader)]
     pub(crate) victim: Victim,
-    /// How many clients write, each on a connection of its own, one request at a time.
+    /// Number of clients. Each has its own connection and one request in flight.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) clients: u16,
-    /// How many writes a second each client makes at most.
+    /// Maximum requests per second for each client.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rate: u32,
-    /// For how long a node stays dead, in milliseconds.
+    /// How long a killed node stays down, in milliseconds.
     #[arg(long, default_value_t = 2500)]
     pub(crate) down_ms: u64,
-    /// For how long all nodes are up before the next kill, in milliseconds.
+    /// How long all nodes stay up before the next kill, in milliseconds.
     #[arg(long, default_value_t = 1000)]
     pub(crate) calm_ms: u64,
-    /// After how long a client gives an answer up and asks another node, in milliseconds.
+    /// Request timeout in milliseconds. After a timeout, the client switches to another node.
     #[arg(long, default_value_t = 1000)]
     pub(crate) timeout_ms: u64,
-    /// Write FILE.svg, FILE.hgrm of the times without service.
+    /// Write a plot of the downtime percentiles to FILE.svg.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) server: ServerArguments,
 }
 
-/// What a kill did.
+/// The record of one kill.
 struct Kill {
     moment_ns: u64,
     node: usize,
     shards_led: u64,
 }
 
-/// The nodes of a target, as processes that can be killed and started again.
+/// The node processes of a target, which can be killed and restarted.
 struct Nodes<'a> {
     target: &'a Target,
     processes: Vec<u32>,
-    /// Those that were started again here.
+    /// Processes that this benchmark restarted and must reap.
     restarted: Vec<Child>,
 }
 
@@ -100,18 +101,20 @@ pub(crate) fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
             .collect();
         let kills = kill_all(&mut nodes, arguments, &acknowledged);
         stop.store(true, Ordering::Relaxed);
-        let clients: Vec<(Ledger, Vec<Gap>)> =
-            clients.into_iter().map(|client| client.join().expect("it does not panic")).collect();
+        let clients: Vec<(History, Vec<Gap>)> = clients
+            .into_iter()
+            .map(|client| client.join().expect("a client does not panic"))
+            .collect();
         (kills, clients)
     });
     let kills = kills?;
-    let (mut ledgers, gaps): (Vec<Ledger>, Vec<Vec<Gap>>) = clients.into_iter().unzip();
-    tell_times(&kills, &gaps, arguments)?;
+    let (mut histories, gaps): (Vec<History>, Vec<Vec<Gap>>) = clients.into_iter().unzip();
+    report_downtime(&kills, &gaps, arguments)?;
     say("reading every key back …");
-    for (index, ledger) in ledgers.iter_mut().enumerate() {
-        client::audit(index, ledger, addresses[0])?;
+    for (index, history) in histories.iter_mut().enumerate() {
+        client::audit(index, history, addresses[0])?;
     }
-    judge(&ledgers)
+    check_histories(&histories)
 }
 
 fn kill_all(
@@ -121,7 +124,7 @@ fn kill_all(
 ) -> Result<Vec<Kill>, BenchError> {
     let mut kills = Vec::new();
     for number in 0..usize::from(arguments.kills) {
-        nodes.wait_until_whole()?;
+        nodes.wait_until_healthy()?;
         clock::pause(Duration::from_millis(arguments.calm_ms));
         let led = nodes.shards_led()?;
         let node = match arguments.victim {
@@ -133,7 +136,7 @@ fn kill_all(
         clock::pause(Duration::from_millis(arguments.down_ms));
         nodes.start(node)?;
         say(&format!(
-            "kill {:>3}: node-{} led {:>2} of {} shards; {} writes were acknowledged while it was dead",
+            "kill {:>3}: node-{} led {:>2} of {} shards; {} writes were acknowledged while it was down",
             number + 1,
             node + 1,
             led[node],
@@ -142,29 +145,32 @@ fn kill_all(
         ));
         kills.push(Kill { moment_ns, node, shards_led: led[node] });
     }
-    nodes.wait_until_whole()?;
+    nodes.wait_until_healthy()?;
     Ok(kills)
 }
 
 impl Nodes<'_> {
     fn of(target: &Target) -> Result<Nodes<'_>, BenchError> {
         let mut processes = target.place.processes.clone();
-        // `node-1`, `node-2`, …, as their configurations are called.
+        // Sorting by command line orders the processes as `node-1`, `node-2`, and so on.
         processes.sort_by_key(|&process| cpu::command_line(process));
         if processes.len() != target.place.addresses.len() {
             let reason = format!("{} processes", processes.len());
-            return Err(BenchError::server("not every node is a process", reason));
+            return Err(BenchError::server(
+                "the number of processes does not match the nodes",
+                reason,
+            ));
         }
         Ok(Nodes { target, processes, restarted: Vec::new() })
     }
 
-    /// SIGKILL; returns when.
+    /// Sends SIGKILL to a node and returns the time of the kill.
     fn kill(&mut self, node: usize) -> u64 {
         let moment_ns = clock::now_ns();
         target::signal("KILL", self.processes[node]);
         for child in &mut self.restarted {
             if child.id() == self.processes[node] {
-                // It was just killed: this does not wait long, and leaves no zombie.
+                // Reap the killed child, which returns promptly.
                 child.wait().ok();
             }
         }
@@ -191,9 +197,9 @@ impl Nodes<'_> {
         Ok(())
     }
 
-    /// Every node answers, every shard has a leader, nobody is far behind.
-    fn wait_until_whole(&self) -> Result<(), BenchError> {
-        target::wait_until("all nodes are there and have caught up", || {
+    /// Waits until every node responds, every shard has a leader, and no replica lags.
+    fn wait_until_healthy(&self) -> Result<(), BenchError> {
+        target::wait_until("all nodes are up and have caught up", || {
             let mut led = 0;
             let mut shards = 0;
             for &address in &self.target.place.addresses {
@@ -234,15 +240,15 @@ fn info(address: SocketAddr) -> Result<String, BenchError> {
     }
 }
 
-/// A line of INFO, 0 if it is not there.
+/// Returns a numeric `INFO` field, or 0 if it is missing.
 fn number(info: &str, name: &str) -> u64 {
     let values = info.lines().filter_map(|line| line.split_once(':'));
     let mut named = values.filter(|(key, _)| *key == name);
     named.next().and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(0)
 }
 
-/// The longest gap of any client that began or went on after each kill, and before the next.
-fn tell_times(
+/// Prints the downtime of each kill: the longest gap of any client between that kill and the next.
+fn report_downtime(
     kills: &[Kill],
     gaps: &[Vec<Gap>],
     arguments: &FailoverArguments,
@@ -256,14 +262,14 @@ fn tell_times(
             let after = |gap: &&Gap| kill.moment_ns < gap.end_ns && gap.start_ns < end_ns;
             gaps.iter().filter(after).map(|gap| (gap.end_ns - gap.start_ns) / 1000).max()
         };
-        // A client without a gap that was worth noting waited for less than that.
+        // A client without a recorded gap waited less than `GAP_NS_MIN`.
         let times: Vec<u64> =
             gaps.iter().map(|gaps| longest(gaps).unwrap_or(client::GAP_NS_MIN / 1000)).collect();
         times.iter().for_each(|&time| each.saturating_record(time));
         let most = times.iter().copied().max().unwrap_or(0);
         worst.saturating_record(most);
         say(&format!(
-            "kill {:>3}: node-{} led {:>2} shards; without service for {:>7.1} ms",
+            "kill {:>3}: node-{} led {:>2} shards; unavailable for {:>7.1} ms",
             index + 1,
             kill.node + 1,
             kill.shards_led,
@@ -280,31 +286,32 @@ fn tell_times(
             at(1.0)
         ));
     };
-    line("time without service, the client that waited longest", &worst);
-    line("time without service, all clients", &each);
+    line("downtime, worst client", &worst);
+    line("downtime, all clients", &each);
     if let Some(path) = &arguments.report {
         let path = path.with_extension("svg");
-        let curves = [("the client that waited longest", &worst), ("all clients", &each)];
-        let svg = picture::percentiles(&curves);
+        let curves = [("worst client", &worst), ("all clients", &each)];
+        let svg = plot::percentiles(&curves);
         std::fs::write(&path, svg).map_err(BenchError::file(path))?;
     }
     Ok(())
 }
 
-fn judge(ledgers: &[Ledger]) -> Result<(), BenchError> {
-    let (acknowledged, unknown) = ledgers
+fn check_histories(histories: &[History]) -> Result<(), BenchError> {
+    let (acknowledged, unknown) = histories
         .iter()
-        .map(Ledger::writes)
+        .map(History::writes)
         .fold((0, 0), |sum, writes| (sum.0 + writes.0, sum.1 + writes.1));
-    let broken: Vec<&String> = ledgers.iter().flat_map(|ledger| &ledger.broken).collect();
+    let violations: Vec<&String> =
+        histories.iter().flat_map(|history| &history.violations).collect();
     say(&format!(
-        "ledger: {acknowledged} writes acknowledged, {unknown} without an answer or refused; {} \
-         promises broken",
-        broken.len()
+        "verification: {acknowledged} writes acknowledged, {unknown} with unknown outcome; {} \
+         violations",
+        violations.len()
     ));
-    broken.iter().take(20).for_each(|line| say(&format!("  {line}")));
-    match broken.first() {
+    violations.iter().take(20).for_each(|line| say(&format!("  {line}")));
+    match violations.first() {
         None => Ok(()),
-        Some(_) => Err(BenchError::Broken("the ledger does not add up, see above".to_owned())),
+        Some(_) => Err(BenchError::Broken("consistency check failed; see above".to_owned())),
     }
 }

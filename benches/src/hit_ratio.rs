@@ -1,7 +1,7 @@
-//! `hit-ratio`: which eviction policy keeps what will be asked for again, on real traces.
+//! `hit-ratio`: compares the eviction policies on real traces.
 //!
-//! The store of the product is filled as a cache is: GET, and PUT after a miss. Nothing is simulated
-//! but the clients; what is measured is the very code that a keyspace runs.
+//! The trace drives the same store code that a keyspace uses, in cache-aside fashion: a get, and a
+//! put after a miss.
 //!
 //! **Invariant.** Every policy gets the same requests and the same budget in bytes.
 
@@ -17,24 +17,24 @@ use crate::trace::{self, Asked, Format};
 
 mod optimum;
 
-/// What an entry of a trace without sizes takes, in bytes: enough for what is kept beside it not to
-/// matter.
+/// Value size in bytes for traces without sizes. Large enough that per-entry overhead is
+/// negligible.
 const UNIT_BYTES: u64 = 1024;
-/// What the store keeps beside a value of that size, in bytes, about: key, header, index.
-const BESIDE_BYTES: u64 = 24;
+/// Approximate per-entry overhead in bytes: key, header and index.
+const OVERHEAD_BYTES: u64 = 24;
 
-/// `hit-ratio`'s part of a command line.
+/// Arguments of `hit-ratio`.
 #[derive(Debug, Args)]
 pub struct HitRatioArguments {
-    /// Traces, each with what it looks like: `arc:FILE`, `u32:FILE`, `lines:FILE` or `sized:FILE`.
+    /// Trace files with their formats: `arc:FILE`, `u32:FILE`, `lines:FILE` or `sized:FILE`.
     #[arg(required = true, value_name = "FORMAT:FILE", value_parser = named)]
     pub(crate) traces: Vec<(Format, PathBuf)>,
-    /// The cache's size in percent of all different keys (of their bytes, if the trace has sizes).
+    /// Cache sizes, in percent of the trace's distinct keys (or of their bytes, if it has sizes).
     #[arg(long, value_delimiter = ',', default_values_t = [0.1, 1.0, 10.0, 25.0])]
     pub(crate) percent: Vec<f64>,
 }
 
-/// All that evict.
+/// All policies except `none`.
 const POLICIES: [Eviction; 5] =
     [Eviction::Fifo, Eviction::Lru, Eviction::Lfu, Eviction::S3Fifo, Eviction::Auto];
 
@@ -53,8 +53,8 @@ pub(crate) fn run(arguments: &HitRatioArguments) -> Result<(), BenchError> {
         let requests = trace::requests(file, *format)?;
         let name = file.file_name().map_or_else(String::new, |name| name.display().to_string());
         let mut sizes: BTreeMap<u64, u64> = BTreeMap::new();
-        for asked in &requests {
-            sizes.insert(asked.key, entry_bytes(asked));
+        for request in &requests {
+            sizes.insert(request.key, entry_bytes(request));
         }
         let total: u64 = sizes.values().sum();
         say(&format!("| {name}: {} requests, {} keys |", requests.len(), sizes.len()));
@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: &HitRatioArguments) -> Result<(), BenchError> {
             }
             let optimum = match requests.first() {
                 Some(Asked { size: None, .. }) => {
-                    let keys: Vec<u64> = requests.iter().map(|asked| asked.key).collect();
+                    let keys: Vec<u64> = requests.iter().map(|request| request.key).collect();
                     Some(optimum::hits(&keys, (budget / entry_bytes(&requests[0])) as usize))
                 }
                 _ => None,
@@ -93,12 +93,12 @@ fn row(percent: f64, ratios: &[f64], optimum: Option<f64>) -> String {
     format!("| | {percent} % | {} | {:+.2} | {optimum} |", cells.join(" | "), auto - best)
 }
 
-/// What a request's entry takes in the store, in bytes.
-pub(crate) fn entry_bytes(asked: &Asked) -> u64 {
-    asked.size.map_or(UNIT_BYTES, u64::from) + BESIDE_BYTES
+/// Returns the bytes that a request's entry occupies in the store.
+pub(crate) fn entry_bytes(request: &Asked) -> u64 {
+    request.size.map_or(UNIT_BYTES, u64::from) + OVERHEAD_BYTES
 }
 
-/// The hit ratio, in percent.
+/// Replays the requests and returns the hit ratio in percent.
 pub(crate) fn measured(requests: &[Asked], eviction: Eviction, budget: u64) -> f64 {
     let mut store = Store::new(StoreOptions {
         tier: Tier::MemoryOnly,
@@ -107,9 +107,9 @@ pub(crate) fn measured(requests: &[Asked], eviction: Eviction, budget: u64) -> f
         slot_of: |_| 0,
     });
     let value = vec![0; 16 << 20];
-    for (number, asked) in (1..).zip(requests) {
-        let key = asked.key.to_le_bytes();
-        let size = (entry_bytes(asked) - BESIDE_BYTES) as usize;
+    for (number, request) in (1..).zip(requests) {
+        let key = request.key.to_le_bytes();
+        let size = (entry_bytes(request) - OVERHEAD_BYTES) as usize;
         if store.get(0, &key).is_none() && store.fits(key.len(), size) {
             store.put(0, &key, &value[..size], number, 0, None);
         }

@@ -1,4 +1,4 @@
-//! `idle`: what servers take of a processor while nobody asks them anything.
+//! `idle`: measures the CPU usage of servers without load.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use crate::report::median;
 use crate::target::{self, Kind, ServerArguments, Target};
 use crate::{clock, cpu};
 
-/// Elections are over by then, and the first segments made.
-const SETTLING: Duration = Duration::from_secs(3);
+/// Time for the initial elections and segment creation to finish.
+const STARTUP_TIME: Duration = Duration::from_secs(3);
 
-/// `idle`'s part of a command line.
+/// Arguments of `idle`.
 #[derive(Debug, Args)]
 pub struct IdleArguments {
-    /// The servers, in the order of their turns.
+    /// Servers to measure, in order.
     #[arg(value_enum, default_values_t = [Kind::Node, Kind::Cluster], num_args = 1..=4)]
     pub(crate) targets: Vec<Kind>,
-    /// For how long each is watched.
+    /// Measurement time for each server.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) seconds: u16,
     #[command(flatten)]
@@ -28,10 +28,10 @@ pub struct IdleArguments {
 
 pub(crate) fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
     target::pin_self(&arguments.server)?;
-    say("percent of one processor for each process: the median of its seconds");
+    say("CPU usage per process, in percent of one core (median of one-second samples)");
     for (index, &kind) in (0..).zip(&arguments.targets) {
         let target = Target::start(kind, index, &arguments.server)?;
-        clock::pause(SETTLING);
+        clock::pause(STARTUP_TIME);
         let seconds = (0..arguments.seconds).map(|_| watch(&target.place.processes));
         let seconds = seconds.collect::<Result<Vec<_>, _>>()?;
         let figure =
@@ -42,7 +42,7 @@ pub(crate) fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// What each takes in the next second, in percent.
+/// Returns each process's CPU usage over the next second, in percent.
 fn watch(processes: &[u32]) -> Result<Vec<f64>, BenchError> {
     let used_ns = || processes.iter().map(|&process| cpu::threads_ns(process)).collect();
     let (before, begun_ns): (Result<Vec<_>, _>, _) = (used_ns(), clock::now_ns());

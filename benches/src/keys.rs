@@ -1,6 +1,6 @@
-//! `keys`: more keys than there is memory for their names, beside the same where there is.
+//! `keys`: compares a server that must spill keys to disk with one whose keys fit in memory.
 //!
-//! Both servers are filled alike and loaded in turns. What is counted is the first node's, by `INFO`.
+//! Both get the same data and are loaded in turn. Counters come from the first node's `INFO`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use crate::target::{self, Kind, ServerArguments, Target};
 use crate::workload::{Mix, WorkloadArguments};
 use crate::{clock, cpu};
 
-/// Unless `--memory-mib` says otherwise, the first server has so many bytes a key,
+/// Memory per key for the first server, in bytes, unless `--memory-mib` is given.
 const TIGHT_BYTES: u64 = 10;
-/// and so many MiB for the names of what was written lately.
+/// Additional memory for the first server's recently written keys, in MiB.
 const TIGHT_MIB: u64 = 32;
-/// The second one has so many bytes a key more.
+/// Extra memory per key for the second server, in bytes.
 const AMPLE_BYTES: u64 = 100;
 
-/// `keys`' part of a command line.
+/// Arguments of `keys`.
 #[derive(Debug, Args)]
 pub struct KeysArguments {
-    /// `node` or `cluster`.
+    /// Server kind: `node` or `cluster`.
     #[arg(value_enum, default_value_t = Kind::Node)]
     target: Kind,
-    /// How often each is loaded, with reads and with writes.
+    /// Number of rounds of reads, and of writes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     #[command(flatten)]
@@ -40,13 +40,13 @@ pub struct KeysArguments {
     server: ServerArguments,
 }
 
-/// The numbers of `INFO`, by their names.
+/// The numeric fields of an `INFO` reply.
 struct Info(BTreeMap<String, u64>);
 
 pub(crate) fn run(arguments: &KeysArguments) -> Result<(), BenchError> {
     let KeysArguments { target: kind, rounds, workload, pace, server } = arguments;
     if !matches!(kind, Kind::Node | Kind::Cluster | Kind::ClusterEncrypted) {
-        return Err(BenchError::Usage(format!("`{}` has no log: take `node`", kind.name())));
+        return Err(BenchError::Usage(format!("`{}` has no log: use `node`", kind.name())));
     }
     target::pin_self(server)?;
     let tight = server.memory_mib.unwrap_or(TIGHT_MIB + ((TIGHT_BYTES * workload.keys) >> 20));
@@ -57,23 +57,23 @@ pub(crate) fn run(arguments: &KeysArguments) -> Result<(), BenchError> {
         fill(&target, workload, mib)?;
         targets.push((format!("{mib} MiB"), target));
     }
-    say(&format!("{} device reads/op  strangers  stalls", *report::HEADER));
-    // No warm-up: what `INFO` counts must be of what was measured.
+    say(&format!("{} device reads/op false pos.  stalls", *report::HEADER));
+    // Skip the warm-up, so that the `INFO` counters cover only the measured requests.
     let pace = PaceArguments { warm_up: 0.0, ..pace.clone() };
     let mut seed = workload.seed;
     for (name, verb) in [("GET", Verb::Get), ("SET", Verb::Set)] {
-        let mut turns = Vec::new();
+        let mut reports = Vec::new();
         for _ in 0..*rounds {
-            seed += 1_000; // Other keys: the last round's are in memory.
+            seed += 1_000; // Use different keys, because the previous round's are in memory.
             let mix = Mix::only(verb);
             let workload = WorkloadArguments { mix, seed, ..workload.clone() };
-            let turn = |(size, target): &(String, Target)| {
-                turn(&format!("{name}, {size}"), target, &workload, &pace)
+            let measure = |(size, target): &(String, Target)| {
+                measure(&format!("{name}, {size}"), target, &workload, &pace)
             };
-            turns.push([turn(&targets[0])?, turn(&targets[1])?]);
+            reports.push([measure(&targets[0])?, measure(&targets[1])?]);
         }
-        let ratio = |figure: fn(&Report) -> f64| {
-            median(turns.iter().map(|[tight, ample]| figure(tight) / figure(ample)))
+        let ratio = |metric: fn(&Report) -> f64| {
+            median(reports.iter().map(|[tight, ample]| metric(tight) / metric(ample)))
         };
         let (rate, cpu) = (ratio(Report::rate), ratio(Report::cpu_us_per_operation));
         say(&format!("{name}, first ÷ second: {rate:.2} of the rate at {cpu:.2} of the CPU"));
@@ -87,8 +87,8 @@ fn fill(target: &Target, workload: &WorkloadArguments, mib: u64) -> Result<(), B
     let (seconds, keys) = ((clock::now_ns() - start_ns) as f64 / 1e9, workload.keys);
     let info = Info::of(target)?;
     say(&format!(
-        "{mib} MiB: {keys} keys in {seconds:.0} s, {} of them shelved; the index has {:.2} bytes a key, the process had \
-         {} MiB at most",
+        "{mib} MiB: {keys} keys in {seconds:.0} s, {} spilled; index {:.2} bytes per key; peak RSS \
+         {} MiB",
         info.get("shelved_keys")?,
         info.get("index_bytes")? as f64 / keys as f64,
         cpu::resident_bytes_max(target.place.processes[0])? >> 20,
@@ -96,7 +96,7 @@ fn fill(target: &Target, workload: &WorkloadArguments, mib: u64) -> Result<(), B
     Ok(())
 }
 
-fn turn(
+fn measure(
     name: &str,
     target: &Target,
     workload: &WorkloadArguments,
@@ -105,11 +105,11 @@ fn turn(
     let before = Info::of(target)?;
     let report = load::measure(&target.place, workload, pace)?;
     let after = Info::of(target)?;
-    let more = |name| Ok::<_, BenchError>(after.get(name)? - before.get(name)?);
-    let reads = more("device_reads")? as f64 / report.tally.operations as f64;
-    let (strangers, stalls) = (more("shelved_strangers")?, more("shelved_stalls")?);
-    say(&format!("{} {reads:>15.3} {strangers:>10} {stalls:>7}", report.line(name)));
-    report.complain();
+    let delta = |name| Ok::<_, BenchError>(after.get(name)? - before.get(name)?);
+    let reads = delta("device_reads")? as f64 / report.tally.operations as f64;
+    let (false_positives, stalls) = (delta("shelved_strangers")?, delta("shelved_stalls")?);
+    say(&format!("{} {reads:>15.3} {false_positives:>10} {stalls:>7}", report.line(name)));
+    report.print_first_error();
     match report.tally.gets - report.tally.hits {
         0 => Ok(report),
         count => Err(BenchError::Broken(format!("{count} keys that were set are not found"))),
@@ -126,7 +126,10 @@ impl Info {
                 let number = |(name, it): (&str, &str)| Some((name.to_owned(), it.parse().ok()?));
                 Ok(Info(fields.filter_map(number).collect()))
             }
-            other => Err(BenchError::server(target.kind.name(), format!("{other:?} to INFO"))),
+            other => Err(BenchError::server(
+                target.kind.name(),
+                format!("unexpected reply to INFO: {other:?}"),
+            )),
         }
     }
 

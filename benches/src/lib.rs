@@ -1,12 +1,12 @@
-//! What it costs: a load generator, and the experiments that are made with it.
+//! A load generator and the benchmarks built on it.
 //!
-//! A server is seen here as its clients see it: from outside, over its protocol, with its processes'
-//! CPU time read from `/proc`. No code of ours runs on both sides, so nothing is measured twice and a
-//! peer is measured by the same hand as we are.
+//! Servers are measured from outside, over their client protocol, with CPU time read from `/proc`.
+//! The load generator shares no code with the server, so Evenkeel and other systems are measured
+//! the same way.
 //!
-//! **Invariant.** A figure is never given alone: `compare` runs its targets in turn, in one run, and
-//! gives ratios; a latency at a fixed rate is counted from when the request was due, not from when the
-//! server let it be sent.
+//! **Invariant.** Results come with a baseline: `compare` runs its targets in turn within one run
+//! and reports ratios. At a fixed rate, latency is measured from when a request was due and not
+//! from when it was sent, which avoids coordinated omission.
 
 use clap::Subcommand;
 
@@ -44,14 +44,14 @@ mod error;
 mod etcd;
 mod expiry;
 mod failover;
+mod history;
 mod hit_ratio;
 mod idle;
 mod keys;
-mod ledger;
 mod load;
 mod overflow;
 mod pauses;
-mod picture;
+mod plot;
 mod report;
 mod resp;
 mod restart;
@@ -60,45 +60,47 @@ mod target;
 mod trace;
 mod workload;
 
-/// An experiment, with all that it needs to know. `clap` reads it from a command line.
+/// A benchmark and its command-line arguments.
 #[derive(Debug, Subcommand)]
 pub enum Experiment {
-    /// Load servers that already run: throughput, or latency at a fixed rate.
+    /// Generate load against running servers: throughput, or latency at a fixed rate.
     Load(LoadArguments),
-    /// Start servers and load them in turn, A B A B …: rates, CPU per operation, and their ratios.
+    /// Start servers and load them in alternating rounds: throughput, CPU per operation and ratios.
     Compare(CompareArguments),
-    /// Kill nodes under load, again and again: time without service, and a ledger of every write.
+    /// Repeatedly kill nodes under load: measure downtime and verify every write.
     Failover(FailoverArguments),
-    /// Let keys expire beside others that do not yet: how late their memory is given back.
+    /// Measure how promptly expired keys are removed.
     Expiry(ExpiryArguments),
-    /// Replay a cache trace: hit ratio, rate, latency.
+    /// Replay a cache trace against servers: hit ratio, throughput and latency.
     Trace(TraceArguments),
-    /// Replay traces against the store itself: the hit ratio of every eviction policy, and the optimum.
+    /// Replay traces against the in-process store: the hit ratio of each eviction policy, and the
+    /// optimum.
     HitRatio(HitRatioArguments),
-    /// What compression and encryption cost the engine, and what compression saves.
+    /// Measure the CPU cost of compression and encryption, and the space that compression saves.
     AtRest(AtRestArguments),
-    /// A cache larger than its memory, without a server: hits, reads and writes of its disk, in counts.
+    /// Measure the cache's disk tier in process: hit ratio and disk read and write counts.
     Overflow(OverflowArguments),
-    /// More keys than memory has names for, beside the same where it has: bytes a key, device reads, rates.
+    /// Compare a server that spills keys to disk with one that does not: bytes per key, device
+    /// reads and throughput.
     Keys(KeysArguments),
-    /// Kill servers that have many keys, and start them again: how long until they answer.
+    /// Measure how long a server with many keys takes to serve again after a kill.
     Restart(RestartArguments),
-    /// Ask a server all the time while it has something large to do: the longest wait.
+    /// Measure client latency while a server runs a large operation.
     Pauses(PausesArguments),
-    /// Leave servers alone: how much of a processor each of their processes takes.
+    /// Measure the CPU usage of idle servers.
     Idle(IdleArguments),
-    /// Our log and index beside other engines, and beside the bare device.
+    /// Compare Evenkeel's log and index with other storage engines and the raw device.
     #[cfg(feature = "peers")]
     Engines(EnginesArguments),
-    /// Our store beside other caches in memory, all in this process.
+    /// Compare Evenkeel's store with other in-memory caches, in process.
     #[cfg(feature = "peers")]
     Caches(CachesArguments),
 }
 
-/// Makes an experiment; its figures go to the standard output.
+/// Runs a benchmark and prints its results to stdout.
 ///
 /// # Errors
-/// What kept it from being made, or, for `failover`, what it found.
+/// Fails if the benchmark cannot run, or if it detects lost or incorrect data.
 pub fn run(experiment: &Experiment) -> Result<(), BenchError> {
     match experiment {
         Experiment::Load(arguments) => load::run(arguments),

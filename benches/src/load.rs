@@ -1,8 +1,9 @@
-//! `load`: many connections to servers that speak RESP, and what came of it.
+//! `load`: generates load on RESP servers over many connections and reports the results.
 //!
-//! Without `--rate`, every connection asks again as soon as it has its answers: that measures
-//! throughput, and its latencies say little, since a server that stalls is asked less. With `--rate`,
-//! requests are due at fixed moments, whatever the server does, and their latency counts from then.
+//! Without `--rate`, the load is a closed loop: each connection sends its next requests as soon as
+//! it has its replies. This measures throughput, but understates latency, because a stalled server
+//! receives fewer requests. With `--rate`, the load is an open loop: requests are due on a fixed
+//! schedule, and latency is measured from the due time.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,7 +23,7 @@ use crate::{clock, report};
 mod connection;
 mod drive;
 
-/// What is asked of a server.
+/// The command of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Get,
@@ -30,62 +31,63 @@ pub(crate) enum Verb {
     Increment,
 }
 
-/// One request. `key` is a number; `workload::key` says how it is sent.
+/// One request. `workload::key` converts the key number to the key that is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Operation {
     pub verb: Verb,
     pub key: u64,
 }
 
-/// Where requests come from, and where their answers go.
+/// Generates requests and receives their outcomes.
 pub(crate) trait Source {
-    /// The next request of a connection; `None` if there is nothing more to ask on it, for now.
+    /// Returns the next request for a connection, or `None` if it currently has none.
     fn next(&mut self, connection: usize) -> Option<Operation>;
-    /// Appends the request as it goes over the wire.
+    /// Appends the encoded request to `output`.
     fn encode(&self, operation: Operation, output: &mut Vec<u8>);
-    /// Hears of an answer, in the order of the requests of its connection.
+    /// Receives an outcome. Calls for one connection are in request order.
     fn answered(&mut self, connection: usize, operation: Operation, outcome: Outcome);
 }
 
-/// How a server is asked.
+/// Concurrency, rate and duration of a load.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PaceArguments {
-    /// How many connections, over all threads and servers.
+    /// Total number of connections, over all threads and servers.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) connections: u16,
-    /// How many requests of a connection are sent before their answers are waited for.
+    /// Pipeline depth: number of requests in flight per connection.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) pipeline: u16,
-    /// Keep every pipeline full, instead of sending the next batch when the last is answered.
+    /// Refill each pipeline as replies arrive, instead of sending whole batches.
     #[arg(long)]
     pub(crate) smooth: bool,
-    /// Requests a second, over all connections, whatever the server does. For latencies.
+    /// Send at this fixed total rate, in requests per second (open loop). Use it to measure
+    /// latency.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rate: Option<u32>,
-    /// How many threads send; connections are split between them.
+    /// Number of sending threads. Connections are divided among them.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) threads: u16,
-    /// Seconds that are measured.
+    /// Measurement time in seconds.
     #[arg(long, default_value_t = 5.0)]
     pub(crate) seconds: f64,
-    /// Seconds before those.
+    /// Warm-up time before the measurement, in seconds.
     #[arg(long, default_value_t = 1.0)]
     pub(crate) warm_up: f64,
 }
 
-/// `load`'s part of a command line.
+/// Arguments of `load`.
 #[derive(Debug, Args)]
 pub struct LoadArguments {
-    /// The servers; connections are dealt out to them in turn.
+    /// Server addresses. Connections are assigned to them round-robin.
     #[arg(long, default_value = "127.0.0.1:7001", value_delimiter = ',')]
     pub(crate) address: Vec<SocketAddr>,
-    /// The number that every connection SELECTs.
+    /// Database number that every connection selects with SELECT.
     #[arg(long, default_value_t = 0)]
     pub(crate) keyspace: u8,
     /// Set every key once before the measurement.
     #[arg(long)]
     pub(crate) fill: bool,
-    /// The servers' processes, for their CPU time.
+    /// Process IDs of the servers, for measuring their CPU time.
     #[arg(long, value_delimiter = ',')]
     pub(crate) process: Vec<u32>,
     /// Write FILE.hgrm, FILE.hlog and FILE.svg.
@@ -97,7 +99,7 @@ pub struct LoadArguments {
     pub(crate) pace: PaceArguments,
 }
 
-/// Servers, as a load sees them.
+/// The servers that a load targets.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
     pub addresses: Vec<SocketAddr>,
@@ -105,7 +107,7 @@ pub(crate) struct Place {
     pub processes: Vec<u32>,
 }
 
-/// The part of the time that counts, as `clock::now_ns` gives it.
+/// The measurement interval, in `clock::now_ns` time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Window {
     pub begin_ns: u64,
@@ -118,7 +120,7 @@ pub(crate) struct Share {
     pub connections: usize,
     pub pipeline: usize,
     pub smooth: bool,
-    /// Between two requests of this share, at a fixed rate.
+    /// Interval between this thread's requests, at a fixed rate.
     pub interval_ns: Option<f64>,
     pub window: Window,
 }
@@ -135,7 +137,7 @@ pub(crate) fn run(arguments: &LoadArguments) -> Result<(), BenchError> {
     let report = measure(&place, &arguments.workload, &arguments.pace)?;
     say(&report::HEADER);
     say(&report.line("load"));
-    report.complain();
+    report.print_first_error();
     if let Some(path) = &arguments.report {
         report::write(path, &[("load", &report)])?;
     }
@@ -151,12 +153,12 @@ pub(crate) fn fill(place: &Place, workload: &WorkloadArguments) -> Result<(), Be
         drive(place, &share, &mut Fill::new(workload), &mut tally)?;
     }
     match tally.refusal {
-        Some(refusal) => Err(BenchError::server("a server refused to be filled", refusal)),
+        Some(refusal) => Err(BenchError::server("a write failed during the fill", refusal)),
         None => Ok(()),
     }
 }
 
-/// Loads servers for the time that `pace` says, with one generator a thread.
+/// Runs the load that `pace` describes, with one generator per thread.
 pub(crate) fn measure(
     place: &Place,
     workload: &WorkloadArguments,
@@ -186,13 +188,13 @@ pub(crate) fn measure(
     Ok(Report { tally: total, seconds, cpu_us, open_loop: pace.rate.is_some() })
 }
 
-/// When to begin and when to end, from now.
+/// Returns the measurement interval for a load that starts now.
 pub(crate) fn window(pace: &PaceArguments) -> Window {
     let begin_ns = clock::now_ns() + Duration::from_secs_f64(pace.warm_up).as_nanos() as u64;
     Window { begin_ns, end_ns: begin_ns + Duration::from_secs_f64(pace.seconds).as_nanos() as u64 }
 }
 
-/// Waits for a window to pass. Returns the CPU time that processes used in it.
+/// Waits until the window ends, and returns the CPU time that `processes` used during it.
 pub(crate) fn watch(processes: &[u32], window: Window) -> u64 {
     clock::pause_until(window.begin_ns);
     let before = cpu::used_us(processes);

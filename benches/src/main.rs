@@ -1,17 +1,17 @@
-//! The experiments alone, for comparisons that need more than the product carries (`--features etcd,peers`).
-//! `evenkeel bench` is the same without them.
+//! A standalone benchmark binary, for comparisons that need extra dependencies
+//! (`--features etcd,peers`). `evenkeel bench` offers the same benchmarks without those features.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use evenkeel_bench::Experiment;
 
-/// The product's, so that nobody is measured with another one.
+/// The same allocator as the `evenkeel` binary, used for all engines and caches.
 #[cfg(feature = "peers")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What it costs, beside its peers.
+/// Benchmarks of Evenkeel and comparable systems.
 #[derive(Debug, Parser)]
 #[command(name = "evenkeel-bench", version, max_term_width = 100)]
 struct Arguments {
@@ -19,7 +19,7 @@ struct Arguments {
     experiment: Experiment,
 }
 
-#[expect(clippy::print_stderr, reason = "where a program says why it failed")]
+#[expect(clippy::print_stderr, reason = "errors go to stderr")]
 fn main() -> ExitCode {
     match evenkeel_bench::run(&Arguments::parse().experiment) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,10 +1,10 @@
-//! `overflow`: a cache that is larger than its memory, by itself: what its disk adds to the hits, and what
-//! that costs, in counts.
+//! `overflow`: measures the hits that the cache's disk tier adds, and the I/O that it costs.
 //!
-//! Store and ring of the product are filled as a cache is: GET, and PUT after a miss; keys are drawn after
-//! Zipf. The disk is in memory, so nothing here is a time.
+//! The real store and disk tier are driven in process, in cache-aside fashion (a get, and a put
+//! after a miss), with Zipf-distributed keys. The disk is in memory, so the results are counts, not
+//! times.
 //!
-//! **Invariant.** Every row has the same requests, and as many before they are counted.
+//! **Invariant.** Every row gets the same requests, after a warm-up of equal length.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,33 +20,34 @@ use crate::console::say;
 use crate::error::BenchError;
 use crate::workload::{Random, Zipf};
 
-/// `overflow`'s part of a command line.
+/// Arguments of `overflow`.
 #[derive(Debug, Args)]
 pub struct OverflowArguments {
-    /// How many keys there are.
+    /// Number of keys.
     #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys: u64,
-    /// Sizes of values, in bytes.
+    /// Value sizes in bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [100, 300, 1000])]
     pub(crate) value_sizes: Vec<usize>,
-    /// Memory in percent of all values.
+    /// Memory size, in percent of the data set.
     #[arg(long, default_value_t = 2.0)]
     pub(crate) memory_percent: f64,
-    /// The ring on disk, likewise.
+    /// Disk tier size, in percent of the data set.
     #[arg(long, default_value_t = 20.0)]
     pub(crate) disk_percent: f64,
-    /// Requests that are counted; as many come before them. With fewer the ring may never go round.
+    /// Number of measured requests, preceded by as many for warm-up. With too few, the disk tier
+    /// never fills.
     #[arg(long, default_value_t = 40_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) requests: u64,
-    /// Of a hundred requests, so many write a key anew, whether it is there or not.
+    /// Percentage of requests that are unconditional writes.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=100))]
     pub(crate) write_percent: u64,
-    /// Values go to the disk whether somebody has read them or not.
+    /// Admit evicted values to the disk tier even if they were never read.
     #[arg(long)]
     pub(crate) unread: bool,
 }
 
-/// A cache without a door.
+/// A store and its disk tier, without a server.
 struct Cache {
     store: Store,
     flash: Rc<RefCell<Flash>>,
@@ -57,8 +58,8 @@ struct Cache {
 
 pub(crate) fn run(arguments: &OverflowArguments) -> Result<(), BenchError> {
     say(
-        "| value | hits in memory | on disk | reads a hit | strangers a lookup | written ÷ admitted \
-         | written a request | memory a key | segments evicted |",
+        "| value | memory hits | disk hits | reads/hit | false positives/lookup | written ÷ admitted \
+         | written/request | memory/key | segments evicted |",
     );
     say("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     for &value_size in &arguments.value_sizes {
@@ -85,9 +86,10 @@ fn row(value_size: usize, requests: u64, cache: &Cache, before: Status, after: S
     let since = |field: fn(&Status) -> u64| (field(&after) - field(&before)) as f64;
     let percent = |count: u64| 100.0 * count as f64 / requests as f64;
     let (hits, reads) = (since(|status| status.hits), since(|status| status.device_reads));
-    // Notes as if each write of a block came to the device; mostly the system gathers some.
-    let notes = BLOCK_SIZE as f64 * since(|status| status.note_writes);
-    let written = since(|status| status.written_bytes) + notes;
+    // Count each tombstone write as a whole block. This is an upper bound, since the OS usually
+    // coalesces some.
+    let tombstone_bytes = BLOCK_SIZE as f64 * since(|status| status.note_writes);
+    let written = since(|status| status.written_bytes) + tombstone_bytes;
     format!(
         "| {value_size} B | {:.2} % | {:.2} % | {:.4} | {:.5} % | {:.3} | {:.1} B | {:.2} B | {} |",
         percent(cache.memory_hits),
@@ -105,7 +107,7 @@ impl Cache {
     fn new(arguments: &OverflowArguments, value_size: usize) -> Cache {
         let total = (arguments.keys * (value_size as u64 + 8)) as f64 / 100.0;
         let size_max = (total * arguments.disk_percent) as u64;
-        // As `evenkeel serve` has them.
+        // The same segment size as in `evenkeel serve`.
         let segment_size = 1 << (size_max / 64).clamp(4 << 20, 64 << 20).ilog2();
         let options = Options {
             size_max: size_max.max(8 * segment_size),
@@ -117,7 +119,7 @@ impl Cache {
             hash_mask: u64::MAX,
         };
         let taken = finish(Flash::take(Box::new(MemoryDisk::new()), options));
-        let flash = finish(taken.expect("a disk in memory refuses nothing").load());
+        let flash = finish(taken.expect("an in-memory disk cannot fail").load());
         let flash = Rc::new(RefCell::new(flash));
         let mut store = Store::new(StoreOptions {
             tier: Tier::MemoryOnly,
@@ -125,11 +127,11 @@ impl Cache {
             eviction: Eviction::S3Fifo,
             slot_of: |key| u16::from_le_bytes([key[0], key[1]]) >> 2,
         });
-        let (ring, unread) = (Rc::clone(&flash), arguments.unread);
+        let (disk_tier, unread) = (Rc::clone(&flash), arguments.unread);
         store.set_overflow(Box::new(move |evicted| {
             let Evicted { key, value, expires_at_ms, was_read } = *evicted;
             let was_read = was_read || unread;
-            ring.borrow_mut().admit(&Candidate { key, value, expires_at_ms, was_read });
+            disk_tier.borrow_mut().admit(&Candidate { key, value, expires_at_ms, was_read });
         }));
         Cache { store, flash, events: Vec::new(), memory_hits: 0, disk_hits: 0 }
     }
@@ -143,25 +145,25 @@ impl Cache {
         let found = if writes { None } else { self.read(key) };
         self.disk_hits += u64::from(found.is_some());
         if found.is_none() {
-            // What is there is another value, or another key's.
+            // Invalidate any copy on disk, which is stale or belongs to a colliding key.
             while self.flash.borrow_mut().forget([&key[..]].into_iter()).is_some() {
-                self.settle();
+                self.run_until_idle();
             }
         }
         self.store.put(slot, key, value, 0, 0, None);
-        self.settle();
+        self.run_until_idle();
     }
 
     fn read(&mut self, key: &[u8]) -> Option<Found> {
         self.flash.borrow_mut().read(key)?;
-        self.settle();
+        self.run_until_idle();
         self.events.drain(..).find_map(|event| match event {
             Event::Read { found, .. } => found,
             Event::Noted(_) => None,
         })
     }
 
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         self.events.clear();
         let mut context = Context::from_waker(Waker::noop());
         while self.flash.borrow_mut().poll(&mut context, &mut self.events).is_ready() {}

@@ -1,4 +1,4 @@
-//! What a load came to: counts, latencies, CPU time; as a line, as files that other tools read.
+//! Benchmark results (counts, latencies and CPU time), as a table row and as HdrHistogram files.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -13,15 +13,15 @@ use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
 use crate::console::say;
 use crate::error::BenchError;
 use crate::load::{Operation, Verb};
-use crate::picture;
+use crate::plot;
 use crate::resp::Outcome;
 
-/// Latencies above are counted as this, in microseconds.
+/// Upper bound of the latency histograms, in microseconds. Larger values are clamped.
 const LATENCY_US_MAX: u64 = 100_000_000;
-/// Each interval of a `.hlog`, in nanoseconds.
+/// Length of each interval in a `.hlog` file, in nanoseconds.
 const INTERVAL_NS: u64 = 1_000_000_000;
 
-/// The heads of the columns of `Report::line`.
+/// Column headings for `Report::line`.
 pub(crate) static HEADER: LazyLock<String> = LazyLock::new(|| {
     format!(
         "{:<24} {:>10} {:>9} {:>8} {:>8} {:>8} {:>8} {:>8} {:>9} {:>8}",
@@ -29,34 +29,34 @@ pub(crate) static HEADER: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Counts and latencies.
+/// Request counts and latencies.
 #[derive(Debug, Clone)]
 pub(crate) struct Tally {
     pub operations: u64,
     pub gets: u64,
     pub hits: u64,
-    /// Refused, or never answered.
+    /// Requests that got an error reply or no reply.
     pub errors: u64,
-    /// The first error that a server gave.
+    /// The first error reply.
     pub refusal: Option<String>,
-    /// In microseconds.
+    /// Latencies in microseconds.
     pub latency: Histogram<u64>,
-    /// The same by the second, from the first.
+    /// Latencies for each second, in chronological order.
     intervals: Vec<(u64, Histogram<u64>)>,
 }
 
-/// A tally of so many seconds, and the CPU time that it took the servers.
+/// The results of one measurement, with its duration and the servers' CPU time.
 #[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub tally: Tally,
     pub seconds: f64,
     pub cpu_us: u64,
-    /// Latencies count from when requests were due.
+    /// Whether latencies are measured from the requests' due times.
     pub open_loop: bool,
 }
 
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are in order")
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are valid")
 }
 
 impl Tally {
@@ -72,7 +72,7 @@ impl Tally {
         }
     }
 
-    /// Counts an answer after so many nanoseconds. `moment_ns` says which second it belongs to.
+    /// Records a reply and its latency. `moment_ns` selects the one-second interval.
     pub(crate) fn landed(
         &mut self,
         operation: &Operation,
@@ -102,7 +102,7 @@ impl Tally {
         }
     }
 
-    /// Counts a request that had no answer for so long, and never got one.
+    /// Records a request that was still unanswered at the end, after `waited_ns`.
     pub(crate) fn unanswered(&mut self, waited_ns: u64) {
         self.errors += 1;
         self.latency.saturating_record((waited_ns / 1000).max(1));
@@ -134,17 +134,17 @@ impl Report {
         self.tally.operations as f64 / self.seconds
     }
 
-    /// 0 if nobody said which processes.
+    /// Returns the servers' CPU microseconds per operation, or 0 if no process IDs were given.
     pub(crate) fn cpu_us_per_operation(&self) -> f64 {
         self.cpu_us as f64 / self.tally.operations.max(1) as f64
     }
 
-    /// In milliseconds.
+    /// Returns the latency at `quantile`, in milliseconds.
     pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
         self.tally.latency.value_at_quantile(quantile) as f64 / 1000.0
     }
 
-    /// A row under `HEADER`.
+    /// Formats the report as a row that matches `HEADER`.
     pub(crate) fn line(&self, name: &str) -> String {
         let hits = match self.tally.gets {
             0 => "-".to_owned(),
@@ -163,37 +163,38 @@ impl Report {
         )
     }
 
-    /// Says what the first error was.
-    pub(crate) fn complain(&self) {
+    /// Prints the first error reply, if any.
+    pub(crate) fn print_first_error(&self) {
         if let Some(refusal) = &self.tally.refusal {
-            say(&format!("  the first error: {refusal}"));
+            say(&format!("  first error: {refusal}"));
         }
     }
 }
 
-/// All turns as one.
-pub(crate) fn total(turns: &[Report]) -> Report {
+/// Merges several reports into one.
+pub(crate) fn total(reports: &[Report]) -> Report {
     let mut tally = Tally::new();
-    turns.iter().for_each(|turn| tally.add(&turn.tally));
+    reports.iter().for_each(|report| tally.add(&report.tally));
     Report {
         tally,
-        seconds: turns.iter().map(|turn| turn.seconds).sum(),
-        cpu_us: turns.iter().map(|turn| turn.cpu_us).sum(),
-        open_loop: turns.iter().all(|turn| turn.open_loop),
+        seconds: reports.iter().map(|report| report.seconds).sum(),
+        cpu_us: reports.iter().map(|report| report.cpu_us).sum(),
+        open_loop: reports.iter().all(|report| report.open_loop),
     }
 }
 
-/// The one in the middle.
+/// Returns the median, or the upper of the two middle values.
 pub(crate) fn median(figures: impl Iterator<Item = f64>) -> f64 {
     let mut figures: Vec<f64> = figures.collect();
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]
 }
 
-/// Writes PATH.hgrm and PATH.hlog (PATH-NAME of several) and PATH.svg with all of them.
+/// Writes PATH.hgrm and PATH.hlog for each report (PATH-NAME.* if there are several), and one
+/// PATH.svg for all.
 pub(crate) fn write(path: &Path, reports: &[(&str, &Report)]) -> Result<(), BenchError> {
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        std::fs::create_dir_all(folder).map_err(BenchError::file(folder))?;
+    if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+        std::fs::create_dir_all(dir).map_err(BenchError::file(dir))?;
     }
     let with = |suffix: &str| {
         let mut name = path.as_os_str().to_owned();
@@ -214,14 +215,14 @@ pub(crate) fn write(path: &Path, reports: &[(&str, &Report)]) -> Result<(), Benc
     let file = with(".svg");
     let curves: Vec<_> =
         reports.iter().map(|(name, report)| (*name, &report.tally.latency)).collect();
-    std::fs::write(&file, picture::percentiles(&curves)).map_err(BenchError::file(file))
+    std::fs::write(&file, plot::percentiles(&curves)).map_err(BenchError::file(file))
 }
 
 fn create(path: &Path) -> io::Result<BufWriter<File>> {
     Ok(BufWriter::new(File::create(path)?))
 }
 
-/// HdrHistogram's text, in milliseconds: what its plotter reads.
+/// Writes HdrHistogram's percentile text format, in milliseconds, as its plotter expects.
 fn percentiles(latency: &Histogram<u64>, mut output: impl Write) -> io::Result<()> {
     writeln!(
         output,
@@ -248,7 +249,7 @@ fn percentiles(latency: &Histogram<u64>, mut output: impl Write) -> io::Result<(
     output.flush()
 }
 
-/// HdrHistogram's log: a compressed histogram a second, values in microseconds.
+/// Writes HdrHistogram's interval log: one compressed histogram per second, in microseconds.
 fn intervals(tally: &Tally, mut output: impl Write) -> io::Result<()> {
     let mut serializer = V2Serializer::new();
     let mut log = IntervalLogWriterBuilder::new()

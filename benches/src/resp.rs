@@ -1,32 +1,33 @@
-//! As much of RESP as a load generator needs: commands out, and where a reply ends and what it means.
+//! Minimal RESP support for the load generator: encodes commands, and frames and classifies
+//! replies.
 
 use std::io::Write;
 
-/// What a reply means to a client that knows what it asked.
+/// The classification of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// `+OK`, or a value.
     Done,
-    /// A number.
+    /// An integer reply.
     Number(i64),
-    /// There is no such key.
+    /// A null reply: the key does not exist.
     Miss,
-    /// The server refused.
+    /// An error reply.
     Refused,
 }
 
-/// A reply at the start of a buffer.
+/// A parsed reply at the start of a buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub outcome: Outcome,
-    /// How many bytes it takes.
+    /// Encoded size in bytes.
     pub size: usize,
 }
 
-/// The first reply of a buffer; `Ok(None)` if it is not complete.
+/// Parses the first reply in `buffer`. Returns `Ok(None)` if it is incomplete.
 ///
 /// # Errors
-/// The first bytes of what is no simple string, error, number or bulk string.
+/// Returns an excerpt of the input if it is not a supported reply type.
 pub(crate) fn answer(buffer: &[u8]) -> Result<Option<Answer>, String> {
     let Some(end) = buffer.iter().position(|&byte| byte == b'\n') else { return Ok(None) };
     let line = buffer[..end].strip_suffix(b"\r").unwrap_or_default();
@@ -55,16 +56,16 @@ fn number(line: &[u8]) -> Result<i64, String> {
     text.parse().map_err(|_| excerpt(line))
 }
 
-/// For messages: bytes may be anything.
+/// Returns the first 100 bytes, escaped for an error message.
 pub(crate) fn excerpt(bytes: &[u8]) -> String {
     bytes[..bytes.len().min(100)].escape_ascii().to_string()
 }
 
-/// Appends a command.
+/// Appends an encoded command to `output`.
 pub(crate) fn command(arguments: &[&[u8]], output: &mut Vec<u8>) {
-    write!(output, "*{}\r\n", arguments.len()).expect("memory takes every write");
+    write!(output, "*{}\r\n", arguments.len()).expect("writing to a Vec cannot fail");
     for argument in arguments {
-        write!(output, "${}\r\n", argument.len()).expect("memory takes every write");
+        write!(output, "${}\r\n", argument.len()).expect("writing to a Vec cannot fail");
         output.extend_from_slice(argument);
         output.extend_from_slice(b"\r\n");
     }

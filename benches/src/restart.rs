@@ -1,6 +1,7 @@
-//! `restart`: a server with many keys is killed with SIGKILL and started again: how long until it answers.
+//! `restart`: measures how long a server with many keys takes to serve reads again after SIGKILL.
 //!
-//! **Invariant.** Only an answer with the right value ends the time, and everybody is asked as often.
+//! **Invariant.** Only a reply with the correct value stops the clock, and all servers are polled
+//! at the same interval.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -16,22 +17,20 @@ use crate::target::{self, Kind, ServerArguments, Target};
 use crate::workload::{self, Random, WorkloadArguments};
 use crate::{clock, cpu};
 
-/// Between two questions to a server that does not answer yet.
-const PAUSE: Duration = Duration::from_millis(1);
-/// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a start may take, in nanoseconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum startup time, in nanoseconds.
 const START_NS_MAX: u64 = 600_000_000_000;
-/// Keys that are read back after each start.
+/// Number of keys verified after each start.
 const CHECKED_COUNT: u64 = 1000;
 
-/// `restart`'s part of a command line.
+/// Arguments of `restart`.
 #[derive(Debug, Args)]
 pub struct RestartArguments {
-    /// The servers, in the order of their turns; ratios are to the last.
+    /// Servers to measure, in order. Ratios are relative to the last.
     #[arg(value_enum, default_values_t = [Kind::Node, Kind::RedisDurable], num_args = 1..=4)]
     pub(crate) targets: Vec<Kind>,
-    /// How often each is killed.
+    /// Number of kills for each server.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
     #[command(flatten)]
@@ -40,11 +39,11 @@ pub struct RestartArguments {
     pub(crate) server: ServerArguments,
 }
 
-/// A server that can be killed and started again.
+/// A server under test and its restart times.
 struct Row {
     target: Target,
     process: u32,
-    /// Started again here.
+    /// The server's process, once this benchmark has restarted it.
     restarted: Option<Child>,
     seconds: Vec<f64>,
 }
@@ -74,7 +73,7 @@ pub(crate) fn run(arguments: &RestartArguments) -> Result<(), BenchError> {
         let ratio = median(row.seconds.iter().zip(&base.seconds).map(|(own, base)| own / base));
         let ms = median(row.seconds.iter().copied()) * 1e3;
         say(&format!(
-            "{}: {ms:.0} ms, {:.1} ms a million keys, {ratio:.3} of {}",
+            "{}: {ms:.0} ms, {:.1} ms per million keys, {ratio:.3} of {}",
             row.target.kind.name(),
             ms * 1e6 / arguments.workload.keys as f64,
             base.target.kind.name()
@@ -84,28 +83,30 @@ pub(crate) fn run(arguments: &RestartArguments) -> Result<(), BenchError> {
 }
 
 impl Row {
-    /// Returns the seconds from the start to the first right answer.
+    /// Kills and restarts the server. Returns the seconds from its start to the first correct
+    /// reply.
     fn restart(&mut self, workload: &WorkloadArguments, round: u16) -> Result<f64, BenchError> {
         let command = cpu::command_line(self.process);
         let Some((program, words)) = command.split_first() else {
-            return Err(BenchError::server(self.target.kind.name(), "it does not run"));
+            return Err(BenchError::server(self.target.kind.name(), "not running"));
         };
         target::signal("KILL", self.process);
         if let Some(child) = &mut self.restarted {
             child.wait().ok();
         }
         let process = self.process;
-        // A process loses its command line before its memory, and its port only after that.
+        // An exiting process loses its command line before its memory and port are released, so
+        // check the port too.
         let address = self.target.place.addresses[0];
-        target::wait_until("the server is gone", || {
-            cpu::command_line(process).is_empty() && Talk::open(address, PATIENCE).is_err()
+        target::wait_until("the server has exited", || {
+            cpu::command_line(process).is_empty() && Talk::open(address, REPLY_TIMEOUT).is_err()
         })?;
         let mut random = Random::new(u64::from(round) + 1);
         let value = workload::value(workload.value_size);
         let start_ns = clock::now_ns();
         let child = Command::new(program)
             .args(words)
-            // A node that `up` has started runs until its input ends: `restarted` holds the other end.
+            // A node started by `up` runs until its stdin closes. `restarted` keeps the pipe open.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -115,13 +116,13 @@ impl Row {
         self.restarted = Some(child);
         while !self.has(random.below(workload.keys), &value) {
             if let Some(Ok(Some(status))) = self.restarted.as_mut().map(Child::try_wait) {
-                let reason = format!("it ended instead of coming back: {status}");
+                let reason = format!("exited during the restart: {status}");
                 return Err(BenchError::server(self.target.kind.name(), reason));
             }
             if START_NS_MAX < clock::now_ns() - start_ns {
-                return Err(BenchError::server(self.target.kind.name(), "it does not come back"));
+                return Err(BenchError::server(self.target.kind.name(), "the restart timed out"));
             }
-            clock::pause(PAUSE);
+            clock::pause(POLL_INTERVAL);
         }
         let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
         for _ in 0..CHECKED_COUNT {
@@ -136,16 +137,17 @@ impl Row {
     fn has(&self, key: u64, value: &[u8]) -> bool {
         let mut command = Vec::new();
         workload::encode(Operation { verb: Verb::Get, key }, &[], &mut command);
-        let reply = Talk::open(self.target.place.addresses[0], PATIENCE).and_then(|mut talk| {
-            talk.send(&command)?;
-            talk.reply()
-        });
+        let reply =
+            Talk::open(self.target.place.addresses[0], REPLY_TIMEOUT).and_then(|mut talk| {
+                talk.send(&command)?;
+                talk.reply()
+            });
         matches!(reply, Ok(Reply::Bulk(bytes)) if bytes == value)
     }
 }
 
 impl Drop for Row {
-    /// What was started here, nobody else ends.
+    /// Kills the restarted process, which `Target` does not know about.
     fn drop(&mut self) {
         if let Some(child) = &mut self.restarted {
             child.kill().ok();

@@ -1,4 +1,4 @@
-//! A blocking conversation over RESP: one request, one reply.
+//! A blocking RESP client.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,7 +11,7 @@ pub(crate) struct Talk {
     input: Vec<u8>,
 }
 
-/// A connection on which every read and write may take so long.
+/// Connects with `timeout` applied to the connection attempt and to every read and write.
 pub(crate) fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&address, timeout)?;
     stream.set_nodelay(true)?;
@@ -20,7 +20,7 @@ pub(crate) fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpS
     Ok(stream)
 }
 
-/// A reply, its bytes included.
+/// A reply with its payload.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Done,
@@ -31,12 +31,13 @@ pub(crate) enum Reply {
 }
 
 impl Talk {
-    /// `timeout` is for connecting and for every reply.
+    /// Connects to a server. `timeout` applies to the connection attempt and to every reply.
     pub(crate) fn open(address: SocketAddr, timeout: Duration) -> io::Result<Talk> {
         Ok(Talk { stream: connect(address, timeout)?, input: Vec::new() })
     }
 
-    /// After an error the conversation is over: a late reply would be taken for another one's.
+    /// Sends a command and reads its reply. Discard the connection after an error, because a late
+    /// reply would be matched with the wrong request.
     pub(crate) fn ask(&mut self, arguments: &[&[u8]]) -> io::Result<Reply> {
         let mut command = Vec::new();
         resp::command(arguments, &mut command);
@@ -54,7 +55,7 @@ impl Talk {
             if let Some(answer) = resp::answer(&self.input).map_err(io::Error::other)? {
                 let rest = self.input.split_off(answer.size);
                 let bytes = std::mem::replace(&mut self.input, rest);
-                return Ok(understood(answer.outcome, &bytes));
+                return Ok(to_reply(answer.outcome, &bytes));
             }
             match self.stream.read(&mut chunk)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -64,7 +65,7 @@ impl Talk {
     }
 }
 
-fn understood(outcome: Outcome, bytes: &[u8]) -> Reply {
+fn to_reply(outcome: Outcome, bytes: &[u8]) -> Reply {
     match outcome {
         Outcome::Number(number) => Reply::Number(number),
         Outcome::Miss => Reply::Missing,

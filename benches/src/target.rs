@@ -1,6 +1,6 @@
-//! Servers that an experiment starts, on loopback and in a folder of their own, and stops.
+//! Starts and stops the servers under test, on loopback and each in its own directory.
 //!
-//! A process that we started is ended by its number and by nothing else.
+//! Only processes started by the benchmark are signalled, and only by process ID.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,11 +15,11 @@ use crate::error::BenchError;
 use crate::load::Place;
 use crate::{clock, cpu};
 
-/// For how long a server may take until it serves.
+/// Maximum startup time of a server.
 const START_NS_MAX: u64 = 60_000_000_000;
-const START_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What can be measured beside what.
+/// The server configurations that can be benchmarked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     /// Evenkeel, one node, keyspace `cache`: in memory only.
@@ -28,7 +28,7 @@ pub(crate) enum Kind {
     Node,
     /// Evenkeel, three nodes, keyspace `default`.
     Cluster,
-    /// The same, with everything on disk encrypted.
+    /// Like `cluster`, with encryption at rest.
     ClusterEncrypted,
     /// Evenkeel, three nodes, keyspace `cache`.
     ClusterCache,
@@ -36,42 +36,43 @@ pub(crate) enum Kind {
     Redis,
     /// redis-server with `appendfsync always`.
     RedisDurable,
-    /// Three etcd-servers.
+    /// A three-node etcd cluster.
     Etcd,
 }
 
-/// How servers are started.
+/// Options for starting servers.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerArguments {
-    /// The `evenkeel` to start; this program itself, or the one beside it.
+    /// The `evenkeel` binary to start. Defaults to the one in this program's directory.
     #[arg(long, value_name = "FILE")]
     pub(crate) binary: Option<PathBuf>,
-    /// Where servers keep their data while they run; on the disk that shall be measured.
+    /// Directory for the servers' temporary data. Put it on the disk that you want to measure.
     #[arg(long, default_value = "./evenkeel-bench-data")]
     pub(crate) dir: PathBuf,
-    /// The first of the ports that servers get.
+    /// First port to assign to servers.
     #[arg(long, default_value_t = 17_000)]
     pub(crate) port: u16,
-    /// CPUs for the servers, as `taskset -c` takes them.
+    /// CPUs for the servers, in `taskset -c` syntax.
     #[arg(long, value_name = "LIST")]
     pub(crate) server_cpus: Option<String>,
-    /// CPUs for the load, as `taskset -c` takes them.
+    /// CPUs for the load generator, in `taskset -c` syntax.
     #[arg(long, value_name = "LIST")]
     pub(crate) client_cpus: Option<String>,
-    /// What an Evenkeel keyspace, or Redis, may keep in memory, in MiB; otherwise their defaults.
+    /// Memory limit of the Evenkeel keyspace or of Redis, in MiB. Defaults to the server's own
+    /// default.
     #[arg(long)]
     pub(crate) memory_mib: Option<u64>,
-    /// Configuration of Evenkeel nodes, as `evenkeel up --set` takes it.
+    /// Set a configuration key on the Evenkeel nodes, as with `evenkeel up --set`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub(crate) settings: Vec<String>,
 }
 
-/// Servers that run until this is dropped.
+/// Running servers, which are stopped on drop.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub kind: Kind,
     pub place: Place,
-    /// The `evenkeel` that was started, for those who start nodes again.
+    /// Path of the `evenkeel` binary, for benchmarks that restart nodes.
     pub binary: PathBuf,
     children: Vec<Child>,
     dir: PathBuf,
@@ -84,7 +85,7 @@ impl Kind {
     }
 }
 
-/// Pins this process, all its later threads included.
+/// Pins this process and its future threads to `--client-cpus`.
 pub(crate) fn pin_self(arguments: &ServerArguments) -> Result<(), BenchError> {
     let Some(list) = &arguments.client_cpus else { return Ok(()) };
     let own = std::process::id().to_string();
@@ -97,7 +98,8 @@ pub(crate) fn pin_self(arguments: &ServerArguments) -> Result<(), BenchError> {
 }
 
 impl Target {
-    /// Starts servers of a kind, the `index`th of an experiment, and waits until they serve.
+    /// Starts the servers of one target and waits until they are ready. `index` gives each target
+    /// of a benchmark its own directory and ports.
     pub(crate) fn start(
         kind: Kind,
         index: u16,
@@ -126,12 +128,12 @@ impl Target {
         Ok(target)
     }
 
-    /// The folder that `evenkeel up` has.
+    /// Returns the directory passed to `evenkeel up`.
     pub(crate) fn cluster_dir(&self) -> PathBuf {
         self.dir.join("cluster")
     }
 
-    /// The same arguments, and a root key of this target's own.
+    /// Creates a root key for this target and returns `arguments` with encryption enabled.
     fn encrypted(&self, arguments: &ServerArguments) -> Result<ServerArguments, BenchError> {
         let key = self.dir.join("root.key");
         let made = Command::new(&self.binary).args(["key", "new"]).arg(&key).output();
@@ -139,7 +141,7 @@ impl Target {
             made.map_err(|error| BenchError::server("cannot start `evenkeel key new`", error))?;
         if !made.status.success() {
             let reason = String::from_utf8_lossy(&made.stderr).into_owned();
-            return Err(BenchError::server("`evenkeel key new` made no key", reason.trim()));
+            return Err(BenchError::server("`evenkeel key new` failed", reason.trim()));
         }
         let mut arguments = arguments.clone();
         arguments.settings.push(format!("storage.encryption_key_file={}", key.display()));
@@ -170,7 +172,7 @@ impl Target {
         BufReader::new(output).read_line(&mut line).map_err(BenchError::file("evenkeel up"))?;
         if !line.starts_with("ready") {
             let log = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-            return Err(BenchError::server("`evenkeel up` does not get ready", log.trim()));
+            return Err(BenchError::server("`evenkeel up` failed to start", log.trim()));
         }
         let parent = child.id();
         self.place = Place {
@@ -190,9 +192,9 @@ impl Target {
         let mut command = pinned(Path::new("redis-server"), arguments);
         command.args(["--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
         command.args(["--appendonly", append, "--appendfsync", "always"]);
-        // Whoever rewrites the file is another process, which outlives this one and keeps its port.
+        // Disable AOF rewrites: the forked child would outlive a killed server and keep its port.
         command.args(["--auto-aof-rewrite-percentage", "0"]);
-        // `restart` starts it again with what `/proc` says.
+        // Keep the original command line, which `restart` reads from `/proc`.
         command.args(["--set-proc-title", "no"]);
         command.arg("--port").arg(port.to_string()).arg("--dir").arg(&self.dir);
         if let Some(mib) = arguments.memory_mib {
@@ -209,7 +211,7 @@ impl Target {
     #[cfg(not(feature = "etcd"))]
     fn start_etcd(&mut self, _port: u16, _arguments: &ServerArguments) -> Result<(), BenchError> {
         Err(BenchError::Usage(
-            "this build has no client for etcd: from a clone, `cargo run --release -p \
+            "this build has no etcd client; in a clone, run `cargo run --release -p \
              evenkeel-bench --features etcd -- compare …`"
                 .to_owned(),
         ))
@@ -229,7 +231,7 @@ impl Target {
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
             command.args(["--initial-cluster", &peers.join(","), "--initial-cluster-state", "new"]);
             command.args(["--initial-cluster-token", &port.to_string(), "--logger", "zap"]);
-            // Its store keeps every version: without a larger limit it would stop taking writes.
+            // etcd keeps every revision and would reject writes at its default quota.
             command.args(["--quota-backend-bytes", "8589934592"]).stdout(Stdio::null());
             self.spawn(command, "etcd")?;
             self.place.addresses.push(loopback(port + node));
@@ -252,7 +254,7 @@ impl Target {
 }
 
 impl Drop for Target {
-    /// Asks every server to stop, waits, and removes its folder.
+    /// Stops every server, waits for it to exit, and removes the directory.
     fn drop(&mut self) {
         for child in &mut self.children {
             signal("TERM", child.id());
@@ -263,16 +265,16 @@ impl Drop for Target {
                 if deadline < clock::now_ns() {
                     child.kill().ok();
                 }
-                clock::pause(START_PAUSE);
+                clock::pause(POLL_INTERVAL);
             }
         }
         std::fs::remove_dir_all(&self.dir).ok();
     }
 }
 
-/// Sends a signal to a process that this program started, or whose parent it started.
+/// Sends a signal to a child or grandchild of this process.
 pub(crate) fn signal(name: &str, process: u32) {
-    // It fails if the process has ended, which is what a signal is for.
+    // Ignore failure, which means that the process has already exited.
     Command::new("kill")
         .args(["-s", name, &process.to_string()])
         .stderr(Stdio::null())
@@ -280,7 +282,7 @@ pub(crate) fn signal(name: &str, process: u32) {
         .ok();
 }
 
-/// Waits for a condition, not longer than servers may take to start.
+/// Polls until `condition` holds. Fails after `START_NS_MAX`.
 pub(crate) fn wait_until(
     what: &str,
     mut condition: impl FnMut() -> bool,
@@ -288,9 +290,9 @@ pub(crate) fn wait_until(
     let deadline = clock::now_ns() + START_NS_MAX;
     while !condition() {
         if deadline < clock::now_ns() {
-            return Err(BenchError::server(format!("waited until {what}"), "it took too long"));
+            return Err(BenchError::server(format!("waiting until {what}"), "timed out"));
         }
-        clock::pause(START_PAUSE);
+        clock::pause(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -307,7 +309,7 @@ pub(crate) fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// A command that runs on the servers' CPUs.
+/// Returns a command for `program` that is pinned to `--server-cpus`.
 fn pinned(program: &Path, arguments: &ServerArguments) -> Command {
     match &arguments.server_cpus {
         None => Command::new(program),

@@ -1,8 +1,8 @@
-//! `trace`: real requests of a cache, replayed: GET, and SET after a miss.
+//! `trace`: replays a real cache trace against servers, with a `GET` for each request and a `SET`
+//! after each miss.
 //!
-//! A key's requests go over one connection, in the order of the trace. The next one is sent when the
-//! pipeline has room, whatever the previous one's outcome: a key that is asked for twice in a row may
-//! miss twice.
+//! All requests for a key use the same connection, in trace order. Requests are pipelined without
+//! waiting for earlier outcomes, so a key requested twice in a row may miss twice.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
@@ -20,34 +20,34 @@ use crate::resp::Outcome;
 use crate::target::{self, Kind, ServerArguments, Target};
 use crate::{clock, cpu, workload};
 
-/// What a trace file looks like, once unpacked.
+/// The format of a decompressed trace file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Lines `start count _ n`: so many pages from `start` on (the ARC paper's traces).
+    /// Lines of `start count _ n`, each for `count` pages from `start` (the ARC paper's traces).
     Arc,
-    /// Keys of four bytes, little-endian (cache2k's traces).
+    /// Four-byte little-endian keys (cache2k's traces).
     U32,
-    /// A key a line, a number (the LIRS paper's traces).
+    /// One numeric key per line (the LIRS paper's traces).
     Lines,
-    /// Lines `time key size` (AdaptSize's traces).
+    /// Lines of `time key size` (AdaptSize's traces).
     Sized,
 }
 
-/// `trace`'s part of a command line.
+/// Arguments of `trace`.
 #[derive(Debug, Args)]
 pub struct TraceArguments {
-    /// The trace; one that ends in .xz, .zst or .gz is unpacked by `xz`, `zstd` or `gzip`.
+    /// Trace file. A .xz, .zst or .gz file is decompressed with `xz`, `zstd` or `gzip`.
     pub(crate) file: PathBuf,
-    /// The servers, each of which gets the whole trace.
+    /// Servers to measure. Each gets the whole trace.
     #[arg(value_enum, required = true, num_args = 1..=4)]
     pub(crate) targets: Vec<Kind>,
-    /// What the file looks like.
+    /// Format of the trace file.
     #[arg(long, value_enum, default_value_t = Format::Arc)]
     pub(crate) format: Format,
-    /// How many times the trace is replayed, each time with other keys, to make it longer.
+    /// Replay the trace this many times, with distinct keys each time.
     #[arg(long, default_value_t = 1)]
     pub(crate) repeat: u32,
-    /// The size of a value, in bytes.
+    /// Value size in bytes.
     #[arg(long, default_value_t = 64)]
     pub(crate) value_size: usize,
     /// Write FILE-TARGET.hgrm, FILE-TARGET.hlog and FILE.svg.
@@ -75,7 +75,7 @@ pub(crate) fn run(arguments: &TraceArguments) -> Result<(), BenchError> {
         let target = Target::start(kind, index, &arguments.server)?;
         let report = replay(&target, &keys, arguments)?;
         say(&report.line(&kind.name()));
-        report.complain();
+        report.print_first_error();
         reports.push((kind.name(), report));
     }
     if let Some(path) = &arguments.report {
@@ -89,19 +89,22 @@ pub(crate) fn run(arguments: &TraceArguments) -> Result<(), BenchError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Asked {
     pub(crate) key: u64,
-    /// In bytes, where the trace says so.
+    /// Value size in bytes, if the trace has sizes.
     pub(crate) size: Option<u32>,
 }
 
-/// The keys of a trace file, in order.
+/// Reads the keys of a trace file, in order.
 fn read(path: &Path, format: Format) -> Result<Vec<u64>, BenchError> {
-    Ok(requests(path, format)?.into_iter().map(|asked| asked.key).collect())
+    Ok(requests(path, format)?.into_iter().map(|request| request.key).collect())
 }
 
-/// The requests of a trace file, in order.
+/// Reads the requests of a trace file, in order.
 pub(crate) fn requests(path: &Path, format: Format) -> Result<Vec<Asked>, BenchError> {
     let failed = |reason: String| {
-        BenchError::Usage(format!("`{}` is not such a trace: {reason}", path.display()))
+        BenchError::Usage(format!(
+            "`{}` is not a valid trace of this format: {reason}",
+            path.display()
+        ))
     };
     let unpack = match path.extension().and_then(|extension| extension.to_str()) {
         Some("xz") => Some("xz"),
@@ -123,32 +126,32 @@ pub(crate) fn requests(path: &Path, format: Format) -> Result<Vec<Asked>, BenchE
     let requests = parse(BufReader::new(output), format).map_err(failed)?;
     match child.wait() {
         Ok(status) if status.success() => Ok(requests),
-        _ => Err(failed(format!("`{program}` cannot unpack it"))),
+        _ => Err(failed(format!("`{program}` cannot decompress it"))),
     }
 }
 
 fn parse(mut input: impl BufRead, format: Format) -> Result<Vec<Asked>, String> {
     let mut requests = Vec::new();
-    let asked = |key: u64| Asked { key, size: None };
+    let request = |key: u64| Asked { key, size: None };
     if format == Format::U32 {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
         let (words, rest) = bytes.as_chunks::<4>();
         if !rest.is_empty() {
-            return Err(format!("{} bytes are no whole number of keys", bytes.len()));
+            return Err(format!("{} bytes is not a multiple of the key size", bytes.len()));
         }
-        return Ok(words.iter().map(|word| asked(u32::from_le_bytes(*word).into())).collect());
+        return Ok(words.iter().map(|word| request(u32::from_le_bytes(*word).into())).collect());
     }
     for (index, line) in input.lines().enumerate() {
         let line = line.map_err(|error| error.to_string())?;
         let mut numbers = line.split_whitespace().map(str::parse::<u64>);
         match (format, numbers.next(), numbers.next()) {
             (_, None, _) => (),
-            // The LIRS traces end in a star.
+            // The LIRS traces end with a `*` line.
             (Format::Lines, Some(Err(_)), _) if line.trim() == "*" => (),
-            (Format::Lines, Some(Ok(key)), _) => requests.push(asked(key)),
+            (Format::Lines, Some(Ok(key)), _) => requests.push(request(key)),
             (Format::Arc, Some(Ok(start)), Some(Ok(count))) if count <= 1 << 20 => {
-                requests.extend((start..start + count).map(asked));
+                requests.extend((start..start + count).map(request));
             }
             (Format::Sized, Some(Ok(_)), Some(Ok(key))) => match numbers.next() {
                 Some(Ok(size)) if size <= u64::from(u32::MAX) => {
@@ -162,16 +165,16 @@ fn parse(mut input: impl BufRead, format: Format) -> Result<Vec<Asked>, String> 
     Ok(requests)
 }
 
-/// The trace several times over, with keys of their own each time.
+/// Repeats the trace `times` times, with distinct keys in each repetition.
 fn repeated(keys: Vec<u64>, times: u32) -> Vec<u64> {
     let stride = keys.iter().max().map_or(1, |max| max + 1);
     (0..u64::from(times)).flat_map(|time| keys.iter().map(move |key| key + time * stride)).collect()
 }
 
-/// A trace, dealt out to connections by key.
+/// A trace partitioned across connections by key.
 struct Replay {
     queues: Vec<VecDeque<u64>>,
-    /// Keys that were missed, and shall be set.
+    /// For each connection, the missed keys that still need a `SET`.
     missed: Vec<VecDeque<u64>>,
     value: Vec<u8>,
 }

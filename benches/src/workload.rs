@@ -1,4 +1,4 @@
-//! What a load asks for: which operations, on which keys, with which values.
+//! Workload generation: operation mix, key distribution and values.
 
 use std::io::Write;
 use std::str::FromStr;
@@ -8,38 +8,39 @@ use clap::{Args, ValueEnum};
 use crate::load::{Operation, Source, Verb};
 use crate::resp::Outcome;
 
-/// How often each operation is drawn, as in `get=95,set=5`.
+/// Relative weights of the operations, as in `get=95,set=5`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mix {
     weights: Vec<(Verb, u64)>,
     total: u64,
 }
 
-/// How keys are drawn.
+/// The key distribution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Distribution {
-    /// Every key as often as every other.
+    /// All keys are equally likely.
     Uniform,
-    /// Key of rank r in proportion to 1 / r^0.99, as YCSB does; the ranks are scattered over the keys.
+    /// The key of rank r has probability proportional to 1 / r^0.99, as in YCSB. Ranks are
+    /// scattered over the key space.
     Zipf,
 }
 
-/// The part of a command line that says what to ask for.
+/// Command-line arguments that define a workload.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WorkloadArguments {
     /// Operations and their weights: `set`, `get`, `incr`.
     #[arg(long, default_value = "get=1", value_name = "NAME=WEIGHT,…")]
     pub(crate) mix: Mix,
-    /// How many keys there are.
+    /// Number of keys.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys: u64,
-    /// How keys are drawn.
+    /// Key distribution.
     #[arg(long, value_enum, default_value_t = Distribution::Uniform)]
     pub(crate) distribution: Distribution,
-    /// The size of a value, in bytes.
+    /// Value size in bytes.
     #[arg(long, default_value_t = 64)]
     pub(crate) value_size: usize,
-    /// Draws the same keys again.
+    /// Random seed. The same seed generates the same keys.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
 }
@@ -70,7 +71,7 @@ impl FromStr for Mix {
 }
 
 impl Mix {
-    /// Nothing but this.
+    /// Returns a mix of a single operation.
     pub(crate) fn only(verb: Verb) -> Mix {
         Mix { weights: vec![(verb, 1)], total: 1 }
     }
@@ -87,7 +88,7 @@ impl Mix {
     }
 }
 
-/// Numbers that look random and come again with their seed (SplitMix64).
+/// A seeded pseudo-random number generator (SplitMix64).
 #[derive(Debug, Clone)]
 pub(crate) struct Random(u64);
 
@@ -101,7 +102,7 @@ impl Random {
         mixed(self.0)
     }
 
-    /// Below `end`, as good as evenly.
+    /// Returns a nearly uniform number in `0..end`.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         ((u128::from(self.draw()) * u128::from(end)) >> 64) as u64
     }
@@ -111,15 +112,15 @@ impl Random {
     }
 }
 
-/// Another number for each, as far from its neighbours' as any.
+/// The SplitMix64 finalizer: a bijection that scatters adjacent numbers.
 pub(crate) fn mixed(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ (number >> 31)
 }
 
-/// Zipf ranks as YCSB draws them (Gray et al., Quickly Generating Billion-Record Synthetic Databases,
-/// SIGMOD 1994).
+/// Generates Zipf-distributed ranks with YCSB's algorithm (Gray et al., Quickly Generating
+/// Billion-Record Synthetic Databases, SIGMOD 1994).
 #[derive(Debug, Clone)]
 pub(crate) struct Zipf {
     count: f64,
@@ -131,7 +132,7 @@ pub(crate) struct Zipf {
 impl Zipf {
     const THETA: f64 = 0.99;
 
-    /// Costs time in proportion to the count, once.
+    /// Creates a generator for `count` ranks in O(`count`) time.
     pub(crate) fn new(count: u64) -> Zipf {
         let zeta =
             |count: u64| -> f64 { (1..=count).map(|rank| (rank as f64).powf(-Zipf::THETA)).sum() };
@@ -142,7 +143,7 @@ impl Zipf {
         Zipf { count: count as f64, alpha, eta, zeta: total }
     }
 
-    /// A rank, from 0, the most frequent.
+    /// Returns a rank. Rank 0 is the most frequent.
     pub(crate) fn draw(&self, random: &mut Random) -> u64 {
         let fraction = random.fraction();
         let scaled = fraction * self.zeta;
@@ -157,7 +158,7 @@ impl Zipf {
     }
 }
 
-/// An endless stream of drawn operations.
+/// An endless stream of random operations.
 #[derive(Debug, Clone)]
 pub(crate) struct Workload {
     mix: Mix,
@@ -204,7 +205,7 @@ impl Source for Workload {
     fn answered(&mut self, _connection: usize, _operation: Operation, _outcome: Outcome) {}
 }
 
-/// Every key once, for reads that shall find something.
+/// Writes every key once, so that later reads hit.
 #[derive(Debug)]
 pub(crate) struct Fill {
     next: u64,
@@ -232,7 +233,7 @@ impl Source for Fill {
     fn answered(&mut self, _connection: usize, _operation: Operation, _outcome: Outcome) {}
 }
 
-/// Bytes that do not compress to nothing.
+/// Returns `size` random letters, which compress poorly.
 pub(crate) fn value(size: usize) -> Vec<u8> {
     let mut random = Random::new(7);
     (0..size).map(|_| b'a' + random.below(26) as u8).collect()
@@ -241,7 +242,7 @@ pub(crate) fn value(size: usize) -> Vec<u8> {
 /// The size of every key, in bytes.
 pub(crate) const KEY_SIZE: usize = 16;
 
-/// A key as RESP servers, etcd and engines get it.
+/// Formats a key number as the key that all servers and engines receive.
 pub(crate) fn key(verb: Verb, number: u64) -> [u8; KEY_SIZE] {
     let mut key = [b'0'; KEY_SIZE];
     key[..4].copy_from_slice(if verb == Verb::Increment { b"num:" } else { b"key:" });
@@ -265,7 +266,7 @@ pub(crate) fn encode(operation: Operation, value: &[u8], output: &mut Vec<u8>) {
     output.extend_from_slice(&key);
     output.extend_from_slice(b"\r\n");
     if verb == Verb::Set {
-        write!(output, "${}\r\n", value.len()).expect("memory takes every write");
+        write!(output, "${}\r\n", value.len()).expect("writing to a Vec cannot fail");
         output.extend_from_slice(value);
         output.extend_from_slice(b"\r\n");
     }

@@ -1,4 +1,4 @@
-//! Who keeps what will be asked for again.
+//! Compares the hit ratios of the caches on a trace.
 
 use std::collections::BTreeSet;
 
@@ -37,18 +37,18 @@ pub(super) fn run(arguments: &CachesArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// In percent. `tidy` lets a cache do what it has put off.
-fn hits<C: Cache>(requests: &[Asked], mut cache: C, tidy: impl Fn(&C)) -> f64 {
+/// Returns the hit ratio in percent. `maintain` runs the cache's deferred maintenance.
+fn hits<C: Cache>(requests: &[Asked], mut cache: C, maintain: impl Fn(&C)) -> f64 {
     let mut hits = 0;
     for asked in requests {
-        // Keys of a trace are regular, and not every cache's hash likes that.
+        // Scramble the keys: trace keys are regular, which some hash functions handle badly.
         let key = workload::mixed(asked.key);
         if cache.get(key).is_some() {
             hits += 1;
         } else {
             cache.put(key, 0);
         }
-        tidy(&cache);
+        maintain(&cache);
     }
     100.0 * f64::from(hits) / requests.len() as f64
 }

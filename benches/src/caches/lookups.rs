@@ -1,4 +1,4 @@
-//! How long a lookup takes, and what an entry takes.
+//! Measures lookup time and memory per entry.
 
 use std::fs;
 
@@ -10,21 +10,21 @@ use crate::error::BenchError;
 use crate::report::median;
 use crate::workload::Random;
 
-/// Keys that are known before the first is looked up.
+/// Number of keys per batched lookup.
 const BATCH_SIZE: usize = 32;
 
 struct Row {
     name: &'static str,
     cache: Box<dyn Cache>,
     entry_bytes: f64,
-    /// Nanoseconds of the processor a key: one by one, and in batches.
+    /// CPU nanoseconds per key in each round, for single and for batched lookups.
     single: Vec<f64>,
     batched: Vec<f64>,
 }
 
 pub(super) fn run(arguments: &CachesArguments) -> Result<(), BenchError> {
     let keys = arguments.keys;
-    let capacity = usize::try_from(keys).expect("memory holds that many") * 5 / 4;
+    let capacity = usize::try_from(keys).expect("the key count fits in usize") * 5 / 4;
     let mut rows = vec![
         filled("evenkeel", keys, || Box::new(Ours::new()))?,
         filled("quick_cache, one thread", keys, || {
@@ -37,10 +37,10 @@ pub(super) fn run(arguments: &CachesArguments) -> Result<(), BenchError> {
     ];
     for round in 0..arguments.rounds {
         for row in &mut rows {
-            turn(row, arguments, round)?;
+            measure(row, arguments, round)?;
         }
     }
-    say("| | CPU ns/key, one by one | in batches | ÷ ours, in batches | bytes/entry |");
+    say("| | CPU ns/key, single | batched | batched ÷ evenkeel | bytes/entry |");
     say("| --- | ---: | ---: | ---: | ---: |");
     for row in &rows {
         let ratios = row.batched.iter().zip(&rows[0].batched).map(|(other, ours)| other / ours);
@@ -72,14 +72,14 @@ fn filled(
     Ok(Row { name, cache, entry_bytes, single: Vec::new(), batched: Vec::new() })
 }
 
-fn turn(row: &mut Row, arguments: &CachesArguments, round: u16) -> Result<(), BenchError> {
+fn measure(row: &mut Row, arguments: &CachesArguments, round: u16) -> Result<(), BenchError> {
     let CachesArguments { keys, requests, .. } = *arguments;
     let cache = &mut *row.cache;
     let mut random = Random::new(round.into());
     let mut sum = 0_u64;
     let start_ns = cpu::thread_ns()?;
     for _ in 0..requests {
-        // The next key hangs on this one's value, so that no lookup begins before the last has ended.
+        // Each key depends on the previous value, so that the CPU cannot overlap lookups.
         let key = (random.below(keys) ^ (sum & 1)).min(keys - 1);
         sum = std::hint::black_box(cache.get(key)).unwrap_or_default();
     }
@@ -96,7 +96,7 @@ fn turn(row: &mut Row, arguments: &CachesArguments, round: u16) -> Result<(), Be
     Ok(())
 }
 
-/// What this process has in memory, in bytes.
+/// Returns this process's resident set size in bytes.
 fn resident_bytes() -> Result<f64, BenchError> {
     let path = "/proc/self/status";
     let text = fs::read_to_string(path).map_err(BenchError::file(path))?;

@@ -1,8 +1,8 @@
-//! Caches in memory, from numbers to numbers.
+//! A common interface to in-memory caches with integer keys and values.
 
 use evenkeel_engine::store::{Eviction, Hint, Store, StoreOptions, Tier, Value};
 
-/// Room for all: nobody is evicted here.
+/// Large enough that nothing is evicted.
 const BUDGET_BYTES: u64 = 64 << 30;
 
 pub(super) trait Cache {
@@ -10,14 +10,14 @@ pub(super) trait Cache {
 
     fn get(&mut self, key: u64) -> Option<u64>;
 
-    /// Values of keys that are all known beforehand, added up. One after the other, if the cache has nothing
-    /// better.
+    /// Looks up a batch of keys and returns the sum of their values. The default looks them up one
+    /// at a time.
     fn get_all(&mut self, keys: &[u64]) -> u64 {
         keys.iter().filter_map(|&key| self.get(key)).fold(0, u64::wrapping_add)
     }
 }
 
-/// The product's store, with keys and values as bytes.
+/// Evenkeel's store, with keys and values encoded as bytes.
 pub(super) struct Ours(Store);
 
 fn slot_of(key: &[u8]) -> u16 {

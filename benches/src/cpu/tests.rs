@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn work_done_here_is_seen_and_work_elsewhere_is_not() {
+fn cpu_time_is_counted_only_for_the_given_processes() {
     let own = std::process::id();
     let before = used_us(&[own]);
     let mut sum = 0_u64;

@@ -1,4 +1,4 @@
-//! How long a commit takes.
+//! Measures commit latency.
 
 use super::{Engine, EnginesArguments, Name, ratio};
 use crate::console::say;
@@ -19,18 +19,19 @@ pub(super) fn run(arguments: &EnginesArguments, names: &[Name]) -> Result<(), Be
     }
     say(&report::HEADER);
     for round in 0..arguments.rounds {
-        for (name, engine, turns) in &mut engines {
-            let report = turn(&mut **engine, arguments, round, &value)?;
+        for (name, engine, reports) in &mut engines {
+            let report = measure(&mut **engine, arguments, round, &value)?;
             say(&report.line(&named(*name)));
-            turns.push(report);
+            reports.push(report);
         }
     }
-    let medians =
-        |turns: &[Report]| -> Vec<f64> { turns.iter().map(|turn| turn.latency_ms(0.5)).collect() };
+    let medians = |reports: &[Report]| -> Vec<f64> {
+        reports.iter().map(|report| report.latency_ms(0.5)).collect()
+    };
     let (first, _, base) = &engines[0];
     let base = medians(base);
-    for (name, _, turns) in &engines[1..] {
-        let ratio = ratio(&medians(turns), &base);
+    for (name, _, reports) in &engines[1..] {
+        let ratio = ratio(&medians(reports), &base);
         say(&format!(
             "p50, {} / {}, median of the rounds: {ratio:.2}",
             named(*name),
@@ -38,8 +39,10 @@ pub(super) fn run(arguments: &EnginesArguments, names: &[Name]) -> Result<(), Be
         ));
     }
     if let Some(path) = &arguments.report {
-        let totals: Vec<_> =
-            engines.iter().map(|(name, _, turns)| (named(*name), report::total(turns))).collect();
+        let totals: Vec<_> = engines
+            .iter()
+            .map(|(name, _, reports)| (named(*name), report::total(reports)))
+            .collect();
         let totals: Vec<_> = totals.iter().map(|(name, total)| (name.as_str(), total)).collect();
         report::write(path, &totals)?;
     }
@@ -50,7 +53,7 @@ fn named(name: Name) -> String {
     format!("{name:?}").to_lowercase()
 }
 
-fn turn(
+fn measure(
     engine: &mut dyn Engine,
     arguments: &EnginesArguments,
     round: u16,

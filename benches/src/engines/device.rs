@@ -1,4 +1,4 @@
-//! The device without an engine: what a commit and a read cannot do without.
+//! The raw device, as a lower bound for the cost of commits and reads.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -8,24 +8,24 @@ use std::process::{Command, Stdio};
 use evenkeel_engine::disk::{BLOCK_SIZE, Buffer};
 
 use super::DEPTH;
-use crate::block::Folder;
+use crate::block::TempDir;
 use crate::cpu;
 use crate::error::BenchError;
 
-/// Blocks that are written one after the other, and then again, in bytes.
+/// Size in bytes of the file, which is written sequentially and wraps around.
 const FILE_SIZE: usize = 64 << 20;
 
-/// A file that was written once, since that is what our log writes into too.
+/// A preallocated, previously written file, like the segments that Evenkeel's log writes to.
 pub(super) struct Raw {
     file: File,
     next: usize,
-    folder: Folder,
+    data_dir: TempDir,
 }
 
 impl Raw {
     pub(super) fn open(dir: PathBuf) -> Result<Raw, BenchError> {
         let path = dir.join("blocks");
-        let folder = Folder(dir);
+        let data_dir = TempDir(dir);
         let mut options = OpenOptions::new();
         let file = options.create(true).write(true).custom_flags(libc::O_DIRECT).open(&path);
         let file = file.map_err(BenchError::file(&path))?;
@@ -34,7 +34,7 @@ impl Raw {
             file.write_all_at(&zeros, offset as u64).map_err(BenchError::file(&path))?;
         }
         file.sync_all().map_err(BenchError::file(&path))?;
-        Ok(Raw { file, next: 0, folder })
+        Ok(Raw { file, next: 0, data_dir })
     }
 }
 
@@ -48,19 +48,19 @@ impl super::Engine for Raw {
         buffer[..value.len()].copy_from_slice(value);
         let written = self.file.write_all_at(&buffer, self.next as u64);
         self.next += size;
-        written.and_then(|()| self.file.sync_data()).map_err(BenchError::file(&self.folder.0))
+        written.and_then(|()| self.file.sync_data()).map_err(BenchError::file(&self.data_dir.0))
     }
 
     fn read(&mut self, _keys: &[u64]) -> Result<usize, BenchError> {
-        Err(BenchError::Usage("blocks have no keys: `fio` reads them".to_owned()))
+        Err(BenchError::Usage("the raw device has no keys; `fio` measures its reads".to_owned()))
     }
 
-    fn folder(&self) -> &Path {
-        &self.folder.0
+    fn data_dir(&self) -> &Path {
+        &self.data_dir.0
     }
 }
 
-/// What `fio` came to, reading blocks of 4 KiB from anywhere in these files, `DEPTH` at a time.
+/// The result of `fio` reading random 4 KiB blocks at queue depth `DEPTH`.
 pub(super) struct Fio {
     pub(super) reads: f64,
     pub(super) cpu_us: u64,
@@ -80,11 +80,12 @@ pub(super) fn fio(files: &[PathBuf], seconds: f64) -> Result<Fio, BenchError> {
         .map_err(|error| BenchError::server("cannot start `fio`", error))?;
     let cpu_us = cpu::used_by_ended_us() - before_us;
     let text = String::from_utf8_lossy(&output.stdout);
-    // Format; version; job; group; error; then of reads: KiB, KiB a second, reads a second, milliseconds.
+    // Terse fields: format, version, job, group, error, then for reads: KiB, KiB/s, IOPS, runtime
+    // in milliseconds.
     let fields: Vec<&str> = text.lines().last().unwrap_or_default().split(';').collect();
     let field = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok());
     match (output.status.success(), field(7), field(8)) {
         (true, Some(rate), Some(ms)) => Ok(Fio { reads: rate * ms / 1000.0, cpu_us }),
-        _ => Err(BenchError::server("`fio` has no figures", text.trim())),
+        _ => Err(BenchError::server("`fio` reported no results", text.trim())),
     }
 }

@@ -1,11 +1,11 @@
-//! fjall with its own defaults, but for compression, which nobody has here.
+//! fjall with default settings. Compression is off, as for all engines here.
 
 use std::path::{Path, PathBuf};
 
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use super::{DEPTH, failed};
-use crate::block::Folder;
+use crate::block::TempDir;
 use crate::error::BenchError;
 use crate::load::Verb;
 use crate::workload;
@@ -13,7 +13,7 @@ use crate::workload;
 pub(super) struct Fjall {
     database: Database,
     keyspace: Keyspace,
-    folder: Folder,
+    data_dir: TempDir,
 }
 
 impl Fjall {
@@ -22,7 +22,7 @@ impl Fjall {
         let database = Database::builder(&dir).open().map_err(broken)?;
         let keyspace =
             database.keyspace("bench", KeyspaceCreateOptions::default).map_err(broken)?;
-        Ok(Fjall { database, keyspace, folder: Folder(dir) })
+        Ok(Fjall { database, keyspace, data_dir: TempDir(dir) })
     }
 }
 
@@ -47,7 +47,7 @@ impl super::Engine for Fjall {
         })
     }
 
-    fn folder(&self) -> &Path {
-        &self.folder.0
+    fn data_dir(&self) -> &Path {
+        &self.data_dir.0
     }
 }

@@ -1,4 +1,4 @@
-//! foyer as a cache on disk that is asked for what it has no memory for: everything else as it comes.
+//! foyer as a disk cache with almost no memory, and default settings otherwise.
 
 use std::path::{Path, PathBuf};
 
@@ -10,18 +10,18 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::{DEPTH, failed};
-use crate::block::Folder;
+use crate::block::TempDir;
 use crate::error::BenchError;
 
-/// Room for every key at any size that is measured here, in bytes: nothing has to go.
+/// Disk capacity in bytes, large enough that nothing is evicted.
 const CAPACITY: usize = 4 << 30;
-/// What it keeps in memory, in bytes: next to nothing.
+/// Memory capacity in bytes, small so that reads go to disk.
 const MEMORY: usize = 1 << 20;
 
 pub(super) struct Foyer {
     runtime: Runtime,
     cache: HybridCache<u64, Vec<u8>>,
-    folder: Folder,
+    data_dir: TempDir,
 }
 
 impl Foyer {
@@ -39,12 +39,12 @@ impl Foyer {
             .with_io_engine_config(Box::new(UringIoEngineConfig::new()) as Box<dyn IoEngineConfig>)
             .with_engine_config(BlockEngineConfig::new(device));
         let cache = runtime.block_on(builder.build()).map_err(broken)?;
-        Ok(Foyer { runtime, cache, folder: Folder(dir) })
+        Ok(Foyer { runtime, cache, data_dir: TempDir(dir) })
     }
 }
 
 impl super::Engine for Foyer {
-    /// Of a cache nobody asks that it outlives a power cut: it is written when this returns.
+    /// Waits until the entries are written. A cache does not have to make them durable.
     fn commit(&mut self, keys: &[u64], value: &[u8]) -> Result<(), BenchError> {
         self.runtime.block_on(async {
             for &key in keys {
@@ -76,7 +76,7 @@ impl super::Engine for Foyer {
         })
     }
 
-    fn folder(&self) -> &Path {
-        &self.folder.0
+    fn data_dir(&self) -> &Path {
+        &self.data_dir.0
     }
 }

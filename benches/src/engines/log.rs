@@ -1,6 +1,7 @@
-//! Our log and index, in this process, on the disk that a node uses: io_uring, `O_DIRECT`.
+//! Evenkeel's log and index in this process, with the same disk backend as a node (io_uring,
+//! `O_DIRECT`).
 //!
-//! Nothing is compacted here: for that, see `node`.
+//! There is no compaction here. The `node` engine includes it.
 
 use std::path::{Path, PathBuf};
 use std::task::{Context, Poll, Waker};
@@ -14,7 +15,7 @@ use evenkeel_engine::{
 };
 
 use super::DEPTH;
-use crate::block::{Folder, block_on, waker};
+use crate::block::{TempDir, block_on, waker};
 use crate::error::BenchError;
 use crate::load::Verb;
 use crate::workload;
@@ -25,14 +26,14 @@ pub(super) struct Log {
     version: u64,
     events: Vec<Event>,
     waker: Waker,
-    folder: Folder,
+    data_dir: TempDir,
 }
 
 fn broken(error: EngineError) -> BenchError {
-    BenchError::Broken(format!("our engine: {error}"))
+    BenchError::Broken(format!("evenkeel engine: {error}"))
 }
 
-/// Keys are as evenly spread over slots as on a node.
+/// Hashes keys to hash slots as evenly as a node does.
 fn slot_of(key: &[u8]) -> u16 {
     let mixed = key.iter().fold(0_u32, |hash, byte| {
         (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193) // FNV-1a
@@ -46,18 +47,18 @@ impl Log {
         let options = Options { compress: false, ..Options::default() };
         let identity = Identity { cluster: 1, node: 1, name: "bench".to_owned() };
         let engine = block_on(Engine::create(disk, options, identity)).map_err(broken)?;
-        // No room for values: every read is one of the device.
+        // With no memory for values, every read goes to the device.
         let store = Store::new(StoreOptions {
             tier: Tier::BackedByLog,
             memory_bytes_max: 0,
             eviction: Eviction::Fifo,
             slot_of,
         });
-        let (events, folder) = (Vec::new(), Folder(dir));
-        Ok(Log { engine, store, version: 0, events, waker: waker(), folder })
+        let (events, data_dir) = (Vec::new(), TempDir(dir));
+        Ok(Log { engine, store, version: 0, events, waker: waker(), data_dir })
     }
 
-    /// Drives the disk until something has happened.
+    /// Polls the engine until it makes progress.
     fn wait(&mut self) -> Result<(), BenchError> {
         let mut context = Context::from_waker(&self.waker);
         loop {
@@ -81,8 +82,8 @@ impl Log {
             commit: self.version - 1,
             payload: &batch.finish(),
         };
-        let (sequence, home) = self.engine.append(&record).map_err(broken)?;
-        self.store.put(slot_of(&key), &key, value, self.version, 0, Some((home, 0)));
+        let (sequence, location) = self.engine.append(&record).map_err(broken)?;
+        self.store.put(slot_of(&key), &key, value, self.version, 0, Some((location, 0)));
         Ok(sequence)
     }
 }
@@ -101,9 +102,9 @@ impl super::Engine for Log {
     }
 
     fn read(&mut self, keys: &[u64]) -> Result<usize, BenchError> {
-        let (mut keys, mut flying, mut found) = (keys.iter(), 0, 0);
+        let (mut keys, mut in_flight, mut found) = (keys.iter(), 0, 0);
         loop {
-            while flying < DEPTH
+            while in_flight < DEPTH
                 && let Some(&key) = keys.next()
             {
                 let key = workload::key(Verb::Get, key);
@@ -111,24 +112,24 @@ impl super::Engine for Log {
                     && let Value::Log(location, _) = known.value
                 {
                     self.engine.read(location);
-                    flying += 1;
+                    in_flight += 1;
                 }
             }
-            if flying == 0 {
+            if in_flight == 0 {
                 return Ok(found);
             }
             self.wait()?;
             for event in self.events.drain(..) {
                 if let Event::Read { result, .. } = event {
-                    flying -= 1;
+                    in_flight -= 1;
                     found += usize::from(result.is_ok_and(|payload| has_value(&payload)));
                 }
             }
         }
     }
 
-    fn folder(&self) -> &Path {
-        &self.folder.0
+    fn data_dir(&self) -> &Path {
+        &self.data_dir.0
     }
 }
 

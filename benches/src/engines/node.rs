@@ -1,4 +1,4 @@
-//! One node of ours, asked over its socket: the protocol and the consensus are in its figures.
+//! An Evenkeel node accessed over its socket. Its results include protocol and consensus overhead.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,13 +10,12 @@ use crate::talk::{Reply, Talk};
 use crate::target::{Kind, ServerArguments, Target};
 use crate::workload;
 
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Node {
     target: Target,
     talk: Talk,
-    folder: PathBuf,
+    data_dir: PathBuf,
 }
 
 impl Node {
@@ -24,22 +23,24 @@ impl Node {
         let mut server = server.clone();
         server.settings.push("storage.compression=none".to_owned());
         let target = Target::start(Kind::Node, 0, &server)?;
-        let talk = Talk::open(target.place.addresses[0], PATIENCE).map_err(silent)?;
-        let folder = target.cluster_dir();
-        Ok(Node { target, talk, folder })
+        let talk = Talk::open(target.place.addresses[0], REPLY_TIMEOUT).map_err(unresponsive)?;
+        let data_dir = target.cluster_dir();
+        Ok(Node { target, talk, data_dir })
     }
 
-    /// All of them in one pipeline. Returns how many were not missing.
+    /// Sends one pipeline with a request for each key. Returns the number of non-null replies.
     fn ask(&mut self, verb: Verb, keys: &[u64], value: &[u8]) -> Result<usize, BenchError> {
         let mut commands = Vec::new();
         for &key in keys {
             workload::encode(Operation { verb, key }, value, &mut commands);
         }
-        self.talk.send(&commands).map_err(silent)?;
+        self.talk.send(&commands).map_err(unresponsive)?;
         let mut found = 0;
         for _ in keys {
-            match self.talk.reply().map_err(silent)? {
-                Reply::Refused(reason) => return Err(BenchError::server("a node refused", reason)),
+            match self.talk.reply().map_err(unresponsive)? {
+                Reply::Refused(reason) => {
+                    return Err(BenchError::server("the node returned an error", reason));
+                }
                 Reply::Missing => (),
                 Reply::Done | Reply::Bulk(_) | Reply::Number(_) => found += 1,
             }
@@ -57,8 +58,8 @@ impl super::Engine for Node {
         keys.chunks(DEPTH).map(|keys| self.ask(Verb::Get, keys, &[])).sum()
     }
 
-    fn folder(&self) -> &Path {
-        &self.folder
+    fn data_dir(&self) -> &Path {
+        &self.data_dir
     }
 
     fn process(&self) -> u32 {
@@ -66,6 +67,6 @@ impl super::Engine for Node {
     }
 }
 
-fn silent(error: std::io::Error) -> BenchError {
-    BenchError::server("a node does not answer", error)
+fn unresponsive(error: std::io::Error) -> BenchError {
+    BenchError::server("the node is not responding", error)
 }

@@ -1,22 +1,22 @@
-//! What it costs to keep values that are written again and again.
+//! Measures write and space amplification under repeated overwrites.
 
 use std::time::Duration;
 
-use super::usage::{moved, taken};
+use super::usage::{disk_usage, io_bytes};
 use super::{Engine, EnginesArguments, Name};
 use crate::console::say;
 use crate::error::BenchError;
 use crate::workload::{self, Random, Zipf};
 use crate::{clock, cpu};
 
-/// How often it is looked how much the folder takes, for each key that there is.
-const LOOKS: u64 = 20;
-/// An engine has come to rest when it has written nothing for so long.
-const REST: Duration = Duration::from_secs(2);
+/// Number of disk usage samples per `keys` puts.
+const SAMPLE_COUNT: u64 = 20;
+/// An engine counts as idle once it has written almost nothing for this long.
+const IDLE_TIME: Duration = Duration::from_secs(2);
 
 pub(super) fn run(arguments: &EnginesArguments, names: &[Name]) -> Result<(), BenchError> {
     say(
-        "| engine | puts/s | CPU µs/put | written ÷ put | taken ÷ alive: most | at rest | written × most |",
+        "| engine | puts/s | CPU µs/put | write amp | peak space amp | idle space amp | write × peak |",
     );
     say("| --- | ---: | ---: | ---: | ---: | ---: | ---: |");
     for &name in names {
@@ -31,43 +31,44 @@ fn measure(engine: &mut dyn Engine, arguments: &EnginesArguments) -> Result<Stri
     let EnginesArguments { keys, group, times, value_size, .. } = *arguments;
     let value = workload::value(value_size);
     super::fill(engine, keys, &value)?;
-    rest(engine)?;
+    wait_until_idle(engine)?;
     let (mut random, zipf) = (Random::new(1), Zipf::new(keys));
     let process = engine.process();
     let (before, before_us, start_ns) =
-        (moved(process)?, cpu::used_us(&[process]), clock::now_ns());
-    let (mut most, mut puts) = (taken(engine.folder()), 0);
-    let look = (keys / LOOKS).max(1);
+        (io_bytes(process)?, cpu::used_us(&[process]), clock::now_ns());
+    let (mut peak, mut puts) = (disk_usage(engine.data_dir()), 0);
+    let sample_interval = (keys / SAMPLE_COUNT).max(1);
     while puts < times * keys {
         let drawn = (0..group).map(|_| workload::mixed(zipf.draw(&mut random)) % keys);
         engine.commit(&drawn.collect::<Vec<_>>(), &value)?;
         puts += group;
-        if puts % look < group {
-            most = most.max(taken(engine.folder()));
+        if puts % sample_interval < group {
+            peak = peak.max(disk_usage(engine.data_dir()));
         }
     }
     let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
-    rest(engine)?;
+    wait_until_idle(engine)?;
     let cpu_us = cpu::used_us(&[process]) - before_us;
     let entry = (value_size + workload::KEY_SIZE) as u64;
-    let written = (moved(process)?.written - before.written) as f64 / (puts * entry) as f64;
-    let alive = (keys * entry) as f64;
-    let (most, last) = (most as f64 / alive, taken(engine.folder()) as f64 / alive);
+    let written = (io_bytes(process)?.written - before.written) as f64 / (puts * entry) as f64;
+    let live_bytes = (keys * entry) as f64;
+    let (peak, last) =
+        (peak as f64 / live_bytes, disk_usage(engine.data_dir()) as f64 / live_bytes);
     Ok(format!(
-        "| {:.0} | {:.1} | {written:.2} | {most:.2} | {last:.2} | {:.2} |",
+        "| {:.0} | {:.1} | {written:.2} | {peak:.2} | {last:.2} | {:.2} |",
         puts as f64 / seconds,
         cpu_us as f64 / puts as f64,
-        written * most,
+        written * peak,
     ))
 }
 
-/// What is put off is paid all the same: waits until nothing more is written.
-fn rest(engine: &dyn Engine) -> Result<(), BenchError> {
-    let mut before = moved(engine.process())?.written;
+/// Waits until the engine stops writing, so that deferred compaction is included in the cost.
+fn wait_until_idle(engine: &dyn Engine) -> Result<(), BenchError> {
+    let mut before = io_bytes(engine.process())?.written;
     loop {
-        clock::pause(REST);
-        let now = moved(engine.process())?.written;
-        // A node writes a few blocks now and then whatever happens.
+        clock::pause(IDLE_TIME);
+        let now = io_bytes(engine.process())?.written;
+        // Even an idle node writes a few blocks periodically.
         if now - before < 1 << 20 {
             return Ok(());
         }

@@ -1,22 +1,22 @@
-//! redb with its own defaults, but for its cache: reads shall come from the device.
+//! redb with default settings, except for a small cache so that reads go to the device.
 
 use std::path::{Path, PathBuf};
 
 use redb::{Database, ReadableDatabase, TableDefinition};
 
 use super::{DEPTH, failed};
-use crate::block::Folder;
+use crate::block::TempDir;
 use crate::error::BenchError;
 use crate::load::Verb;
 use crate::workload;
 
 const TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("bench");
-/// As much as fjall takes by itself, in bytes.
+/// Cache size in bytes, the same as fjall's default.
 const CACHE_BYTES: usize = 32 << 20;
 
 pub(super) struct Redb {
     database: Database,
-    folder: Folder,
+    data_dir: TempDir,
 }
 
 impl Redb {
@@ -24,7 +24,7 @@ impl Redb {
         let file = dir.join("redb");
         let database = Database::builder().set_cache_size(CACHE_BYTES).create(file);
         let database = database.map_err(|error| broken(error.into()))?;
-        Ok(Redb { database, folder: Folder(dir) })
+        Ok(Redb { database, data_dir: TempDir(dir) })
     }
 
     fn put(&self, keys: &[u64], value: &[u8]) -> Result<(), redb::Error> {
@@ -57,8 +57,8 @@ impl super::Engine for Redb {
         super::reads::by_threads(keys, DEPTH, |keys| self.get(keys).map_err(broken))
     }
 
-    fn folder(&self) -> &Path {
-        &self.folder.0
+    fn data_dir(&self) -> &Path {
+        &self.data_dir.0
     }
 }
 

@@ -1,4 +1,4 @@
-//! What an engine took of the device.
+//! Measures an engine's disk I/O and disk usage.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -7,15 +7,15 @@ use std::process::{Command, Stdio};
 
 use crate::error::BenchError;
 
-/// Bytes that a process had read from devices, and written to them.
+/// Bytes that a process has read from and written to storage devices.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Moved {
+pub(super) struct IoBytes {
     pub(super) read: u64,
     pub(super) written: u64,
 }
 
-/// Since a process was started.
-pub(super) fn moved(process: u32) -> Result<Moved, BenchError> {
+/// Returns a process's I/O counters since it started.
+pub(super) fn io_bytes(process: u32) -> Result<IoBytes, BenchError> {
     let path = format!("/proc/{process}/io");
     let text = fs::read_to_string(&path).map_err(BenchError::file(&path))?;
     let field = |name: &str| -> Result<u64, BenchError> {
@@ -23,13 +23,13 @@ pub(super) fn moved(process: u32) -> Result<Moved, BenchError> {
         let number = line.and_then(|rest| rest.trim_start_matches(':').trim().parse().ok());
         number.ok_or_else(|| BenchError::Broken(format!("`{path}` has no `{name}`")))
     };
-    // What was removed before the system got round to writing it never came to the device.
+    // Data deleted before writeback never reached the device.
     let written = field("write_bytes")?.saturating_sub(field("cancelled_write_bytes")?);
-    Ok(Moved { read: field("read_bytes")?, written })
+    Ok(IoBytes { read: field("read_bytes")?, written })
 }
 
-/// What the files below a folder take of the disk, in bytes.
-pub(super) fn taken(dir: &Path) -> u64 {
+/// Returns the disk space allocated to the files under `dir`, in bytes.
+pub(super) fn disk_usage(dir: &Path) -> u64 {
     files(dir)
         .iter()
         .filter_map(|file| fs::metadata(file).ok())
@@ -37,7 +37,7 @@ pub(super) fn taken(dir: &Path) -> u64 {
         .sum()
 }
 
-/// All files below a folder; those that go meanwhile are gone.
+/// Lists the files under `dir` recursively, ignoring entries that disappear meanwhile.
 pub(super) fn files(dir: &Path) -> Vec<std::path::PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -50,8 +50,8 @@ pub(super) fn files(dir: &Path) -> Vec<std::path::PathBuf> {
     files
 }
 
-/// Has the system forget what it keeps of these files in memory (as far as it is on the disk).
-pub(super) fn forget(dir: &Path) -> Result<(), BenchError> {
+/// Drops the clean pages of the files under `dir` from the page cache.
+pub(super) fn drop_page_cache(dir: &Path) -> Result<(), BenchError> {
     for file in files(dir) {
         let input = format!("if={}", file.display());
         let mut dd = Command::new("dd");

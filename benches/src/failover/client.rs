@@ -1,4 +1,4 @@
-//! A client that writes without end, keeps its books, and notes when it had to wait.
+//! A client that writes continuously, records its history, and records gaps in service.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use super::FailoverArguments;
 use crate::error::BenchError;
-use crate::ledger::Ledger;
+use crate::history::History;
 use crate::talk::{Reply, Talk};
 use crate::{clock, resp};
 
-/// Shorter times between acknowledged writes are not noted, in nanoseconds.
+/// Shortest gap between acknowledged writes that is recorded, in nanoseconds.
 pub(super) const GAP_NS_MIN: u64 = 20_000_000;
-/// Before a node that refused or is gone is asked again.
+/// Delay after an error or a lost connection.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
-/// How many keys are read at once at the end.
+/// Number of keys per pipeline in the final verification.
 const AUDIT_BATCH: u64 = 256;
 
-/// From one acknowledged write to the next.
+/// The interval between two consecutive acknowledged writes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Gap {
     pub start_ns: u64,
@@ -27,12 +27,12 @@ pub(super) struct Gap {
 pub(super) struct Client<'a> {
     index: usize,
     addresses: &'a [SocketAddr],
-    /// Which of them is asked.
+    /// Index of the address in use.
     current: usize,
     talk: Option<Talk>,
     timeout: Duration,
     pause_ns: u64,
-    ledger: Ledger,
+    history: History,
 }
 
 impl<'a> Client<'a> {
@@ -48,28 +48,32 @@ impl<'a> Client<'a> {
             talk: None,
             timeout: Duration::from_millis(arguments.timeout_ms),
             pause_ns: 1_000_000_000 / u64::from(arguments.rate),
-            ledger: Ledger::default(),
+            history: History::default(),
         }
     }
 
-    /// Writes until `stop`; counts what is acknowledged in `acknowledged`.
-    pub(super) fn run(mut self, stop: &AtomicBool, acknowledged: &AtomicU64) -> (Ledger, Vec<Gap>) {
+    /// Sends requests until `stop` is set, and counts acknowledged writes in `acknowledged`.
+    pub(super) fn run(
+        mut self,
+        stop: &AtomicBool,
+        acknowledged: &AtomicU64,
+    ) -> (History, Vec<Gap>) {
         let mut gaps = Vec::new();
         let mut last_ns = clock::now_ns();
-        for turn in 0_u64.. {
+        for step in 0_u64.. {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
             let start_ns = clock::now_ns();
-            let done = match turn % 4 {
+            let done = match step % 4 {
                 0 => self.increment(),
                 1 => self.set_register(),
                 2 => self.read_register(),
                 _ => self.set_once(),
             };
             let end_ns = clock::now_ns();
-            // A read is no write: it shall neither end nor hide a gap.
-            if done && turn % 4 != 2 {
+            // Only writes end a gap. A successful read must not hide one.
+            if done && step % 4 != 2 {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
                 if GAP_NS_MIN < end_ns - last_ns {
                     gaps.push(Gap { start_ns: last_ns, end_ns });
@@ -78,18 +82,18 @@ impl<'a> Client<'a> {
             }
             clock::pause_until(start_ns + self.pause_ns);
         }
-        (self.ledger, gaps)
+        (self.history, gaps)
     }
 
     fn increment(&mut self) -> bool {
         let key = counter_key(self.index);
         match self.ask(&[b"INCR", key.as_bytes()]) {
             Some(Reply::Number(value)) => {
-                self.ledger.incremented(Some(value));
+                self.history.incremented(Some(value));
                 true
             }
             _ => {
-                self.ledger.incremented(None);
+                self.history.incremented(None);
                 false
             }
         }
@@ -97,34 +101,34 @@ impl<'a> Client<'a> {
 
     fn set_register(&mut self) -> bool {
         let key = register_key(self.index);
-        let value = self.ledger.next_register();
+        let value = self.history.next_register();
         let reply = self.ask(&[b"SET", key.as_bytes(), value.to_string().as_bytes()]);
         let acknowledged = reply == Some(Reply::Done);
-        self.ledger.register_set(value, acknowledged);
+        self.history.register_set(value, acknowledged);
         acknowledged
     }
 
     fn read_register(&mut self) -> bool {
         let key = register_key(self.index);
         match self.ask(&[b"GET", key.as_bytes()]) {
-            Some(Reply::Bulk(text)) => self.ledger.register_read(parsed(&text)),
-            Some(Reply::Missing) => self.ledger.register_read(0),
+            Some(Reply::Bulk(text)) => self.history.register_read(parsed(&text)),
+            Some(Reply::Missing) => self.history.register_read(0),
             _ => return false,
         }
         true
     }
 
     fn set_once(&mut self) -> bool {
-        let number = self.ledger.next_once();
+        let number = self.history.next_once();
         let (key, value) = once(self.index, number);
         let acknowledged =
             self.ask(&[b"SET", key.as_bytes(), value.as_bytes()]) == Some(Reply::Done);
-        self.ledger.once_set(acknowledged);
+        self.history.once_set(acknowledged);
         acknowledged
     }
 
-    /// A reply, if there was one and it was no error. Otherwise the next node is asked next time:
-    /// whether the request had an effect, nobody knows.
+    /// Sends a request. Returns `None` if its outcome is unknown. After a connection failure, the
+    /// next request goes to the next node.
     fn ask(&mut self, arguments: &[&[u8]]) -> Option<Reply> {
         if self.talk.is_none() {
             self.talk = Talk::open(self.addresses[self.current], self.timeout).ok();
@@ -154,7 +158,7 @@ fn register_key(client: usize) -> String {
     format!("ledger:{client}:register")
 }
 
-/// A key that is written once, and the value that only it has.
+/// Returns a write-once key and its unique value.
 fn once(client: usize, number: u64) -> (String, String) {
     (
         format!("ledger:{client}:once:{number}"),
@@ -162,29 +166,29 @@ fn once(client: usize, number: u64) -> (String, String) {
     )
 }
 
-/// What is no number is a number that nobody wrote.
+/// Parses a number. Invalid text becomes `u64::MAX`, which no client writes.
 fn parsed(text: &[u8]) -> u64 {
     std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)
 }
 
-/// Reads everything that a client wrote, and enters it in its books.
+/// Reads back everything that a client wrote and checks it against its history.
 pub(super) fn audit(
     index: usize,
-    ledger: &mut Ledger,
+    history: &mut History,
     address: SocketAddr,
 ) -> Result<(), BenchError> {
     let failed =
         |error: std::io::Error| BenchError::server(format!("reading back at {address}"), error);
     let mut talk = Talk::open(address, Duration::from_secs(10)).map_err(failed)?;
     match talk.ask(&[b"GET", counter_key(index).as_bytes()]).map_err(failed)? {
-        Reply::Bulk(text) => ledger.counter_read(parsed(&text).try_into().unwrap_or(i64::MAX)),
-        _ => ledger.counter_read(0),
+        Reply::Bulk(text) => history.counter_read(parsed(&text).try_into().unwrap_or(i64::MAX)),
+        _ => history.counter_read(0),
     }
     match talk.ask(&[b"GET", register_key(index).as_bytes()]).map_err(failed)? {
-        Reply::Bulk(text) => ledger.register_read(parsed(&text)),
-        _ => ledger.register_read(0),
+        Reply::Bulk(text) => history.register_read(parsed(&text)),
+        _ => history.register_read(0),
     }
-    let end = ledger.next_once();
+    let end = history.next_once();
     for start in (0..end).step_by(AUDIT_BATCH as usize) {
         let numbers = start..end.min(start + AUDIT_BATCH);
         let mut commands = Vec::new();
@@ -198,7 +202,7 @@ pub(super) fn audit(
                 Reply::Missing => None,
                 other => return Err(BenchError::server("reading back", format!("{other:?}"))),
             };
-            ledger.once_read(number, holds);
+            history.once_read(number, holds);
         }
     }
     Ok(())

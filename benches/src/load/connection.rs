@@ -1,4 +1,4 @@
-//! One connection of a load generator: what was asked, and what of it is answered.
+//! One non-blocking connection of the load generator, with its requests in flight.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -10,14 +10,15 @@ use super::{Operation, Source};
 use crate::error::BenchError;
 use crate::resp::{self, Outcome};
 
-/// What is read at once, in bytes. Less than this means that the socket is empty.
+/// Minimum free space in the input buffer for each read, in bytes. A short read means that the
+/// socket is drained.
 const READ_SIZE: usize = 64 * 1024;
 
-/// A request that waits for its answer.
+/// A request that awaits its reply.
 #[derive(Debug, Clone, Copy)]
-struct Flight {
+struct InFlight {
     operation: Operation,
-    /// From when its latency counts.
+    /// The time from which its latency is measured.
     since_ns: u64,
 }
 
@@ -25,25 +26,25 @@ struct Flight {
 pub(super) struct Connection {
     pub stream: TcpStream,
     address: SocketAddr,
-    flights: VecDeque<Flight>,
+    pending: VecDeque<InFlight>,
     output: Vec<u8>,
     output_sent: usize,
     input: Vec<u8>,
     input_size: usize,
 }
 
-/// An answered request.
+/// A completed request.
 #[derive(Debug)]
-pub(super) struct Landing {
+pub(super) struct Completion {
     pub operation: Operation,
     pub outcome: Outcome,
     pub since_ns: u64,
-    /// What the server said, if it refused.
+    /// The error text, if the reply was an error.
     pub refusal: Option<String>,
 }
 
 impl Connection {
-    /// Connects and selects, waiting for both.
+    /// Connects and selects the keyspace, blocking until both are done.
     pub(super) fn open(address: SocketAddr, keyspace: u8) -> Result<Connection, BenchError> {
         let failed = |error| BenchError::server(format!("cannot connect to {address}"), error);
         let mut stream = std::net::TcpStream::connect(address).map_err(failed)?;
@@ -63,7 +64,7 @@ impl Connection {
         Ok(Connection {
             stream: TcpStream::from_std(stream),
             address,
-            flights: VecDeque::new(),
+            pending: VecDeque::new(),
             output: Vec::new(),
             output_sent: 0,
             input: vec![0; 2 * READ_SIZE],
@@ -72,27 +73,27 @@ impl Connection {
     }
 
     pub(super) fn in_flight(&self) -> usize {
-        self.flights.len()
+        self.pending.len()
     }
 
-    /// Requests that are never answered; when they were due.
+    /// Returns the start times of the requests still in flight.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = u64> {
-        self.flights.iter().map(|flight| flight.since_ns)
+        self.pending.iter().map(|request| request.since_ns)
     }
 
-    pub(super) fn ask(&mut self, operation: Operation, since_ns: u64, source: &impl Source) {
+    pub(super) fn enqueue(&mut self, operation: Operation, since_ns: u64, source: &impl Source) {
         source.encode(operation, &mut self.output);
-        self.flights.push_back(Flight { operation, since_ns });
+        self.pending.push_back(InFlight { operation, since_ns });
     }
 
-    /// Sends as much as the kernel takes.
+    /// Writes buffered output until the socket would block.
     pub(super) fn send(&mut self) -> Result<(), BenchError> {
         while self.output_sent < self.output.len() {
             match self.stream.write(&self.output[self.output_sent..]) {
                 Ok(size) => self.output_sent += size,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => (),
-                Err(error) => return Err(self.lost(error)),
+                Err(error) => return Err(self.connection_error(error)),
             }
         }
         self.output.clear();
@@ -100,42 +101,45 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads what is there and hands every answer to `land`.
-    pub(super) fn receive(&mut self, mut land: impl FnMut(Landing)) -> Result<(), BenchError> {
+    /// Reads the available replies and passes each to `on_reply`.
+    pub(super) fn receive(
+        &mut self,
+        mut on_reply: impl FnMut(Completion),
+    ) -> Result<(), BenchError> {
         loop {
             if self.input.len() - self.input_size < READ_SIZE {
                 self.input.resize(self.input.len() * 2, 0);
             }
             let spare = self.input.len() - self.input_size;
             match self.stream.read(&mut self.input[self.input_size..]) {
-                Ok(0) => return Err(self.lost("it closed the connection")),
+                Ok(0) => return Err(self.connection_error("closed by the server")),
                 Ok(size) => {
                     self.input_size += size;
-                    self.take_answers(&mut land)?;
+                    self.parse_replies(&mut on_reply)?;
                     if size < spare {
                         return Ok(());
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => (),
-                Err(error) => return Err(self.lost(error)),
+                Err(error) => return Err(self.connection_error(error)),
             }
         }
     }
 
-    fn take_answers(&mut self, land: &mut impl FnMut(Landing)) -> Result<(), BenchError> {
+    fn parse_replies(&mut self, on_reply: &mut impl FnMut(Completion)) -> Result<(), BenchError> {
         let mut start = 0;
         loop {
             let rest = &self.input[start..self.input_size];
-            let answer = resp::answer(rest).map_err(|reason| self.nonsense(reason))?;
+            let answer = resp::answer(rest).map_err(|reason| self.protocol_error(reason))?;
             let Some(answer) = answer else { break };
             let refusal =
                 (answer.outcome == Outcome::Refused).then(|| resp::excerpt(&rest[..answer.size]));
-            let Some(flight) = self.flights.pop_front() else {
-                return Err(self.nonsense("an answer that nobody asked for".to_owned()));
+            let Some(request) = self.pending.pop_front() else {
+                return Err(self.protocol_error("unsolicited reply".to_owned()));
             };
-            let Flight { operation, since_ns } = flight;
-            land(Landing { operation, outcome: answer.outcome, since_ns, refusal });
+            let InFlight { operation, since_ns } = request;
+            on_reply(Completion { operation, outcome: answer.outcome, since_ns, refusal });
             start += answer.size;
         }
         self.input.copy_within(start..self.input_size, 0);
@@ -143,11 +147,11 @@ impl Connection {
         Ok(())
     }
 
-    fn lost(&self, reason: impl ToString) -> BenchError {
+    fn connection_error(&self, reason: impl ToString) -> BenchError {
         BenchError::server(format!("lost the connection to {}", self.address), reason)
     }
 
-    fn nonsense(&self, reason: String) -> BenchError {
+    fn protocol_error(&self, reason: String) -> BenchError {
         BenchError::Protocol { server: self.address.to_string(), reason }
     }
 }

@@ -1,4 +1,5 @@
-//! The loop of one generator thread: all its connections, until its time or its source ends.
+//! The event loop of one generator thread. It drives its connections until the window ends or the
+//! source is exhausted.
 
 use std::time::Duration;
 
@@ -10,25 +11,25 @@ use crate::clock;
 use crate::error::BenchError;
 use crate::report::Tally;
 
-/// So many requests of a connection wait for answers before, at a fixed rate, later ones wait for
-/// them. Their latency counts from when they were due, all the same.
-const FLIGHT_COUNT_MAX: usize = 1024;
-/// For how long answers are waited for at the end.
+/// Maximum requests in flight per connection at a fixed rate. Later requests are delayed, but their
+/// latency still counts from their due time.
+const IN_FLIGHT_MAX: usize = 1024;
+/// How long to wait for outstanding replies at the end.
 const DRAIN_NS: u64 = 2_000_000_000;
-/// For how long a closed loop waits for anything to happen.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// Poll timeout in a closed loop.
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Requests that fall due at fixed moments.
+/// The schedule of a fixed-rate load.
 struct Schedule {
     next_ns: f64,
     interval_ns: f64,
-    /// Whose turn it is.
+    /// The connection that gets the next request.
     connection: usize,
-    /// The source had nothing more when it was last asked.
-    dry: bool,
+    /// Whether the source had no request for any connection at the last attempt.
+    exhausted: bool,
 }
 
-/// Asks what `source` says and counts what falls into the window.
+/// Sends the requests of `source` and records the results that fall within the window.
 pub(crate) fn drive(
     place: &Place,
     share: &Share,
@@ -43,27 +44,28 @@ pub(crate) fn drive(
         next_ns: clock::now_ns() as f64,
         interval_ns,
         connection: 0,
-        dry: false,
+        exhausted: false,
     });
     for (index, connection) in connections.iter_mut().enumerate() {
         top_up(connection, index, share, source, clock::now_ns())?;
     }
     loop {
         let now = clock::now_ns();
-        let asking = now < share.window.end_ns;
-        if let (Some(schedule), true) = (&mut schedule, asking) {
-            ask_due(schedule, &mut connections, source, now)?;
+        let is_sending = now < share.window.end_ns;
+        if let (Some(schedule), true) = (&mut schedule, is_sending) {
+            send_due(schedule, &mut connections, source, now)?;
         }
         let in_flight = connections.iter().any(|connection| 0 < connection.in_flight());
-        let over = share.window.end_ns.saturating_add(DRAIN_NS) <= now;
-        // A share without a schedule has asked all that it may before it comes here.
-        let dry = schedule.as_ref().is_none_or(|schedule| schedule.dry);
-        if over || (!in_flight && (dry || !asking)) {
+        let drain_expired = share.window.end_ns.saturating_add(DRAIN_NS) <= now;
+        // A closed loop has already sent every available request at this point.
+        let exhausted = schedule.as_ref().is_none_or(|schedule| schedule.exhausted);
+        if drain_expired || (!in_flight && (exhausted || !is_sending)) {
             break;
         }
-        // Sleeping for less than a millisecond is not to be had: a schedule is kept by looking again.
-        let patience = if schedule.is_some() { Duration::ZERO } else { PATIENCE };
-        match poll.poll(&mut events, Some(patience)) {
+        // Poll timeouts have millisecond resolution, so a fixed-rate load busy-polls to keep its
+        // schedule.
+        let timeout = if schedule.is_some() { Duration::ZERO } else { POLL_TIMEOUT };
+        match poll.poll(&mut events, Some(timeout)) {
             Err(error) if error.kind() != std::io::ErrorKind::Interrupted => {
                 return Err(failed(error));
             }
@@ -100,7 +102,7 @@ fn open(place: &Place, count: usize, poll: &Poll) -> Result<Vec<Connection>, Ben
     Ok(connections)
 }
 
-/// A closed loop's next requests: as many as the pipeline holds, when it is its turn.
+/// In a closed loop, fills the connection's pipeline if it is ready for more requests.
 fn top_up(
     connection: &mut Connection,
     index: usize,
@@ -108,44 +110,44 @@ fn top_up(
     source: &mut impl Source,
     now: u64,
 ) -> Result<(), BenchError> {
-    let turn = share.smooth || connection.in_flight() == 0;
-    if share.interval_ns.is_some() || !turn || share.window.end_ns <= now {
+    let may_send = share.smooth || connection.in_flight() == 0;
+    if share.interval_ns.is_some() || !may_send || share.window.end_ns <= now {
         return Ok(());
     }
     while connection.in_flight() < share.pipeline {
         let Some(operation) = source.next(index) else { break };
-        connection.ask(operation, now, source);
+        connection.enqueue(operation, now, source);
     }
     connection.send()
 }
 
-/// All requests that are due by now.
-fn ask_due(
+/// Sends all requests that are due.
+fn send_due(
     schedule: &mut Schedule,
     connections: &mut [Connection],
     source: &mut impl Source,
     now: u64,
 ) -> Result<(), BenchError> {
     let first = schedule.connection;
-    let (mut turns, mut empty) = (0, 0);
+    let (mut attempts, mut empty) = (0, 0);
     while schedule.next_ns <= now as f64 && empty < connections.len() {
         let connection = &mut connections[schedule.connection];
-        if FLIGHT_COUNT_MAX <= connection.in_flight() {
+        if IN_FLIGHT_MAX <= connection.in_flight() {
             break;
         }
         match source.next(schedule.connection) {
             None => empty += 1,
             Some(operation) => {
-                connection.ask(operation, schedule.next_ns as u64, source);
+                connection.enqueue(operation, schedule.next_ns as u64, source);
                 schedule.next_ns += schedule.interval_ns;
                 empty = 0;
             }
         }
         schedule.connection = (schedule.connection + 1) % connections.len();
-        turns += 1;
+        attempts += 1;
     }
-    schedule.dry = empty == connections.len();
-    for offset in 0..connections.len().min(turns) {
+    schedule.exhausted = empty == connections.len();
+    for offset in 0..connections.len().min(attempts) {
         connections[(first + offset) % connections.len()].send()?;
     }
     Ok(())
@@ -159,16 +161,21 @@ fn receive(
     tally: &mut Tally,
 ) -> Result<(), BenchError> {
     let mut now = None;
-    connection.receive(|landing| {
-        // One look at the clock for all that came in one piece.
+    connection.receive(|completion| {
+        // Read the clock once for all replies in this batch.
         let now = *now.get_or_insert_with(clock::now_ns);
-        source.answered(index, landing.operation, landing.outcome);
-        // At a fixed rate a request belongs to the moment it was due, however late its answer comes.
-        let moment = if share.interval_ns.is_some() { landing.since_ns } else { now };
+        source.answered(index, completion.operation, completion.outcome);
+        // At a fixed rate, a request is attributed to its due time, however late the reply is.
+        let moment = if share.interval_ns.is_some() { completion.since_ns } else { now };
         if (share.window.begin_ns..share.window.end_ns).contains(&moment) {
-            tally.landed(&landing.operation, landing.outcome, now - landing.since_ns, moment);
+            tally.landed(
+                &completion.operation,
+                completion.outcome,
+                now - completion.since_ns,
+                moment,
+            );
         }
-        if let Some(refusal) = landing.refusal {
+        if let Some(refusal) = completion.refusal {
             tally.refusal.get_or_insert(refusal);
         }
     })

@@ -14,7 +14,7 @@ fn tally() -> Tally {
 }
 
 #[test]
-fn the_text_says_what_the_histogram_says() {
+fn the_percentile_text_matches_the_histogram() {
     let mut output = Vec::new();
     percentiles(&tally().latency, &mut output).unwrap();
     let text = String::from_utf8(output).unwrap();
@@ -24,7 +24,7 @@ fn the_text_says_what_the_histogram_says() {
 }
 
 #[test]
-fn the_log_holds_every_second_and_can_be_read_back() {
+fn the_interval_log_round_trips() {
     let mut output = Vec::new();
     intervals(&tally(), &mut output).unwrap();
     let mut counts = Vec::new();
@@ -40,7 +40,7 @@ fn the_log_holds_every_second_and_can_be_read_back() {
 }
 
 #[test]
-fn tallies_add_up_and_refusals_are_no_operations() {
+fn tallies_merge_and_errors_do_not_count_as_operations() {
     let mut total = tally();
     total.landed(&Operation { verb: Verb::Set, key: 1 }, Outcome::Refused, 1, 1);
     total.add(&tally());
@@ -48,7 +48,7 @@ fn tallies_add_up_and_refusals_are_no_operations() {
     assert!((total.hit_ratio() - 0.75).abs() < 1e-9);
 }
 
-/// Enough of RFC 4648 to read our own log.
+/// A minimal RFC 4648 decoder for the interval log.
 fn base64(text: &str) -> Vec<u8> {
     let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = text.bytes().take_while(|&byte| byte != b'=');

@@ -3,10 +3,15 @@ use super::*;
 fn check(bytes: &[u8], expected: Option<(Outcome, usize)>) {
     let expected = expected.map(|(outcome, size)| Answer { outcome, size });
     assert_eq!(answer(bytes).unwrap(), expected, "{}", excerpt(bytes));
-    // What is cut short is never taken for complete.
+    // Every proper prefix must be reported as incomplete.
     if let Some(Answer { size, .. }) = expected {
-        for cut in 0..size {
-            assert_eq!(answer(&bytes[..cut]).unwrap(), None, "{cut} bytes of {}", excerpt(bytes));
+        for prefix_size in 0..size {
+            assert_eq!(
+                answer(&bytes[..prefix_size]).unwrap(),
+                None,
+                "{prefix_size} bytes of {}",
+                excerpt(bytes)
+            );
         }
     }
 }
@@ -24,7 +29,7 @@ fn a_reply_ends_where_the_next_begins() {
 }
 
 #[test]
-fn what_is_no_reply_is_an_error() {
+fn an_invalid_reply_is_an_error() {
     for bytes in [&b"HTTP/1.1 400\r\n"[..], b"$x\r\n", b"$-2\r\n", b":\r\n", b"\r\n", b"\n"] {
         assert!(answer(bytes).is_err(), "{}", excerpt(bytes));
     }

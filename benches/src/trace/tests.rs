@@ -1,7 +1,7 @@
 use super::*;
 
 fn keys(input: &[u8], format: Format) -> Result<Vec<u64>, String> {
-    Ok(parse(input, format)?.into_iter().map(|asked| asked.key).collect())
+    Ok(parse(input, format)?.into_iter().map(|request| request.key).collect())
 }
 
 #[test]
@@ -17,7 +17,7 @@ fn the_four_formats_are_read() {
 }
 
 #[test]
-fn what_is_no_trace_says_where() {
+fn an_invalid_trace_reports_the_position() {
     assert!(keys(&[1, 0, 0][..], Format::U32).unwrap_err().contains("3 bytes"));
     assert!(keys(&b"1 1 0 1\nx\n"[..], Format::Arc).unwrap_err().contains("line 2"));
     assert!(keys(&b"1\n1 999999999\n"[..], Format::Arc).is_err());
@@ -49,6 +49,6 @@ fn a_miss_is_followed_by_a_set_and_a_key_keeps_its_connection() {
 }
 
 #[test]
-fn a_repeated_trace_has_keys_of_its_own() {
+fn each_repetition_has_distinct_keys() {
     assert_eq!(repeated(vec![0, 5], 2), [0, 5, 6, 11]);
 }

@@ -6,7 +6,7 @@ fn arguments(mix: &str, distribution: Distribution) -> WorkloadArguments {
 }
 
 #[test]
-fn weights_are_kept() {
+fn operations_follow_their_weights() {
     let mut workload = Workload::new(&arguments("get=3,set=1", Distribution::Uniform), 0);
     let sets = (0..10_000).filter(|_| workload.draw().verb == Verb::Set).count();
     assert!((2300..2700).contains(&sets), "{sets} of 10000 are writes, expected a quarter");
@@ -16,7 +16,7 @@ fn weights_are_kept() {
 }
 
 #[test]
-fn the_first_of_a_thousand_zipf_keys_is_drawn_as_often_as_the_formula_says() {
+fn the_top_zipf_rank_has_the_expected_frequency() {
     let zipf = Zipf::new(1000);
     let mut random = Random::new(1);
     let mut counts = vec![0_u32; 1000];
@@ -30,7 +30,7 @@ fn the_first_of_a_thousand_zipf_keys_is_drawn_as_often_as_the_formula_says() {
 }
 
 #[test]
-fn uniform_keys_reach_all_keys_and_other_streams_draw_others() {
+fn uniform_draws_cover_all_keys_and_differ_between_streams() {
     let draws = |stream| {
         let mut workload = Workload::new(&arguments("set", Distribution::Uniform), stream);
         (0..20_000).map(|_| workload.draw().key).collect::<Vec<_>>()
@@ -42,7 +42,7 @@ fn uniform_keys_reach_all_keys_and_other_streams_draw_others() {
 }
 
 #[test]
-fn an_operation_is_a_command() {
+fn operations_encode_as_resp_commands() {
     let mut output = Vec::new();
     encode(Operation { verb: Verb::Set, key: 42 }, b"abc", &mut output);
     assert_eq!(output, b"*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000042\r\n$3\r\nabc\r\n");

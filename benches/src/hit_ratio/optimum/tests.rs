@@ -1,17 +1,17 @@
 use super::*;
 
-/// Every way of keeping and dropping, tried out.
-fn best(keys: &[u64], inside: &[u64], capacity: usize) -> u64 {
+/// Finds the maximum number of hits by trying every admission and eviction choice.
+fn best(keys: &[u64], cached: &[u64], capacity: usize) -> u64 {
     let Some((key, rest)) = keys.split_first() else { return 0 };
-    if inside.contains(key) {
-        return 1 + best(rest, inside, capacity);
+    if cached.contains(key) {
+        return 1 + best(rest, cached, capacity);
     }
-    let mut most = best(rest, inside, capacity);
-    let with = [inside, &[*key]].concat();
+    let mut most = best(rest, cached, capacity);
+    let with = [cached, &[*key]].concat();
     if with.len() <= capacity {
         most = most.max(best(rest, &with, capacity));
     } else {
-        for dropped in 0..inside.len() {
+        for dropped in 0..cached.len() {
             let mut kept = with.clone();
             kept.remove(dropped);
             most = most.max(best(rest, &kept, capacity));
@@ -21,7 +21,7 @@ fn best(keys: &[u64], inside: &[u64], capacity: usize) -> u64 {
 }
 
 #[test]
-fn no_way_of_keeping_keys_hits_more() {
+fn the_optimum_matches_exhaustive_search() {
     let mut state = 7_u64;
     for capacity in 1..4 {
         for _ in 0..30 {
@@ -41,5 +41,5 @@ fn no_way_of_keeping_keys_hits_more() {
 fn a_loop_larger_than_the_cache_still_hits() {
     let keys: Vec<u64> = (0..10).flat_map(|_| 0..10).collect();
     assert_eq!(hits(&keys, 10), 90);
-    assert_eq!(hits(&keys, 5), 45); // Half of the keys stay for ever.
+    assert_eq!(hits(&keys, 5), 45); // Half of the keys stay cached throughout.
 }

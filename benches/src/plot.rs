@@ -1,6 +1,6 @@
-//! Percentiles as a picture: latency over the share of requests that are faster, both logarithmic.
+//! Plots latency percentiles as SVG, with both axes logarithmic.
 //!
-//! Written by hand as SVG, since a few lines and labels are all there is to it.
+//! The SVG is generated directly, since it needs only lines and labels.
 
 use std::fmt::Write;
 
@@ -12,10 +12,10 @@ const LEFT: f64 = 80.0;
 const RIGHT: f64 = 48.0;
 const TOP: f64 = 50.0;
 const BOTTOM: f64 = 60.0;
-/// Told apart by eyes that see no red or no green as well (Okabe and Ito, 2008).
+/// A palette that is safe for red-green colour blindness (Okabe and Ito, 2008).
 const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9"];
 
-/// A curve for each histogram of microseconds.
+/// Returns an SVG with one curve for each histogram. Histogram values are in microseconds.
 pub(crate) fn percentiles(curves: &[(&str, &Histogram<u64>)]) -> String {
     let scale = Scale::of(curves);
     let mut svg = format!(
@@ -36,12 +36,12 @@ pub(crate) fn percentiles(curves: &[(&str, &Histogram<u64>)]) -> String {
     svg
 }
 
-/// Where values and shares lie on the paper.
+/// Maps latencies and quantiles to plot coordinates.
 struct Scale {
-    /// Powers of ten of milliseconds.
+    /// Range of the latency axis, as powers of ten of a millisecond.
     low: i32,
     high: i32,
-    /// How many nines the largest share has.
+    /// Number of nines in the highest percentile.
     nines: i32,
 }
 
@@ -55,7 +55,7 @@ impl Scale {
         let count = filled().map(|latency| latency.len()).max().unwrap_or(10).max(10);
         let low = (least as f64 / 1000.0).log10().floor() as i32;
         let high = (most as f64 / 1000.0).log10().ceil() as i32;
-        // The last curve reaches as far as its number of requests tells anything.
+        // Show only as many nines as the largest sample count supports.
         let nines = ((count as f64).log10().ceil() as i32).clamp(2, 6);
         Scale { low, high: high.max(low + 1), nines }
     }
@@ -94,7 +94,7 @@ fn axes(scale: &Scale, svg: &mut String) {
         text(svg, (x, HEIGHT - BOTTOM + 20.0), "middle", &label);
     }
     let middle = (LEFT + WIDTH - RIGHT) / 2.0;
-    text(svg, (middle, HEIGHT - 15.0), "middle", "share of requests that were answered within");
+    text(svg, (middle, HEIGHT - 15.0), "middle", "percentile");
     text(svg, (LEFT, TOP - 20.0), "start", "latency, milliseconds");
 }
 
@@ -116,7 +116,7 @@ fn curve(scale: &Scale, latency: &Histogram<u64>, colour: &str, svg: &mut String
         "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2.5\"/>",
         points.join(" ")
     )
-    .expect("a string takes every write");
+    .expect("writing to a String cannot fail");
 }
 
 fn line(svg: &mut String, from: (f64, f64), to: (f64, f64), colour: &str, width: f64) {
@@ -126,7 +126,7 @@ fn line(svg: &mut String, from: (f64, f64), to: (f64, f64), colour: &str, width:
          stroke-width=\"{width}\"/>",
         from.0, from.1, to.0, to.1
     )
-    .expect("a string takes every write");
+    .expect("writing to a String cannot fail");
 }
 
 fn text(svg: &mut String, at: (f64, f64), anchor: &str, words: &str) {
@@ -135,7 +135,7 @@ fn text(svg: &mut String, at: (f64, f64), anchor: &str, words: &str) {
         "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"{anchor}\">{words}</text>",
         at.0, at.1
     )
-    .expect("a string takes every write");
+    .expect("writing to a String cannot fail");
 }
 
 fn escaped(text: &str) -> String {
