@@ -24,5 +24,5 @@ jobs:
             ~/.cache/evenkeel-ci-target
           key: ci-${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
           restore-keys: ci-${{ runner.os }}-
-      # The same script that a contributor runs: nothing is checked here that cannot be checked there.
+      # Contributors run the same script, so every CI check can be reproduced locally.
       - run: .ci/run

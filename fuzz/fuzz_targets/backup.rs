@@ -1,12 +1,12 @@
-//! A backup file from anywhere: reading it must not panic, what is read to the end is written again byte
-//! for byte, and of a file that was written no bit may change unnoticed.
+//! Fuzzes the backup file reader. It must not panic, a file that it accepts must re-encode to the
+//! same bytes, and any bit flip or truncation of a valid file must be detected.
 #![no_main]
 
 use evenkeel_wire::backup::{self, Damage, Entry, Frame, Header, PartBuilder, Reader, Writer};
 use libfuzzer_sys::fuzz_target;
 
-/// Reads all of a file, and writes what it says.
-fn again(mut bytes: &[u8]) -> Result<Vec<u8>, Damage> {
+/// Decodes a whole file and encodes it again.
+fn reencode(mut bytes: &[u8]) -> Result<Vec<u8>, Damage> {
     let (mut reader, mut writer, mut target) = (Reader::new(), None::<Writer>, Vec::new());
     while let Some((frame, size)) = reader.next(bytes)? {
         assert!(size <= reader.needs(bytes) && size <= bytes.len());
@@ -16,13 +16,13 @@ fn again(mut bytes: &[u8]) -> Result<Vec<u8>, Damage> {
                 let mut part = PartBuilder::new(shard);
                 for entry in entries.iter() {
                     if !part.has_room(entry.key.len(), entry.value.len()) {
-                        return Ok(Vec::new()); // Larger than ours, and none of ours.
+                        return Ok(Vec::new()); // The part is larger than our writer produces.
                     }
                     part.push(&entry);
                 }
                 assert_eq!(part.count(), entries.count());
                 if !writer.part(&part.finish(), &mut target) {
-                    return Ok(Vec::new()); // Without any key.
+                    return Ok(Vec::new()); // The part is empty.
                 }
             }
             (Frame::ShardEnd(end), Some(writer)) => {
@@ -40,7 +40,7 @@ fn again(mut bytes: &[u8]) -> Result<Vec<u8>, Damage> {
     Ok(target)
 }
 
-/// A small file with keys from these bytes.
+/// Builds a small valid file with keys taken from `bytes`.
 fn file(bytes: &[u8]) -> Vec<u8> {
     let header = Header {
         id: 1 + bytes.len() as u64,
@@ -76,15 +76,15 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!((size, entries.iter().count()), (entries.size(), entries.count() as usize));
         let _any = shard;
     }
-    if let Ok(written) = again(bytes) {
+    if let Ok(written) = reencode(bytes) {
         assert!(written.is_empty() || written == bytes);
     }
-    let Some((places, keys)) = bytes.split_first_chunk::<4>() else { return };
-    let whole = file(keys);
-    assert_eq!(again(&whole).as_ref(), Ok(&whole));
-    let place = u32::from_le_bytes(*places) as usize;
-    let mut flipped = whole.clone();
-    flipped[place / 8 % whole.len()] ^= 1 << (place % 8);
-    assert!(again(&flipped).is_err());
-    assert!(again(&whole[..place % whole.len()]).is_err());
+    let Some((position_bytes, keys)) = bytes.split_first_chunk::<4>() else { return };
+    let intact = file(keys);
+    assert_eq!(reencode(&intact).as_ref(), Ok(&intact));
+    let position = u32::from_le_bytes(*position_bytes) as usize;
+    let mut flipped = intact.clone();
+    flipped[position / 8 % intact.len()] ^= 1 << (position % 8);
+    assert!(reencode(&flipped).is_err());
+    assert!(reencode(&intact[..position % intact.len()]).is_err());
 });

@@ -1,4 +1,5 @@
-//! The payload of a log entry: decoding must not panic, must be total, and must be repeatable.
+//! Fuzzes the decoder of log entry payloads. It must not panic, and a decoded batch must
+//! round-trip.
 #![no_main]
 
 use evenkeel_engine::batch::{Batch, BatchBuilder, Operation};
@@ -20,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(batch.operation(count as u32), None);
 
     let rebuilt = builder.finish();
-    let again = Batch::decode(&rebuilt).expect("what we build, we can read");
+    let again = Batch::decode(&rebuilt).expect("a rebuilt batch decodes");
     assert_eq!(again.context(), batch.context());
     assert!(again.operations().eq(batch.operations()));
 });

@@ -1,6 +1,6 @@
-//! A cache's disk that lies: a sound ring is made, the input says which bytes of it to change, and the next
-//! process takes what is left. It must not panic, and what it finds must be what was put there; nothing is a
-//! fair answer.
+//! Fuzzes recovery of the cache's disk tier. The input selects bytes to corrupt in a valid disk
+//! image, which is then reopened. Recovery must not panic, and every read must return the stored
+//! value or a miss.
 #![no_main]
 
 use std::task::{Context, Poll, Waker};
@@ -14,15 +14,15 @@ use libfuzzer_sys::fuzz_target;
 const KEY_COUNT: u64 = 60;
 const RING: u64 = 7;
 const SEGMENT_SIZE: u64 = 64 * 1024;
-/// Where a segment's label has its generation: behind the page's header and a name.
+/// Offset of the generation in a segment's label, after the page header and a name.
 const GENERATION_AT: usize = 8 + 8;
 
 fuzz_target!(|input: &[u8]| {
-    // What is left of the last eight bytes says whether it is encrypted.
+    // The input length selects whether the disk is encrypted.
     let is_encrypted = input.len() % 2 == 1;
-    let disk = sound_ring(is_encrypted);
+    let disk = intact_disk(is_encrypted);
     let areas = disk.sizes();
-    let mut is_honest = true;
+    let mut is_detectable = true;
     for change in input.chunks_exact(8) {
         let (area, size) = areas[usize::from(change[0]) % areas.len()];
         let at =
@@ -30,30 +30,35 @@ fuzz_target!(|input: &[u8]| {
         let byte = disk.bytes(area)[at] ^ change[5];
         disk.overwrite(area, at, &[byte]);
         if let (Area::Segment(_), true) = (area, change[6] & 1 == 1) {
-            is_honest = false;
-            hide(&disk, area, at / BLOCK_SIZE);
+            is_detectable = false;
+            fix_checksum(&disk, area, at / BLOCK_SIZE);
         }
     }
     let mut flash = open(&disk, is_encrypted, RING + 1);
     let is_untouched = input.len() < 8;
     let mut found_count = 0;
     for number in 0..KEY_COUNT {
-        let Some(asked) = flash.read(&key(number)) else { continue };
-        for event in settle(&mut flash) {
+        let Some(read_ticket) = flash.read(&key(number)) else { continue };
+        for event in run_until_idle(&mut flash) {
             match event {
-                Event::Read { ticket, found: Some(found) } if ticket == asked && is_honest => {
-                    assert_eq!(found.value, value(number), "a value that nobody put there");
+                Event::Read { ticket, found: Some(found) }
+                    if ticket == read_ticket && is_detectable =>
+                {
+                    assert_eq!(found.value, value(number), "read a value that was never written");
                     found_count += 1;
                 }
                 _ => (),
             }
         }
     }
-    assert!(!is_untouched || found_count == KEY_COUNT, "{found_count} are left in a sound ring");
+    assert!(
+        !is_untouched || found_count == KEY_COUNT,
+        "an intact disk has only {found_count} keys"
+    );
 });
 
-/// A page's checksum is made right again: as if somebody had meant what he wrote.
-fn hide(disk: &MemoryDisk, area: Area, page: usize) {
+/// Recomputes a page's checksum, so that it does not reveal the corruption.
+fn fix_checksum(disk: &MemoryDisk, area: Area, page: usize) {
     let bytes = disk.bytes(area);
     let is_label = page == 0 || (page + 1) * BLOCK_SIZE == bytes.len();
     let generation = if is_label { &[0; 4] } else { &bytes[GENERATION_AT..][..4] };
@@ -73,15 +78,15 @@ fn value(number: u64) -> Vec<u8> {
     vec![number as u8; 40 + (number as usize * 997) % 3000]
 }
 
-/// With all keys in it, stopped cleanly.
-fn sound_ring(is_encrypted: bool) -> MemoryDisk {
+/// Returns a cleanly closed disk that holds all keys.
+fn intact_disk(is_encrypted: bool) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let mut flash = open(&disk, is_encrypted, RING);
-    settle(&mut flash); // Until there is a segment, newcomers are refused.
+    run_until_idle(&mut flash); // Keys are not admitted until the first segment exists.
     for number in 0..KEY_COUNT {
         let (key, value) = (key(number), value(number));
         flash.admit(&Candidate { key: &key, value: &value, expires_at_ms: 0, was_read: true });
-        settle(&mut flash);
+        run_until_idle(&mut flash);
     }
     finish(flash.close());
     disk
@@ -101,7 +106,7 @@ fn open(disk: &MemoryDisk, is_encrypted: bool, ring: u64) -> Flash {
     finish(finish(Flash::take(Box::new(disk.clone()), options)).expect("the disk works").load())
 }
 
-fn settle(flash: &mut Flash) -> Vec<Event> {
+fn run_until_idle(flash: &mut Flash) -> Vec<Event> {
     let mut events = Vec::new();
     let mut context = Context::from_waker(Waker::noop());
     while let Poll::Ready(()) = flash.poll(&mut context, &mut events) {}

@@ -1,5 +1,5 @@
-//! Pages of the index, perhaps another release's: reading them must not panic, and the keys that are understood
-//! are there again when they are written and read once more.
+//! Fuzzes the decoder of index pages, which another release may have written. It must not panic,
+//! and the decoded keys must round-trip.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use libfuzzer_sys::fuzz_target;
 
 const SLOTS: Range<u16> = 0..SLOT_COUNT;
 
-// The input is a list of pages, after its length, and then a page.
+// Input: one length byte, a page list of that length, and then a page.
 fuzz_target!(|input: &[u8]| {
     let Some((&list_size, rest)) = input.split_first() else { return };
     let Some((list, page)) = rest.split_at_checked(list_size.into()) else { return };
@@ -21,11 +21,11 @@ fuzz_target!(|input: &[u8]| {
     if store.restore_page(page).is_none() {
         return;
     }
-    let known = everything(&store);
+    let known = all_keys(&store);
     let mut other = self::store();
-    for (key, (version, expires_at_ms, size, home)) in &known {
-        let home = home.expect("a page says where values lie");
-        other.put_away(slot_of(key), key, *size, *version, *expires_at_ms, home);
+    for (key, (version, expires_at_ms, size, pointer)) in &known {
+        let pointer = pointer.expect("a restored key has a value location");
+        other.put_away(slot_of(key), key, *size, *version, *expires_at_ms, pointer);
     }
     let mut pages = BTreeMap::new();
     let append = &mut |page: &[u8]| {
@@ -33,13 +33,13 @@ fuzz_target!(|input: &[u8]| {
         pages.insert(location.offset, page.to_vec());
         Ok(location)
     };
-    other.write_pages(&SLOTS, 0, append).expect("nothing refuses a page");
+    other.write_pages(&SLOTS, 0, append).expect("appending a page cannot fail");
     let mut again = self::store();
-    let wanted = again.adopt_pages(&SLOTS, &other.page_list(&SLOTS)).expect("written just now");
+    let wanted = again.adopt_pages(&SLOTS, &other.page_list(&SLOTS)).expect("the page is valid");
     for page in wanted {
-        again.restore_page(&pages[&page.offset]).expect("written just now");
+        again.restore_page(&pages[&page.offset]).expect("the page is valid");
     }
-    assert_eq!(everything(&again), known);
+    assert_eq!(all_keys(&again), known);
 });
 
 fn slot_of(key: &[u8]) -> u16 {
@@ -57,12 +57,12 @@ fn store() -> Store {
     store
 }
 
-/// Each key with its version, deadline and size, and where its value lies.
-fn everything(store: &Store) -> BTreeMap<Vec<u8>, (u64, u64, u32, Option<(Location, u32)>)> {
+/// Returns every key with its version, expiry, size and value location.
+fn all_keys(store: &Store) -> BTreeMap<Vec<u8>, (u64, u64, u32, Option<(Location, u32)>)> {
     let keys = SLOTS.flat_map(|slot| store.keys_in(slot).map(move |key| (slot, key)));
     let keys = keys.map(|(slot, (key, found))| {
-        let home = store.home(slot, key);
-        (key.to_vec(), (found.version, found.expires_at_ms, found.size, home))
+        let pointer = store.home(slot, key);
+        (key.to_vec(), (found.version, found.expires_at_ms, found.size, pointer))
     });
     keys.collect()
 }

@@ -1,7 +1,7 @@
-//! A damaged data directory: a sound log is made, the input says which bytes of it to change, and the
-//! engine opens what is left. It must not panic, must hand on only records that were appended, and
-//! must not open as if nothing had happened when something is missing. The same changes under an engine that runs: a
-//! record is read as it was appended, or not at all.
+//! Fuzzes log recovery. The input selects bytes to corrupt in a valid log, which the engine then
+//! opens. It must not panic, must replay only records that were appended, and must not open
+//! silently if records are missing. The same corruption is also applied under a running engine,
+//! where a read must return the original record or an error.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -16,10 +16,10 @@ use evenkeel_engine::{
 use libfuzzer_sys::fuzz_target;
 
 const RECORD_COUNT: u64 = 40;
-/// A header's checksum covers what is behind it, up to here.
+/// A chunk header's checksum covers the rest of this many bytes.
 const CHUNK_HEADER_SIZE: usize = 128;
 
-/// What recovery handed on: position to payload, and to place.
+/// The replayed records: payload and location by position.
 #[derive(Default)]
 struct Found(BTreeMap<u64, Vec<u8>>, BTreeMap<u64, Location>);
 
@@ -30,59 +30,65 @@ impl Replay for Found {
     }
 }
 
-/// Eight bytes of input: where, what, and whether the damage is hidden behind a right checksum.
+/// One corruption, decoded from eight input bytes. With `fix_checksum`, the checksum is recomputed.
 struct Change {
     in_superblock: bool,
     offset: usize,
     flip: u8,
-    hide: bool,
+    fix_checksum: bool,
 }
 
 fuzz_target!(|input: &[u8]| {
-    // What is left of the last eight bytes says how payloads are stored.
-    let dress = input.len() % 4;
-    let disk = sound_log(dress);
+    // The input length selects compression (bit 0) and encryption (bit 1).
+    let encoding = input.len() % 4;
+    let disk = intact_log(encoding);
     let changes: Vec<Change> = input.chunks_exact(8).map(change).collect();
-    check_reads(&disk.process_killed(), dress, &changes);
+    check_reads(&disk.process_killed(), encoding, &changes);
     for change in &changes {
         apply(&disk, change);
     }
     let mut found = Found::default();
     let strict =
-        finish(Engine::open(Box::new(disk.clone()), options(dress, false), &mut found)).is_ok();
+        finish(Engine::open(Box::new(disk.clone()), options(encoding, false), &mut found)).is_ok();
     for (position, payload) in &found.0 {
-        assert_eq!(*payload, payload_of(*position), "a record that nobody appended");
+        assert_eq!(*payload, payload_of(*position), "replayed a record that was never appended");
     }
-    // Changes to the superblock, or hidden ones, may make the log look older than it is.
-    let honest = changes.iter().all(|change| !change.in_superblock && !change.hide);
-    if strict && honest {
-        assert_eq!(found.0.len() as u64, RECORD_COUNT, "an acknowledged record is silently gone");
+    // Superblock changes, and changes with a valid checksum, can make the log look shorter than it
+    // is.
+    let is_detectable = changes.iter().all(|change| !change.in_superblock && !change.fix_checksum);
+    if strict && is_detectable {
+        assert_eq!(found.0.len() as u64, RECORD_COUNT, "an acknowledged record was silently lost");
     }
     if !strict {
         let mut found = Found::default();
-        let _may_fail = finish(Engine::open(Box::new(disk), options(dress, true), &mut found));
+        let _may_fail = finish(Engine::open(Box::new(disk), options(encoding, true), &mut found));
         for (position, payload) in &found.0 {
-            assert_eq!(*payload, payload_of(*position), "a record that nobody appended");
+            assert_eq!(
+                *payload,
+                payload_of(*position),
+                "replayed a record that was never appended"
+            );
         }
     }
 });
 
-/// Reads each record by its place, and by its vicinity as that of a shelved key is.
-fn check_reads(disk: &MemoryDisk, dress: usize, changes: &[Change]) {
+/// Reads each record by exact location, and by approximate location as for a spilled key.
+fn check_reads(disk: &MemoryDisk, encoding: usize, changes: &[Change]) {
     let mut found = Found::default();
-    let opened = finish(Engine::open(Box::new(disk.clone()), options(dress, false), &mut found));
+    let opened = finish(Engine::open(Box::new(disk.clone()), options(encoding, false), &mut found));
     let (mut engine, _) = opened.expect("nothing is damaged yet");
     changes.iter().for_each(|change| apply(disk, change));
     let mut wanted = BTreeMap::new();
-    for (position, place) in found.1 {
-        let Location { segment, offset, size } = place;
+    for (position, location) in found.1 {
+        let Location { segment, offset, size } = location;
         let near = Vicinity { segment, offset: offset / 16 * 16, size_max: size + size / 8 };
-        wanted.extend([engine.read(place), engine.locate(near)].map(|ticket| (ticket, position)));
+        wanted
+            .extend([engine.read(location), engine.locate(near)].map(|ticket| (ticket, position)));
     }
     let (mut context, mut events) = (Context::from_waker(Waker::noop()), Vec::new());
     while !wanted.is_empty() {
         if let Poll::Ready(result) = engine.poll(&mut context, &mut events) {
-            result.expect("damage that a read meets ends no engine");
+            result.expect("a corrupt read does not stop the engine");
         }
         for event in events.drain(..) {
             let (ticket, result) = match event {
@@ -90,20 +96,20 @@ fn check_reads(disk: &MemoryDisk, dress: usize, changes: &[Change]) {
                 Event::Located { ticket, result } => (ticket, result.map(|found| found.payload)),
                 _ => continue,
             };
-            let position = wanted.remove(&ticket).expect("a read ends once");
+            let position = wanted.remove(&ticket).expect("each read completes once");
             match result {
-                Ok(payload) => assert_eq!(payload, payload_of(position), "another record"),
+                Ok(payload) => assert_eq!(payload, payload_of(position), "read the wrong record"),
                 Err(error) => assert!(!changes.is_empty(), "{error}"),
             }
         }
     }
 }
 
-fn options(dress: usize, serve_with_holes: bool) -> Options {
+fn options(encoding: usize, serve_with_holes: bool) -> Options {
     let (root, seed) = (RootKey::new([1; 32]), Seed::new([2; 32]));
     Options {
-        compress: dress & 1 != 0,
-        encryption: (dress & 2 != 0).then_some(Encryption { root, seed }),
+        compress: encoding & 1 != 0,
+        encryption: (encoding & 2 != 0).then_some(Encryption { root, seed }),
         segment_size: evenkeel_engine::limits::SEGMENT_SIZE_MIN,
         serve_with_holes,
         ..Options::default()
@@ -114,13 +120,13 @@ fn payload_of(position: u64) -> Vec<u8> {
     vec![position as u8; 1 + (position as usize * 997) % 6000]
 }
 
-/// A log in which every record was acknowledged, in several chunks, stopped cleanly.
-fn sound_log(dress: usize) -> MemoryDisk {
+/// Returns a cleanly closed log with several chunks, in which every record was acknowledged.
+fn intact_log(encoding: usize) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let identity = Identity { cluster: 1, node: 2, name: "node".to_owned() };
     let mut engine =
-        finish(Engine::create(Box::new(disk.clone()), options(dress, false), identity))
-            .expect("an empty disk takes a log");
+        finish(Engine::create(Box::new(disk.clone()), options(encoding, false), identity))
+            .expect("the disk is empty");
     for position in 1..=RECORD_COUNT {
         let payload = payload_of(position);
         let record = Record {
@@ -131,16 +137,16 @@ fn sound_log(dress: usize) -> MemoryDisk {
             commit: position - 1,
             payload: &payload,
         };
-        let (sequence, _) = engine.append(&record).expect("there is room");
+        let (sequence, _) = engine.append(&record).expect("there is free space");
         let mut events = Vec::new();
         while position % 7 == 0 && engine.durable() < sequence {
             let mut context = Context::from_waker(Waker::noop());
             if let Poll::Ready(result) = engine.poll(&mut context, &mut events) {
-                result.expect("a sound disk");
+                result.expect("the disk has no faults");
             }
         }
     }
-    finish(engine.close()).expect("a sound disk");
+    finish(engine.close()).expect("the disk has no faults");
     disk
 }
 
@@ -150,7 +156,7 @@ fn change(bytes: &[u8]) -> Change {
     };
     Change {
         in_superblock: bytes[0] & 1 == 1,
-        hide: bytes[0] & 2 == 2,
+        fix_checksum: bytes[0] & 2 == 2,
         offset: word(1..5),
         flip: bytes[5],
     }
@@ -162,7 +168,7 @@ fn apply(disk: &MemoryDisk, change: &Change) {
     let offset = change.offset % bytes.len();
     bytes[offset] ^= change.flip;
     disk.overwrite(area, offset, &bytes[offset..=offset]);
-    if change.hide {
+    if change.fix_checksum {
         let block = offset / BLOCK_SIZE * BLOCK_SIZE;
         let covered = if change.in_superblock { BLOCK_SIZE } else { CHUNK_HEADER_SIZE };
         let checksum = crc32fast::hash(&bytes[block + 4..block + covered]);

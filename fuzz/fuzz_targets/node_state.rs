@@ -1,5 +1,5 @@
-//! What a node wrote about itself and its groups, perhaps another release of it: reading it must not panic, and what
-//! is understood is written again so that it reads the same.
+//! Fuzzes the decoders of a node's persisted node and group state, which another release may have
+//! written. They must not panic, and decoded state must round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! What a peer sends. Checksums stop nearly all random bytes at the door, so the input is tried twice:
-//! as it is, and as the body of a frame whose checksums are right.
+//! Fuzzes the peer frame decoder. Checksums reject nearly all random input, so each input is tried
+//! twice: as is, and as the body of a frame with valid checksums.
 #![no_main]
 
 use bytes::BytesMut;
@@ -14,12 +14,14 @@ fuzz_target!(|bytes: &[u8]| {
     if let Some((&kind, body)) = bytes.split_first() {
         let mut framed = frame(kind, body);
         if let Ok(Some(message)) = peer::decode(&mut framed) {
-            assert!(framed.is_empty(), "a frame is taken whole");
+            assert!(framed.is_empty(), "decoding left part of the frame");
             round_trip(&message);
         }
     }
 });
 
+/// Builds a frame with valid checksums. Header fields, as offset, size and meaning:
+///
 /// ```text
 /// 0  2  magic     3  1  kind         8  4  checksum of the body
 /// 2  1  version   4  4  body size   12  4  checksum of the header
@@ -28,7 +30,7 @@ fn frame(kind: u8, body: &[u8]) -> BytesMut {
     let mut frame = BytesMut::new();
     let any = Message::MapRequest(Default::default());
     peer::encode(&any, &mut frame).expect("an empty message fits");
-    frame.truncate(3); // Magic and version, whatever they are.
+    frame.truncate(3); // Keep only the magic and version.
     frame.extend_from_slice(&[kind]);
     frame.extend_from_slice(&(body.len() as u32).to_le_bytes());
     frame.extend_from_slice(&crc32fast::hash(body).to_le_bytes());
@@ -40,7 +42,7 @@ fn frame(kind: u8, body: &[u8]) -> BytesMut {
 
 fn round_trip(message: &Message) {
     let mut encoded = BytesMut::new();
-    peer::encode(message, &mut encoded).expect("what fitted into a frame fits again");
-    let again = peer::decode(&mut encoded).expect("our own frame is sound");
+    peer::encode(message, &mut encoded).expect("a decoded message fits in a frame");
+    let again = peer::decode(&mut encoded).expect("an encoded frame decodes");
     assert_eq!(format!("{:?}", again.as_ref()), format!("{:?}", Some(message)));
 }

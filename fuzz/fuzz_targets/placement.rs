@@ -1,5 +1,5 @@
-//! The placement map and its commands, from a peer or from a log: what decodes is sound, encodes to
-//! itself, and bears any command.
+//! Fuzzes the decoders of the placement map and its commands. A decoded map must be valid and
+//! round-trip, and applying any command to it must not panic.
 #![no_main]
 
 use evenkeel_core::placement::{MapCommand, PlacementMap};

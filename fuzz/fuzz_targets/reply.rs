@@ -1,6 +1,6 @@
-//! What a server sends, as our client and our forwarding read it: anything that decodes must encode
-//! to something that decodes, and encodes to the same bytes. (Not to the same reply: a stray carriage
-//! return in an error's text is sent as a space.)
+//! Fuzzes the RESP reply decoder used by the client and by request forwarding. After one decode and
+//! encode, another round trip must give the same bytes. The reply itself may change, because a
+//! carriage return in an error text is encoded as a space.
 #![no_main]
 
 use evenkeel_wire::reply::{Limits, Protocol, decode};
@@ -13,7 +13,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut encoded = Vec::new();
     reply.encode(Protocol::Resp3, &mut encoded);
     let Ok(Some((again, size))) = decode(&encoded, &limits) else {
-        panic!("{reply:?} was encoded to something else than a reply");
+        panic!("{reply:?} does not decode after encoding");
     };
     assert_eq!(size, encoded.len());
     let mut encoded_again = Vec::new();

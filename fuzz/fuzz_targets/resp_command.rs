@@ -1,5 +1,5 @@
-//! What a client sends, in pieces: the parser must agree with itself however the bytes are cut, and
-//! whatever comes out of it must survive being understood as a command.
+//! Fuzzes the RESP request parser. Its result must not depend on how the input is split, and
+//! interpreting the result as a command must not panic.
 #![no_main]
 
 use evenkeel_wire::command;
@@ -27,7 +27,7 @@ fn outcome(parsed: Parse<'_>) -> Option<Outcome> {
         Parse::Error(error) => Some(Outcome::Error(error.to_string())),
         Parse::Command { arguments, consumed } => {
             assert!(0 < arguments.count() && arguments.count() <= LIMITS.argument_count_max);
-            // A command or an error reply; never a panic.
+            // Any result is fine as long as it does not panic.
             let _ = command::parse(&arguments).map_err(|error| error.to_string());
             let words = arguments.iter().map(<[u8]>::to_vec).collect();
             Some(Outcome::Command(words, consumed))
@@ -40,8 +40,8 @@ fuzz_target!(|bytes: &[u8]| {
     if let Some(Outcome::Command(_, consumed) | Outcome::Nothing(consumed)) = &whole {
         assert!(*consumed <= bytes.len());
     }
-    // Byte by byte: the first outcome must be the one of the whole. (An error may be seen sooner than
-    // its last byte, so errors are compared by being errors.)
+    // Feeding one byte at a time must give the same first outcome as parsing the whole input. An
+    // error may be detected earlier, so any two errors count as equal.
     let mut parser = Parser::default();
     let first = (0..=bytes.len()).find_map(|size| outcome(parser.parse(&bytes[..size], &LIMITS)));
     match (&whole, &first) {
