@@ -128,7 +128,7 @@ impl Cache {
             slot_of: |key| u16::from_le_bytes([key[0], key[1]]) >> 2,
         });
         let (disk_tier, unread) = (Rc::clone(&flash), arguments.unread);
-        store.set_overflow(Box::new(move |evicted| {
+        store.set_eviction_listener(Box::new(move |evicted| {
             let Evicted { key, value, expires_at_ms, was_read } = *evicted;
             let was_read = was_read || unread;
             disk_tier.borrow_mut().admit(&Candidate { key, value, expires_at_ms, was_read });
@@ -146,7 +146,7 @@ impl Cache {
         self.disk_hits += u64::from(found.is_some());
         if found.is_none() {
             // Invalidate any copy on disk, which is stale or belongs to a colliding key.
-            while self.flash.borrow_mut().forget([&key[..]].into_iter()).is_some() {
+            while self.flash.borrow_mut().invalidate([&key[..]].into_iter()).is_some() {
                 self.run_until_idle();
             }
         }

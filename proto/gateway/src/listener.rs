@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime::net::{TcpListener, TcpStream};
-use evenkeel_runtime::{Task, clock, next_beat, sleep, spawn};
+use evenkeel_runtime::{Task, clock, next_tick, sleep, spawn};
 
 use crate::clients::{Client, CloseReason};
 use crate::connection;
@@ -38,7 +38,7 @@ pub(crate) fn listen<S: Service>(shared: Rc<Shared<S>>, listener: TcpListener) -
 pub(crate) fn spawn_client_checks<S: Service>(shared: Rc<Shared<S>>) -> Task<()> {
     spawn(async move {
         loop {
-            next_beat(CLIENT_CHECK_INTERVAL).await;
+            next_tick(CLIENT_CHECK_INTERVAL).await;
             shared.check_clients();
         }
     })

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Execution, Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT, NodeStatus, Operation, Order, Topology,
-    Watched,
+    Execution, Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT, NodeStatus, Operation, PipelineOrder,
+    Topology, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -23,7 +23,7 @@ impl Service for Node {
         keyspace: u8,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         let large = match keyspace {
             KEYSPACE_DEFAULT => self.mget_in_pieces(command, order),
@@ -42,7 +42,7 @@ impl Service for Node {
         keyspace: u8,
         _arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
         match command {
@@ -83,12 +83,17 @@ impl Service for Node {
         keyspace: u8,
         commands: Vec<OwnedCommand>,
         watches: &[Watched],
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         Node::transaction(self, keyspace, commands, watches, order)
     }
 
-    fn watch(self: &Rc<Self>, keyspace: u8, keys: Vec<Bytes>, order: &Order) -> PendingWatch {
+    fn watch(
+        self: &Rc<Self>,
+        keyspace: u8,
+        keys: Vec<Bytes>,
+        order: &PipelineOrder,
+    ) -> PendingWatch {
         Box::pin(Node::watch(Rc::clone(self), keyspace, keys, order.clone()))
     }
 

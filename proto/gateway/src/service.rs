@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{
-    Execution, Hint, NodeStatus, Operated, Operation, Order, Topology, Watched,
+    Execution, Hint, NodeStatus, Operated, Operation, PipelineOrder, Topology, Watched,
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
@@ -41,7 +41,7 @@ pub trait Service: 'static {
         keyspace: u8,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution;
 
     /// Fast path that the gateway tries before `execute`. If the command can complete immediately
@@ -52,7 +52,7 @@ pub trait Service: 'static {
         keyspace: u8,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
         let _unused = (keyspace, arguments, command, order, writer);
@@ -86,11 +86,16 @@ pub trait Service: 'static {
         keyspace: u8,
         commands: Vec<OwnedCommand>,
         watches: &[Watched],
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution;
 
     /// Reads the current versions of `keys` for `WATCH`.
-    fn watch(self: &Rc<Self>, keyspace: u8, keys: Vec<Bytes>, order: &Order) -> PendingWatch;
+    fn watch(
+        self: &Rc<Self>,
+        keyspace: u8,
+        keys: Vec<Bytes>,
+        order: &PipelineOrder,
+    ) -> PendingWatch;
 
     /// Executes an admin command.
     fn operate(self: &Rc<Self>, operation: Operation) -> PendingOperation;

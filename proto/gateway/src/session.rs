@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use evenkeel_node::api::{KEYSPACE_DEFAULT, Order, Watched};
+use evenkeel_node::api::{KEYSPACE_DEFAULT, PipelineOrder, Watched};
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Protocol;
 
@@ -25,7 +25,7 @@ pub(crate) struct Session {
     /// The keyspace selected with `SELECT`.
     pub(crate) keyspace: u8,
     pub(crate) protocol: Protocol,
-    pub(crate) order: Order,
+    pub(crate) order: PipelineOrder,
     pub(crate) mute: Mute,
     /// The open transaction, between `MULTI` and `EXEC`.
     pub(crate) transaction: Option<Transaction>,

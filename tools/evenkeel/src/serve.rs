@@ -331,7 +331,7 @@ fn cache_disk(
         write_rate_max: config.keyspaces.cache.disk_write_rate_max.0,
         ring: random_u64(),
         boot: boot(),
-        encryption: encryption.map(|encryption| encryption.apart(CACHE_DIR)),
+        encryption: encryption.map(|encryption| encryption.for_purpose(CACHE_DIR)),
         hash_mask: u64::MAX,
     };
     Ok(Some(CacheDisk { disk, options }))

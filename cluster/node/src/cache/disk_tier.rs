@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_engine::flash::{
-    Candidate, Crowd, Event, Flash, Found, KeyHash, PART_COUNT, Position, ReadTicket, Status,
+    Candidate, Event, Flash, Found, KeyFilter, KeyHash, PART_COUNT, Position, ReadTicket, Status,
 };
 use evenkeel_engine::store::Evicted;
 use evenkeel_runtime as runtime;
@@ -154,11 +154,11 @@ impl DiskTier {
     async fn begin(&self, mut flash: Flash) {
         while let Some(crowd) = self.changed_crowd() {
             for part in 0..PART_COUNT {
-                flash.forget_crowd(part, &crowd);
+                flash.invalidate_matching(part, &crowd);
                 if part.is_multiple_of(SIFTED_PARTS) {
                     runtime::yield_now().await;
                     // What others have changed meanwhile is few: it need not become another crowd.
-                    let _at_once = flash.forget_hashed(self.last_changed().into_iter());
+                    let _at_once = flash.invalidate_hashed(self.last_changed().into_iter());
                 }
             }
         }
@@ -169,7 +169,7 @@ impl DiskTier {
                 let _at_once = flash.clear();
                 flash.resume();
             }
-            let _at_once = flash.forget_hashed(changed.last.iter().copied());
+            let _at_once = flash.invalidate_hashed(changed.last.iter().copied());
             *stage = Stage::There(Box::new(flash));
         } // Else the node has stopped meanwhile.
     }
@@ -181,7 +181,7 @@ impl DiskTier {
         }
     }
 
-    fn changed_crowd(&self) -> Option<Crowd> {
+    fn changed_crowd(&self) -> Option<KeyFilter> {
         match &mut *self.stage.borrow_mut() {
             Stage::Loading(changed) => changed.crowd.take(),
             Stage::Absent | Stage::There(_) => None,
@@ -219,7 +219,7 @@ impl DiskTier {
     }
 
     async fn noted(&self, number: u64) {
-        let is_noted = self.with(|flash| flash.is_noted(number)).unwrap_or(true);
+        let is_noted = self.with(|flash| flash.is_invalidated(number)).unwrap_or(true);
         if !is_noted {
             let (sender, receiver) = oneshot::channel();
             self.notes.borrow_mut().push((number, sender));

@@ -59,7 +59,7 @@ impl LocalCache {
             slot_of: slots::slot,
         });
         if config.cache_ordered {
-            store.keep_order();
+            store.enable_ordered_index();
         }
         Rc::new(LocalCache {
             context: Rc::clone(context),
@@ -240,7 +240,7 @@ impl LocalCache {
         match store.peek(slot, key) {
             Some(found) if is_over(found.expires_at_ms, now_ms) => ABSENT | found.version,
             Some(_) => self.last_version.get(),
-            None => ABSENT | store.vanished(slot),
+            None => ABSENT | store.removal_counter(slot),
         }
     }
 

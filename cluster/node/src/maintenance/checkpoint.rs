@@ -151,7 +151,7 @@ impl Checkpointer {
         let is_needed =
             |victim: &u32| self.storage.holds_live_bytes(*victim) || open.contains(victim);
         victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotAskedAgain));
-        let aside_upto = self.storage.engine().aside_appended();
+        let aside_upto = self.storage.engine().cold_appended();
         let checkpoint = Checkpoint { start, upto, aside_upto, victims };
         self.storage.engine_mut().commit_checkpoint(checkpoint);
         while self.storage.engine().is_committing() && !self.context.is_stopping() {
@@ -233,7 +233,7 @@ impl Checkpointer {
         let sizes = parts.iter().map(|part| (part.len() + 2 * RECORD_OVERHEAD_MAX) as u32);
         self.quota
             .grant_space_for_group(sizes.clone().map(u64::from).sum(), group.unapplied().bytes());
-        if self.storage.engine().device_lacks_room_for(sizes.chain(group.unapplied().sizes())) {
+        if self.storage.engine().device_lacks_space_for(sizes.chain(group.unapplied().sizes())) {
             return None; // The pages may have taken the last segment.
         }
         let mut upto = None;
@@ -268,7 +268,7 @@ impl Checkpointer {
             }
             let some = slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
             // Nothing is shelved again of a bucket that is chosen.
-            let spilled_slot = self.storage.store().nameless_base(&some);
+            let spilled_slot = self.storage.store().base_needing_reload(&some);
             if let Some(slot) = spilled_slot {
                 self.spill.reload_bucket(slot, &mut Hold::default()).await;
                 continue;
@@ -296,7 +296,7 @@ impl Checkpointer {
         number: u32,
         write: impl FnOnce(&mut Store, &mut Append<'_>) -> Result<u64, EngineError>,
     ) -> Option<u64> {
-        if self.storage.engine().is_busy_aside() {
+        if self.storage.engine().is_cold_stream_busy() {
             return None;
         }
         let mut append = |page: &[u8]| append_page(&mut self.storage.engine_mut(), number, page);
@@ -330,7 +330,7 @@ fn append_page(engine: &mut Engine, number: u32, page: &[u8]) -> Result<Location
         commit: 0,
         payload: page,
     };
-    engine.append_aside(&record).map(|(_, location)| location)
+    engine.append_cold(&record).map(|(_, location)| location)
 }
 
 /// The ranges of slots that checkpoints are taken of.

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_engine::compaction::{self, Plan, Planner, Share};
+use evenkeel_engine::compaction::{self, Plan, Planner, WriteReserve};
 use evenkeel_engine::{EngineError, Piece};
 use evenkeel_runtime as runtime;
 
@@ -109,10 +109,14 @@ impl Compactor {
     /// Whether it was in vain. `None`: the node stops.
     async fn cycle(&self, plan: Plan) -> Option<bool> {
         let (before, makes_way) = (self.room_to_exceed(), self.snapshot_receiver.needs_space());
-        let excess = self.storage.engine().room_granted();
+        let excess = self.storage.engine().granted_space();
         let written = || self.storage.engine().status().chunk_bytes;
         let written_before = written();
-        self.quota.set_share(Share::of(&self.storage.engine(), &self.storage.store(), &plan));
+        self.quota.set_share(WriteReserve::of(
+            &self.storage.engine(),
+            &self.storage.store(),
+            &plan,
+        ));
         self.quota.grant(&plan);
         self.note_cycle("begins", &plan.victims);
         for &victim in &plan.victims {
@@ -129,7 +133,7 @@ impl Compactor {
         self.storage.clear_checkpoint_request(); // Who wishes for one from here on needs the next.
         self.checkpointer.checkpoint(plan).await;
         // Large values leave ends of segments that look like room to be had, and are none.
-        let has_shrunk = self.storage.engine().room_granted() < excess;
+        let has_shrunk = self.storage.engine().granted_space() < excess;
         let has_gained = |taken: u64| before < self.own_room().saturating_add(taken) || has_shrunk;
         if makes_way && !has_gained(0) {
             self.snapshot_receiver.note_futile();
@@ -198,9 +202,10 @@ impl Compactor {
     /// segments, and most cycles with one victim would seem to gain nothing.
     fn own_room(&self) -> u64 {
         let engine = self.storage.engine();
-        let unseen = engine.room_aside() + engine.leaving_count() as u64 * engine.segment_size();
+        let unseen =
+            engine.cold_free_space() + engine.retired_count() as u64 * engine.segment_size();
         let unseen = if planted(Bug::GainsUnseen) { 0 } else { unseen };
-        self.quota.room().to_move.saturating_add(unseen).saturating_sub(engine.room_granted())
+        self.quota.room().to_move.saturating_add(unseen).saturating_sub(engine.granted_space())
     }
 
     /// What a cycle has to leave if it is not to be in vain. The rest of the segment aside goes up and down by a large value
@@ -223,14 +228,14 @@ impl Compactor {
             ?victims,
             to_move = room.to_move,
             to_put = room.to_put,
-            aside = engine.room_aside(),
+            aside = engine.cold_free_space(),
             reserved_bytes = self.quota.reserved_bytes(),
             changes = store.change_bytes(),
             bucket = store.bucket_bytes_max(),
             live = store.live_total().bytes,
             start = engine.start_segment(),
             log = engine.log_segment(),
-            leaving = engine.leaving_count(),
+            leaving = engine.retired_count(),
             free = engine.status().segments_free,
             "a cycle of compaction {what}"
         );
@@ -248,7 +253,8 @@ impl Compactor {
             let Some(offset) = next.filter(holds) else { return true };
             let Ok(piece) = self.storage.begin_scan(victim, offset).await else { return false };
             loop {
-                let least = compaction::ROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
+                let least =
+                    compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
                 if self.quota.room().to_move < least || self.context.is_stopping() {
                     return false;
                 }

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
-use evenkeel_engine::scrub::{Look, Pass};
-use evenkeel_engine::store::{Rank, Shelved};
+use evenkeel_engine::scrub::{Pass, SegmentCheck};
+use evenkeel_engine::store::{Rank, Spilled};
 use evenkeel_runtime as runtime;
 
 use crate::api::ScrubStatus;
@@ -166,7 +166,7 @@ impl Scrubber {
                 bytes_read += size;
                 runtime::sleep(Duration::from_micros(size * 1_000_000 / rate)).await;
             }
-            if pass.took(&self.storage.engine(), &look) {
+            if pass.finish_segment(&self.storage.engine(), &look) {
                 self.take_detour();
             }
             self.judge(&look).await;
@@ -177,7 +177,7 @@ impl Scrubber {
                 return; // The next pass begins from the start, and is quicker.
             }
         }
-        if pass.is_short(&self.storage.engine()) {
+        if pass.is_tail_missing(&self.storage.engine()) {
             self.take_detour();
         }
         self.storage.checkpoint_relocations().await;
@@ -211,7 +211,7 @@ impl Scrubber {
     }
 
     async fn look_out_of_turn(&self, segment: u32) {
-        let look = Look::begin(&self.storage.engine(), segment);
+        let look = SegmentCheck::begin(&self.storage.engine(), segment);
         let is_needed = self.storage.store().live().contains_key(&segment);
         let Some(mut look) = look.filter(|_| is_needed || self.is_there(segment)) else {
             self.storage.damage().set_unrepaired(segment, 0);
@@ -229,7 +229,7 @@ impl Scrubber {
     }
 
     /// Reads the next piece; how many bytes it has. `None`: there is none, or the segment has gone.
-    async fn look_further(&self, look: &mut Look) -> Option<u64> {
+    async fn look_further(&self, look: &mut SegmentCheck) -> Option<u64> {
         let offset = look.next()?;
         if self.storage.engine().durable_end(look.segment()) <= offset || self.context.is_closing()
         {
@@ -240,16 +240,16 @@ impl Scrubber {
             let is_shard = stream != PLACEMENT_GROUP && stream < self.context.group_count();
             if is_shard { self.context.slots_of(stream) } else { 0..0 }
         };
-        look.take(&piece, &self.storage.store(), slots_of, slots::slot);
+        look.add_piece(&piece, &self.storage.store(), slots_of, slots::slot);
         Some(piece.size() as u64)
     }
 
     /// Gives what is missing another place.
-    async fn judge(&self, look: &Look) {
+    async fn judge(&self, look: &SegmentCheck) {
         let segment = look.segment();
         let is_known = {
             let (store, harmless) = (self.storage.store(), self.harmless.borrow());
-            harmless.get(&segment) == Some(&look.damaged()) && !look.is_short(&store)
+            harmless.get(&segment) == Some(&look.damaged()) && !look.has_missing_records(&store)
         };
         if look.next().is_some() || is_known || !look.is_suspect(&self.storage.store()) {
             self.storage.damage().set_unrepaired(segment, 0);
@@ -272,17 +272,17 @@ impl Scrubber {
         if is_harmless {
             self.harmless.borrow_mut().insert(segment, look.damaged());
         }
-        if look.is_broken(&self.storage.engine()) || !is_harmless {
-            self.storage.engine_mut().pass_by(segment);
+        if look.breaks_replay(&self.storage.engine()) || !is_harmless {
+            self.storage.engine_mut().exclude_from_replay(segment);
         }
-        if look.is_broken(&self.storage.engine()) {
+        if look.breaks_replay(&self.storage.engine()) {
             self.take_detour();
         }
     }
 
     /// Of the values that should be in a segment: how many need not be mended, were, and could not be.
     /// `None`: the node is stopping.
-    async fn mend_all(&self, look: &Look) -> Option<(u64, u64, u64)> {
+    async fn mend_all(&self, look: &SegmentCheck) -> Option<(u64, u64, u64)> {
         let (mut sound, mut moved, mut left, mut keys) = (0, 0, 0, 0);
         let mut left_in_a_row = 0;
         let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
@@ -295,7 +295,7 @@ impl Scrubber {
             };
             let (lost, rest) = match found {
                 Ok(found) => found,
-                Err(Shelved { slot, .. }) => {
+                Err(Spilled { slot, .. }) => {
                     drop(std::mem::take(&mut hold));
                     self.spill.reload_bucket(slot, &mut hold).await?;
                     continue;

@@ -119,7 +119,7 @@ impl Loader {
         }
         let Some(needed) = self.pending_shards.needed.take() else { return };
         let store = self.storage.store();
-        self.storage.engine_mut().give_up_unneeded(|segment| {
+        self.storage.engine_mut().release_unneeded(|segment| {
             needed.contains(&segment) || store.live().contains_key(&segment)
         });
         if 0 < count {
@@ -175,7 +175,7 @@ impl Loader {
         *self.groups.get_mut(number) = group;
         // Whoever is alone leads at once, and writes that down. Where room is short, there may be none before it is
         // known what of the log is needed; nobody is served until then.
-        if self.storage.engine().room() == u64::MAX {
+        if self.storage.engine().free_space() == u64::MAX {
             self.groups.step(number, Input::Tick);
         }
     }

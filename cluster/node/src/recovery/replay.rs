@@ -12,7 +12,7 @@ use evenkeel_core::consensus::{
 };
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::store::Store;
-use evenkeel_engine::{DamagedRange, Folded, Location, Record, RecordKind, Replay};
+use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
 
 use crate::context::{PLACEMENT_GROUP, slots_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
@@ -95,7 +95,7 @@ pub(crate) struct RecoveredGroup {
     /// The checkpoint's pages, as long as nothing has taken their place.
     listed: BTreeSet<Location>,
     /// Pages that are not in the index yet, in their order: where they lie, and the bytes of those that were kept.
-    pages: VecDeque<(Location, Option<Folded>)>,
+    pages: VecDeque<(Location, Option<StoredPayload>)>,
     /// What entries have come to since the last ones were applied.
     waiting_bytes: usize,
     /// Those of a state that is too large for one record.
@@ -351,7 +351,13 @@ impl Replay for Recovery<'_> {
         std::mem::take(&mut self.wanted).into_values().flatten().collect()
     }
 
-    fn fetched(&mut self, kind: RecordKind, stream: u32, payload: Folded, location: Location) {
+    fn fetched(
+        &mut self,
+        kind: RecordKind,
+        stream: u32,
+        payload: StoredPayload,
+        location: Location,
+    ) {
         match self.groups.get_mut(&stream) {
             Some(group) if kind == RecordKind::Page => {
                 self.page_room = self.page_room.saturating_sub(location.size.into());
@@ -398,7 +404,7 @@ impl Replay for Recovery<'_> {
     }
 }
 
-fn restore(store: &mut Store, page: Folded) -> Option<()> {
+fn restore(store: &mut Store, page: StoredPayload) -> Option<()> {
     store.restore_page(&page.open()?)
 }
 
@@ -412,7 +418,7 @@ impl RecoveredGroup {
     /// The first so many of those have been read again.
     pub(crate) fn take_pages(&mut self, read: Vec<Bytes>) {
         for ((_, page), bytes) in self.pages.iter_mut().zip(read) {
-            *page = Some(Folded::from(bytes));
+            *page = Some(StoredPayload::from(bytes));
         }
     }
 

@@ -107,7 +107,7 @@ impl ValueFetcher {
         {
             let store = self.storage.store();
             for view_entry in view_entry {
-                match store.peek_named(view_entry.slot, &view_entry.key) {
+                match store.peek_unspilled(view_entry.slot, &view_entry.key) {
                     Some(Found { version, value: Value::Memory(value), .. })
                         if version == view_entry.version =>
                     {
@@ -190,7 +190,7 @@ impl ValueFetcher {
         mut keys: Vec<Bytes>,
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
-        keys.sort_by_cached_key(|key| self.storage.store().home(slots::slot(key), key));
+        keys.sort_by_cached_key(|key| self.storage.store().value_pointer(slots::slot(key), key));
         // Each is looked up when its turn has come: by then its segment may have been emptied.
         let mut away = keys.iter().filter_map(|key| self.away(key)).map(|lost| (lost.home, lost));
         loop {
@@ -216,7 +216,7 @@ impl ValueFetcher {
     /// `None`: there is nothing to be read, since it is in memory, or gone; or its name has to come first.
     fn away(&self, key: &[u8]) -> Option<Lost> {
         let (slot, store) = (slots::slot(key), self.storage.store());
-        let found = store.peek_named(slot, key)?;
+        let found = store.peek_unspilled(slot, key)?;
         let Value::Log(location, index) = found.value else { return None };
         Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
     }

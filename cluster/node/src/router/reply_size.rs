@@ -67,8 +67,8 @@ impl ReplySizes {
         }
         let slot = slots::slot(key);
         let store = self.storage.store();
-        let found = store.peek_named(slot, key).map(|found| found.size).or_else(|| {
-            store.shelved_at(slot, store.rank(key)).map(|shelved| shelved.value_size_max).max()
+        let found = store.peek_unspilled(slot, key).map(|found| found.size).or_else(|| {
+            store.spilled_at(slot, store.rank(key)).map(|shelved| shelved.value_size_max).max()
         });
         let found = found.map(|size| size as usize);
         found.or_else(|| self.placement.is_voter(self.context.group_of(slot)).then_some(0))

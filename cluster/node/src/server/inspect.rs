@@ -6,7 +6,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Consensus, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
-use evenkeel_engine::store::{Found, Named, Rank};
+use evenkeel_engine::store::{Found, Rank, UnspilledKey};
 
 use crate::diagnostics::observe::{Alike, KeyState, Memory, Queue};
 use crate::router::SERVED_COUNT_MAX;
@@ -41,8 +41,10 @@ impl Node {
             for (rank, known) in store.all_from(slot, Rank::default()) {
                 let alike = keys.entry((slot, rank)).or_default();
                 alike.count += 1;
-                if let Ok(Named {
-                    key, found: Found { version, expires_at_ms, size, .. }, ..
+                if let Ok(UnspilledKey {
+                    key,
+                    found: Found { version, expires_at_ms, size, .. },
+                    ..
                 }) = known
                 {
                     let state = KeyState { version, expires_at_ms, size };

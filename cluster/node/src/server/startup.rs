@@ -81,7 +81,7 @@ impl Node {
             slot_of: slots::slot,
         });
         if config.default_ordered {
-            store.keep_order(); // Before recovery brings the first keys.
+            store.enable_ordered_index(); // Before recovery brings the first keys.
         }
         track_changes(&mut store, config.cluster.shard_count);
         let areas = disk.areas().map_err(|source| NodeError::Config {
@@ -96,7 +96,7 @@ impl Node {
         };
         let damaged = std::mem::take(&mut startup_state.damaged);
         let node = assemble(config, startup_state, store);
-        if node.storage.engine().room() != u64::MAX {
+        if node.storage.engine().free_space() != u64::MAX {
             // Before all keys are there, nobody knows what may still be written.
             node.loader.load_all_before_start().await;
         }

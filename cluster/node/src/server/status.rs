@@ -112,7 +112,7 @@ impl Node {
             Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
         };
         let store = self.store_of(keyspace);
-        if store.shelved_around(slot) == 0 {
+        if store.spilled_in_bucket(slot) == 0 {
             return Execution::Done(list(&store));
         }
         let node = Rc::clone(self);

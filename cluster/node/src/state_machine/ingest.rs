@@ -54,7 +54,7 @@ impl SnapshotItems {
     pub(crate) fn install_piece(&mut self, store: &mut Store) -> bool {
         let Some(piece) = self.0.pop_front() else { return false };
         for PendingItem { key, value_size, version, expires_at_ms, home } in piece {
-            store.put_away(slots::slot(&key), &key, value_size, version, expires_at_ms, home);
+            store.put_pointer(slots::slot(&key), &key, value_size, version, expires_at_ms, home);
         }
         true
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
-use evenkeel_engine::store::{Due, Named, Rank, Shelved, Store};
+use evenkeel_engine::store::{Due, Rank, Spilled, Store, UnspilledKey};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::Command;
 use evenkeel_wire::glob;
@@ -72,8 +72,8 @@ pub(crate) fn evaluate(
         Command::RandomKey => {
             let random = random.unwrap_or_else(runtime::random_u64);
             match random_key(store, slots, now_ms, random) {
-                Some(Ok(Named { key, .. })) => Reply::bulk(key),
-                Some(Err(Shelved { slot, rank, .. })) => {
+                Some(Ok(UnspilledKey { key, .. })) => Reply::bulk(key),
+                Some(Err(Spilled { slot, rank, .. })) => {
                     return Err(Missing::Drawn { random, slot, rank });
                 }
                 None => Reply::Null,
@@ -96,7 +96,7 @@ pub(crate) fn evaluate(
 
 /// `Err`: the keys of this slot cannot be walked through yet.
 pub(crate) fn named(store: &Store, slot: u16) -> Result<(), Missing> {
-    if store.shelved_around(slot) == 0 { Ok(()) } else { Err(Missing::Bucket(slot)) }
+    if store.spilled_in_bucket(slot) == 0 { Ok(()) } else { Err(Missing::Bucket(slot)) }
 }
 
 fn walk(
@@ -181,8 +181,8 @@ fn random_key(
     slots: Range<u16>,
     now_ms: u64,
     random: u64,
-) -> Option<Result<Named<'_>, Shelved>> {
-    let is_gone = |named: Named<'_>| is_over(named.found.expires_at_ms, now_ms);
+) -> Option<Result<UnspilledKey<'_>, Spilled>> {
+    let is_gone = |named: UnspilledKey<'_>| is_over(named.found.expires_at_ms, now_ms);
     let live = |slot| {
         let all = store.all_from(slot, Rank::default()).map(|(_, known)| known);
         all.filter(|known| !known.is_ok_and(is_gone))

@@ -133,7 +133,7 @@ impl SnapshotView {
 
     /// The slot that comes next, if it cannot be walked through.
     pub(crate) fn spilled_slot(&self, store: &Store) -> Option<u16> {
-        self.left.borrow().clone().next().filter(|slot| store.shelved_around(*slot) != 0)
+        self.left.borrow().clone().next().filter(|slot| store.spilled_in_bucket(*slot) != 0)
     }
 
     /// Whether all of it has been given out.
@@ -211,7 +211,8 @@ impl SnapshotView {
 
 fn freeze(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
     let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
-    let home = store.home(slot, key).expect("the log has every value of a replicated keyspace");
+    let home =
+        store.value_pointer(slot, key).expect("the log has every value of a replicated keyspace");
     ViewEntry { slot, key: Bytes::copy_from_slice(key), version, expires_at_ms, size, home }
 }
 

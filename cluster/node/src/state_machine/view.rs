@@ -150,7 +150,7 @@ impl<'a> GroupView<'a> {
     /// node's clock would always be news, and never get out.
     pub(crate) fn time_for_all(&self, slots: &Range<u16>) -> u64 {
         let lately_ms = self.now_ms.saturating_sub(EXPIRY_SLACK_MS);
-        let has_changed_since = self.store.has_ends_between(slots, self.said_ms, lately_ms);
+        let has_changed_since = self.store.has_expiries_between(slots, self.said_ms, lately_ms);
         self.ends.set(self.ends.get() || has_changed_since);
         self.said_ms
     }
@@ -168,7 +168,7 @@ impl<'a> GroupView<'a> {
 
     fn knows(&self, key: &[u8]) -> bool {
         let knows =
-            self.store.shelved_len() == 0 || !self.store.may_be_shelved(slots::slot(key), key);
+            self.store.spilled_len() == 0 || !self.store.may_be_spilled(slots::slot(key), key);
         if !knows && !planted(Bug::ShelvedTakenForAbsent) {
             self.unknown.borrow_mut().push(Bytes::copy_from_slice(key));
         }
@@ -273,7 +273,7 @@ impl View for GroupView<'_> {
 pub(crate) fn touch_keys(store: &mut Store, command: &Command<'_>) {
     for key in command::keys(command) {
         let slot = slots::slot(key);
-        if !store.may_be_shelved(slot, key) {
+        if !store.may_be_spilled(slot, key) {
             let _found = store.get(slot, key);
         }
     }

@@ -67,7 +67,7 @@ impl Storage {
                 }
                 runtime::sleep(WAIT).await;
             }
-            if self.store().has_spoiled_pages() {
+            if self.store().has_corrupt_pages() {
                 self.note_relocation();
             }
         }

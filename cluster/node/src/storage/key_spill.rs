@@ -18,7 +18,7 @@ use std::time::Duration;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::Located;
 use evenkeel_engine::batch::{Batch, Operation};
-use evenkeel_engine::store::{Rank, Shelved};
+use evenkeel_engine::store::{Rank, Spilled};
 use evenkeel_runtime as runtime;
 use tokio::sync::Semaphore;
 
@@ -101,7 +101,7 @@ impl KeySpill {
     /// A chore: has keys shelved, if names take too much.
     pub(crate) fn spill_if_needed(self: &Rc<Self>) {
         let state = |this: &Self| {
-            (this.storage.engine().status().checkpoints, this.storage.store().names_len())
+            (this.storage.engine().status().checkpoints, this.storage.store().key_only_len())
         };
         let is_due = self.wants_shelving() && self.futile_at.get() != Some(state(self));
         if !is_due || self.is_running.replace(true) {
@@ -140,11 +140,11 @@ impl KeySpill {
             self.met_held.update(|met| met || is_held);
             is_held
         };
-        self.storage.store_mut().shelve(count, is_held)
+        self.storage.store_mut().spill(count, is_held)
     }
 
     fn wants_shelving(&self) -> bool {
-        self.storage.store().wants_shelving() || buggify(BuggifyPoint::SpillAll)
+        self.storage.store().wants_spill() || buggify(BuggifyPoint::SpillAll)
     }
 
     /// Evicts every value, and shelves every key that may be.
@@ -187,12 +187,12 @@ impl KeySpill {
         take: &mut Take<'_>,
     ) -> Option<()> {
         self.hold(hold, ranks.iter().map(|(slot, _)| *slot));
-        let left = || -> Vec<Shelved> {
+        let left = || -> Vec<Spilled> {
             let store = self.storage.store();
-            ranks.iter().flat_map(|(slot, rank)| store.shelved_at(*slot, *rank)).collect()
+            ranks.iter().flat_map(|(slot, rank)| store.spilled_at(*slot, *rank)).collect()
         };
         self.read_names(left(), take).await;
-        while let Some(&Shelved { slot, .. }) = left().first() {
+        while let Some(&Spilled { slot, .. }) = left().first() {
             // On the heap: it is rare, and every request that waits would be as large.
             Box::pin(self.reload_bucket(slot, hold)).await?;
         }
@@ -204,13 +204,13 @@ impl KeySpill {
     /// If a name is in neither place, so does the process. Nobody can be asked for a key that has none; but a start finds
     /// the page damaged, and has all of the shard from the others (`amnesia`).
     pub(crate) async fn reload_bucket(&self, slot: u16, hold: &mut Hold) -> Option<()> {
-        self.hold(hold, self.storage.store().slots_around(slot));
-        let left = || self.storage.store().shelved_around(slot);
+        self.hold(hold, self.storage.store().bucket_slots(slot));
+        let left = || self.storage.store().spilled_in_bucket(slot);
         for tries in 0..RETRY_COUNT_MAX {
             let turn = self.turns.acquire().await.expect("it is never closed");
             self.shelve(2 * left()).await; // Room for them.
             // For a few keys, their records are less to read.
-            if tries != 0 || self.storage.store().pages_around(slot).len() < left() {
+            if tries != 0 || self.storage.store().bucket_pages(slot).len() < left() {
                 self.read_pages(slot).await;
             }
             self.read_names(self.shelved_around(slot), &mut |_, _, _| ()).await;
@@ -230,26 +230,25 @@ impl KeySpill {
         ))
     }
 
-    fn shelved_around(&self, slot: u16) -> Vec<Shelved> {
+    fn shelved_around(&self, slot: u16) -> Vec<Spilled> {
         let store = self.storage.store();
-        let all = store.slots_around(slot).flat_map(|slot| store.all_from(slot, Rank::default()));
-        all.filter_map(|(_, known)| known.err()).take(store.shelved_around(slot)).collect()
+        let all = store.bucket_slots(slot).flat_map(|slot| store.all_from(slot, Rank::default()));
+        all.filter_map(|(_, known)| known.err()).take(store.spilled_in_bucket(slot)).collect()
     }
 
     async fn read_pages(&self, slot: u16) {
         count(&self.bucket_reads);
-        let pages = self.storage.store().pages_around(slot);
+        let pages = self.storage.store().bucket_pages(slot);
         // The newest first: they are few, and may be all that is needed.
         for some in pages.rchunks(READ_COUNT_MAX / 4) {
-            if self.storage.store().shelved_around(slot) == 0 {
+            if self.storage.store().spilled_in_bucket(slot) == 0 {
                 return;
             }
             let reads: Vec<_> =
                 some.iter().map(|page| (page, self.storage.begin_read(*page))).collect();
             for (page, read) in reads {
                 let bytes = payload(read).await;
-                if bytes.and_then(|bytes| self.storage.store_mut().unshelve_page(&bytes)).is_none()
-                {
+                if bytes.and_then(|bytes| self.storage.store_mut().reload_page(&bytes)).is_none() {
                     self.storage.damage().suspect(page.segment);
                 }
                 runtime::yield_now().await;
@@ -258,12 +257,12 @@ impl KeySpill {
     }
 
     /// Reads the records of these keys, some side by side, each once.
-    async fn read_names(&self, mut keys: Vec<Shelved>, take: &mut Take<'_>) {
+    async fn read_names(&self, mut keys: Vec<Spilled>, take: &mut Take<'_>) {
         keys.sort_unstable();
-        let place = |key: &Shelved| (key.vicinity.segment, key.vicinity.offset);
+        let place = |key: &Spilled| (key.vicinity.segment, key.vicinity.offset);
         // Others may have been quicker, and its segment be gone by now.
         let is_left =
-            |key: &Shelved| self.storage.store().shelved_at(key.slot, key.rank).next().is_some();
+            |key: &Spilled| self.storage.store().spilled_at(key.slot, key.rank).next().is_some();
         let records = keys.chunk_by(|one, other| place(one) == place(other));
         let mut records = records.filter(|together| together.iter().any(is_left));
         loop {
@@ -289,13 +288,13 @@ impl KeySpill {
     }
 
     /// These keys are of this record.
-    fn name(&self, keys: &[Shelved], record: &Located, take: &mut Take<'_>) {
+    fn name(&self, keys: &[Spilled], record: &Located, take: &mut Take<'_>) {
         let batch = Batch::decode(&record.payload).ok();
         let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
-        for &Shelved { slot, operation, .. } in keys {
+        for &Spilled { slot, operation, .. } in keys {
             if let Some(&Operation::Put { key, value, .. }) = operations.get(operation as usize) {
                 let home = (record.location, operation);
-                self.storage.store_mut().unshelve(slot, key, value.len(), record.position, home);
+                self.storage.store_mut().reload(slot, key, value.len(), record.position, home);
                 if self.storage.store().refers_to(slot, key, home) {
                     take(key, record.position, value);
                 }
@@ -311,9 +310,9 @@ impl KeySpill {
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         let (store, spill) = (self.storage.store(), &mut status.shelving);
-        spill.keys = store.shelved_len() as u64;
+        spill.keys = store.spilled_len() as u64;
         spill.index_bytes = store.index_bytes();
-        spill.shelves_left = store.shelves_left() as u64;
+        spill.shelves_left = store.spill_groups_left() as u64;
         spill.record_reads = self.record_reads.get();
         spill.strangers = self.strangers.get();
         spill.bucket_reads = self.bucket_reads.get();

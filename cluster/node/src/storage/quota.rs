@@ -4,7 +4,7 @@ use evenkeel_wire::error::ErrorKind;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use evenkeel_engine::compaction::{self, Plan, ROOM_MOVE_SEGMENTS, Room, Share};
+use evenkeel_engine::compaction::{self, HEADROOM_MOVE_SEGMENTS, Headroom, Plan, WriteReserve};
 use evenkeel_engine::disk::BLOCK_SIZE;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
@@ -27,7 +27,7 @@ pub(crate) struct Quota {
     /// Since when no put has found space, on the monotonic clock.
     since_us: Cell<Option<u64>>,
     /// The space that clients may use during the current compaction cycle.
-    share: Cell<Share>,
+    share: Cell<WriteReserve>,
     /// How often work other than a client's write had to wait for space.
     put_off: Cell<u64>,
     full_refusals: Cell<u64>,
@@ -60,28 +60,29 @@ impl Quota {
 
     /// Whether compaction is pressed for room that pins hold back: soon writes would be refused.
     pub(crate) fn is_pressed_by_pins(&self) -> bool {
-        self.is_low_on_space() && 0 < self.storage.engine().leaving_count()
+        self.is_low_on_space() && 0 < self.storage.engine().retired_count()
     }
 
     /// Whether writes are refused already while pins hold room back.
     pub(crate) fn is_blocked_by_pins(&self) -> bool {
-        0 < self.storage.engine().leaving_count() && !self.has_space_for_put()
+        0 < self.storage.engine().retired_count() && !self.has_space_for_put()
     }
 
     pub(crate) fn is_out_of_space_to_move(&self) -> bool {
-        self.room().to_move < ROOM_MOVE_SEGMENTS * self.storage.engine().segment_size()
+        self.room().to_move < HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size()
     }
 
     /// Has the room that a plan needs, if need be beyond the limit.
     pub(crate) fn grant(&self, plan: &Plan) {
         if plan.grant != 0 {
-            self.storage.engine_mut().grant_room(plan.grant);
+            self.storage.engine_mut().grant_space(plan.grant);
         }
     }
 
     /// Whether soon writes would be refused.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.room().to_put < compaction::ROOM_LOW_SEGMENTS * self.storage.engine().segment_size()
+        self.room().to_put
+            < compaction::HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size()
     }
 
     /// Checks whether a write may be proposed now. `puts`: it stores a value, and does not only delete.
@@ -102,7 +103,7 @@ impl Quota {
 
     pub(crate) fn has_space_for_put(&self) -> bool {
         let (engine, room) = (self.storage.engine(), self.room());
-        compaction::ROOM_PUT_SEGMENTS * engine.segment_size() <= room.to_put
+        compaction::HEADROOM_PUT_SEGMENTS * engine.segment_size() <= room.to_put
             || self.share.get().is_left(&engine, room, self.reserved_bytes())
                 && !planted(Bug::MovesCrowdOutPuts)
     }
@@ -122,7 +123,7 @@ impl Quota {
         let engine = self.storage.engine();
         count(&self.full_refusals);
         let (name, used, room) =
-            (&self.context.config().name, engine.status().segment_bytes, engine.room());
+            (&self.context.config().name, engine.status().segment_bytes, engine.free_space());
         let (refused, way_out) = if puts {
             ("no value can be written, reads and deletes go on", "delete keys")
         } else {
@@ -161,7 +162,7 @@ impl Quota {
     /// Whether this node must not take more from others: what it has left is for giving space back.
     pub(crate) fn is_out_of_space(&self) -> bool {
         self.room().to_move
-            < compaction::ROOM_DELETE_SEGMENTS * self.storage.engine().segment_size()
+            < compaction::HEADROOM_DELETE_SEGMENTS * self.storage.engine().segment_size()
     }
 
     /// Who is elected writes all that is open once more, under its ballot, and cannot refuse. That takes the very room
@@ -178,8 +179,8 @@ impl Quota {
     }
 
     /// What can still be appended, and by whom.
-    pub(crate) fn room(&self) -> Room {
-        Room::of(&self.storage.engine(), &self.storage.store(), self.reserved_bytes())
+    pub(crate) fn room(&self) -> Headroom {
+        Headroom::of(&self.storage.engine(), &self.storage.store(), self.reserved_bytes())
     }
 
     /// What a checkpoint appends again beside pages, in bytes.
@@ -198,7 +199,8 @@ impl Quota {
     pub(crate) fn grant_space_for_group(&self, state_size: u64, open_size: u64) {
         // Twice, as of all that may not fit into the rest of a segment.
         let size = 2 * (state_size + open_size.min(self.reserved_bytes()));
-        let (room, segment) = (self.storage.engine().room(), self.storage.engine().segment_size());
+        let (room, segment) =
+            (self.storage.engine().free_space(), self.storage.engine().segment_size());
         if room < size + 2 * (BLOCK_SIZE as u64) {
             self.grant_space_plus((2 * state_size).div_ceil(segment));
         }
@@ -213,7 +215,7 @@ impl Quota {
             engine.segment_size(),
         );
         let more = segments * engine.segment_size();
-        engine.grant_room(next + more);
+        engine.grant_space(next + more);
     }
 
     /// Records whether compaction has nothing left to free. Writes are then refused without waiting.
@@ -222,7 +224,7 @@ impl Quota {
     }
 
     /// Sets the space that clients may use during the compaction cycle that begins.
-    pub(crate) fn set_share(&self, share: Share) {
+    pub(crate) fn set_share(&self, share: WriteReserve) {
         self.share.set(share);
     }
 

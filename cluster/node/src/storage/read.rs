@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use evenkeel_core::consensus::Micros;
 use evenkeel_engine::batch::{Batch, Operation};
-use evenkeel_engine::{Located, Location, Piece, ReadError, ReadTicket, Vicinity};
+use evenkeel_engine::{ApproximateLocation, Located, Location, Piece, ReadError, ReadTicket};
 use tokio::sync::oneshot;
 
 use crate::context::now;
@@ -44,7 +44,7 @@ impl Storage {
     }
 
     /// The same for that of a shelved key.
-    pub(crate) fn begin_locate(&self, vicinity: Vicinity) -> PendingRead<Located> {
+    pub(crate) fn begin_locate(&self, vicinity: ApproximateLocation) -> PendingRead<Located> {
         let (sender, receiver) = oneshot::channel();
         let ticket = self.engine_mut().locate(vicinity);
         self.disk_reads.borrow_mut().insert(ticket, (ReadSender::Record(sender), now()));

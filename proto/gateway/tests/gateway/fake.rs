@@ -14,7 +14,7 @@ use bytes::Bytes;
 use evenkeel_gateway::service::{PendingOperation, PendingWatch, ReplyWriter, Service};
 use evenkeel_node::api::{
     Decided, Execution, Hint, KeyspaceStatus, NodePlace, NodeState, NodeStatus, Operated,
-    Operation, Order, ScrubStatus, ShardState, SnapshotBegun, Topology, TopologyMember,
+    Operation, PipelineOrder, ScrubStatus, ShardState, SnapshotBegun, Topology, TopologyMember,
     TopologyShard, Watched,
 };
 use evenkeel_runtime::sleep;
@@ -105,7 +105,7 @@ impl Service for Fake {
         keyspace: u8,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
-        order: &Order,
+        order: &PipelineOrder,
     ) -> Execution {
         let reply = self.evaluate(keyspace, command);
         let key = arguments.get(1).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Service for Fake {
         keyspace: u8,
         _arguments: &Arguments<'_>,
         command: &Command<'_>,
-        _order: &Order,
+        _order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
         let Command::Get { key } = command else { return false };
@@ -158,7 +158,7 @@ impl Service for Fake {
         keyspace: u8,
         commands: Vec<OwnedCommand>,
         watches: &[Watched],
-        _order: &Order,
+        _order: &PipelineOrder,
     ) -> Execution {
         if watches
             .iter()
@@ -174,7 +174,12 @@ impl Service for Fake {
         self.reply_later(b"slow", Reply::Array(replies.collect()))
     }
 
-    fn watch(self: &Rc<Self>, keyspace: u8, keys: Vec<Bytes>, _order: &Order) -> PendingWatch {
+    fn watch(
+        self: &Rc<Self>,
+        keyspace: u8,
+        keys: Vec<Bytes>,
+        _order: &PipelineOrder,
+    ) -> PendingWatch {
         let fake = Rc::clone(self);
         Box::pin(async move {
             sleep(SLOW).await;

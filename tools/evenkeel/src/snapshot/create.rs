@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use evenkeel_client::Options;
-use evenkeel_client::snapshot::{Begun, SnapshotClient, Step};
+use evenkeel_client::snapshot::{SnapshotClient, SnapshotInfo, Step};
 use evenkeel_runtime::{block_on, clock, random_u64, sleep};
 use evenkeel_wire::backup::{Header, Writer};
 
@@ -75,7 +75,7 @@ impl Backup {
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
         let nodes = vec![cluster_args.address];
         let mut client = SnapshotClient::new(nodes, options, cluster_args.timeout());
-        client.learn_nodes().await.map_err(failure)?;
+        client.discover_nodes().await.map_err(failure)?;
         let first = client.begin(0).await.map_err(failure)?;
         client.end(&first).await; // This snapshot was needed only for its cluster metadata.
         let header = Header {
@@ -120,7 +120,7 @@ impl Backup {
                 tries += 1;
                 self.progress.note(&format!("retrying shard {shard}: {reason}"));
                 self.target.truncate(before.offset)?;
-                self.writer.back_to(before.clone());
+                self.writer.rollback(before.clone());
                 self.contents = contents.clone();
                 sleep(RETRY_DELAY).await;
             }
@@ -153,7 +153,7 @@ impl Backup {
             self.report_progress(shard);
         }
         self.client.end(&begun).await;
-        let Begun { position, taken_ms, .. } = begun;
+        let SnapshotInfo { position, taken_ms, .. } = begun;
         let end = self.writer.end_shard(position, taken_ms, &mut self.frames);
         self.contents.add_shard(&end);
         self.write()?;
@@ -161,7 +161,7 @@ impl Backup {
         Ok(None)
     }
 
-    fn append_part(&mut self, begun: &Begun, part: &[u8]) -> Result<(), Failure> {
+    fn append_part(&mut self, begun: &SnapshotInfo, part: &[u8]) -> Result<(), Failure> {
         if !self.writer.part(part, &mut self.frames) {
             let message =
                 format!("the node sent an invalid snapshot part for shard {}", begun.shard);

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_client::cluster::moved_to;
-use evenkeel_client::snapshot::{SnapshotClient, Step, passes};
+use evenkeel_client::snapshot::{SnapshotClient, Step, is_retryable};
 use evenkeel_client::{Client, ClientError, Options};
 use evenkeel_node::api::slots;
 use evenkeel_runtime::{clock, sleep};
@@ -87,7 +87,7 @@ impl RestoreClient {
         let options =
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
         let mut cluster = SnapshotClient::new(vec![address], options, timeout);
-        cluster.learn_nodes().await.map_err(failure)?;
+        cluster.discover_nodes().await.map_err(failure)?;
         let (clients, routes) = Default::default();
         Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0 })
     }
@@ -200,7 +200,7 @@ impl RestoreClient {
                 reason.clone_from(&text);
                 let is_full = text.starts_with("DISKFULL "); // Compaction may free space.
                 let error = ClientError::Server(text);
-                if is_full || passes(&error) {
+                if is_full || is_retryable(&error) {
                     return None;
                 }
                 Some(Outcome::Refused(format!("`{}`: {error}", item.key.escape_ascii())))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_engine::flash::{Crowd, KeyHash};
+use evenkeel_engine::flash::{KeyFilter, KeyHash};
 
 /// Of the keys that change while it is found out what an earlier process has left, so many are known exactly.
 const CHANGED_COUNT_MAX: usize = 20_000;
@@ -11,7 +11,7 @@ const CHANGED_COUNT_MAX: usize = 20_000;
 #[derive(Default)]
 pub(crate) struct Changed {
     pub(super) last: BTreeSet<KeyHash>,
-    pub(super) crowd: Option<Crowd>,
+    pub(super) crowd: Option<KeyFilter>,
     /// Somebody has emptied the keyspace.
     pub(super) are_all: bool,
 }

@@ -182,7 +182,7 @@ impl LocalCache {
         let taken = Flash::take(cache_disk.disk, cache_disk.options).await?;
         let disk_tier = Rc::clone(&self.disk_tier);
         disk_tier.expect();
-        self.store_mut().set_overflow(Box::new(move |evicted| disk_tier.admit(evicted)));
+        self.store_mut().set_eviction_listener(Box::new(move |evicted| disk_tier.admit(evicted)));
         drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
     }

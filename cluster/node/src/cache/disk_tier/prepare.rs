@@ -63,7 +63,7 @@ impl LocalCache {
             };
             let doomed: Vec<&Bytes> = intents.iter().filter(forgets).map(|(key, _)| key).collect();
             let doomed = doomed.iter().map(|key| &key[..]);
-            match self.disk_tier.with(|flash| flash.forget(doomed)).flatten() {
+            match self.disk_tier.with(|flash| flash.invalidate(doomed)).flatten() {
                 Some(number) => self.disk_tier.noted(number).await,
                 None => return Ok(recalled),
             }

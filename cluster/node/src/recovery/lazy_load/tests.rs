@@ -110,7 +110,7 @@ fn what_changes_while_shards_wake_gives_no_segment_back() {
             assert_eq!(common::run(&node, &["SET", &key, "v"]).await, Reply::OK);
         }
         let key = large[1].clone().into_bytes();
-        let (home, _) = node.storage.store().home(slots::slot(&key), &key).unwrap();
+        let (home, _) = node.storage.store().value_pointer(slots::slot(&key), &key).unwrap();
         (key, home.segment)
     });
     let disk = disk.process_killed();

@@ -33,7 +33,9 @@ impl LogRepair {
 
     /// Ends when a restart would not come to the damage any more.
     pub(crate) async fn checkpoint_past_damage(&self, damaged: &[DamagedRange]) {
-        damaged.iter().for_each(|range| self.storage.engine_mut().pass_by(range.segment));
+        damaged
+            .iter()
+            .for_each(|range| self.storage.engine_mut().exclude_from_replay(range.segment));
         self.storage.note_relocation();
         self.storage.checkpoint_relocations().await;
     }

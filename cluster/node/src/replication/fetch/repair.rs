@@ -66,7 +66,7 @@ impl ValueFetcher {
             return Asked::Unsure; // Reads are given up then: nothing is known of the value.
         }
         let (Lost { slot, version, home, .. }, key) = (&wanted, &wanted.key);
-        let now = match self.storage.store().peek_named(*slot, key) {
+        let now = match self.storage.store().peek_unspilled(*slot, key) {
             Some(found) if found.version == *version => match found.value {
                 Value::Memory(value) => return Asked::Value(Bytes::copy_from_slice(value)),
                 Value::Log(location, index) => Some((location, index)),
@@ -101,7 +101,7 @@ impl ValueFetcher {
 
     /// Gives a value that was not found where it should be another place.
     pub(crate) async fn repair_value(&self, lost: &Lost, asks_others: bool) -> RepairOutcome {
-        let resident = match self.storage.store().peek_named(lost.slot, &lost.key) {
+        let resident = match self.storage.store().peek_unspilled(lost.slot, &lost.key) {
             Some(Found { version, value: Value::Memory(value), .. }) if version == lost.version => {
                 Some(Bytes::copy_from_slice(value))
             }
@@ -184,7 +184,7 @@ impl ValueFetcher {
     /// What the index knows of a value does not speak against this one.
     fn may_be(&self, wanted: &Lost, value: &[u8]) -> bool {
         let store = self.storage.store();
-        let found = store.peek_named(wanted.slot, &wanted.key);
+        let found = store.peek_unspilled(wanted.slot, &wanted.key);
         let same = found.filter(|found| found.version == wanted.version);
         same.is_none_or(|found| found.size as usize == value.len())
     }
@@ -213,9 +213,9 @@ impl ValueFetcher {
         }
         let group = group_of(lost.slot, self.context.config().cluster.shard_count);
         let (mut engine, mut store) = (self.storage.engine_mut(), self.storage.store_mut());
-        store.unshelve(lost.slot, &lost.key, value.len(), lost.version, lost.home);
+        store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.home);
         let entry = (&lost.key[..], value);
-        compaction::copy_aside(&mut engine, &mut store, group, lost.slot, entry, lost.home)?;
+        compaction::copy_to_cold(&mut engine, &mut store, group, lost.slot, entry, lost.home)?;
         self.storage.note_relocation();
         Ok(())
     }
@@ -231,7 +231,7 @@ impl ValueFetcher {
             return Some(Attempt::Unserved(Unserved::Busy)); // It will have it.
         }
         let store = self.storage.store();
-        if store.may_be_shelved(slot, key) {
+        if store.may_be_spilled(slot, key) {
             let (sender, receiver) = oneshot::channel();
             drop(runtime::spawn(Rc::clone(self).tell_shelved(key.clone(), *version, sender)));
             return Some(Attempt::Part(receiver));

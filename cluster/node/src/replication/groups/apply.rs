@@ -123,8 +123,8 @@ impl Groups {
         let (store, Payload::Application(payload)) = (self.storage.store(), payload) else {
             return false;
         };
-        store.shelved_len() != 0
-            && keys_of(payload).any(|key| store.may_be_shelved(slots::slot(key), key))
+        store.spilled_len() != 0
+            && keys_of(payload).any(|key| store.may_be_spilled(slots::slot(key), key))
     }
 
     /// Has the names fetched that a group's next entries lack, and goes on applying then.
@@ -169,7 +169,7 @@ impl Groups {
         for entry in slots.map_while(|slot| group.core.entry(slot)) {
             let Payload::Application(payload) = &entry.payload else { continue };
             let before = missing.len();
-            let keys = keys_of(payload).filter(|key| store.may_be_shelved(slots::slot(key), key));
+            let keys = keys_of(payload).filter(|key| store.may_be_spilled(slots::slot(key), key));
             missing.extend(keys.map(|key| payload.slice_ref(key)));
             if before != missing.len() {
                 self.spill.hold(hold, keys_of(payload).map(slots::slot));
@@ -185,11 +185,11 @@ impl Groups {
     fn crowded_buckets(&self, keys: &[Bytes]) -> Vec<u16> {
         let (store, mut counts) = (self.storage.store(), BTreeMap::<u16, usize>::new());
         for key in keys {
-            *counts.entry(store.slots_around(slots::slot(key)).start).or_default() += 1;
+            *counts.entry(store.bucket_slots(slots::slot(key)).start).or_default() += 1;
         }
         let is_crowded = |slot: &u16, count: &mut usize| {
             RECORDS_PER_PAGE <= *count
-                && RECORDS_PER_PAGE * store.pages_around(*slot).len() < *count
+                && RECORDS_PER_PAGE * store.bucket_pages(*slot).len() < *count
         };
         counts.retain(is_crowded);
         counts.into_keys().collect()
@@ -217,7 +217,7 @@ impl Groups {
                 store::Hint::new(slots::slot(key), key)
             }));
         }
-        self.storage.store().warm(hints.into_iter());
+        self.storage.store().prefetch(hints.into_iter());
     }
 }
 

@@ -28,12 +28,12 @@ impl Groups {
         if self.storage.is_backlogged() || self.is_far_behind(&self.get(number)) {
             return payloads.clear();
         }
-        if self.storage.engine().room() == u64::MAX {
+        if self.storage.engine().free_space() == u64::MAX {
             return; // Nothing is known to limit it.
         }
         let segment = self.storage.engine().segment_size();
         let mut room = self.quota.room().to_move;
-        if room < compaction::ROOM_DELETE_SEGMENTS * segment {
+        if room < compaction::HEADROOM_DELETE_SEGMENTS * segment {
             self.quota.count_deferred(payloads.len() as u64);
             if !self.replaces_open(number, ballot, first) {
                 return payloads.clear();
@@ -41,11 +41,11 @@ impl Groups {
             self.quota.grant_room();
             room = self.quota.room().to_move;
         }
-        if room < compaction::ROOM_DELETE_SEGMENTS * segment {
+        if room < compaction::HEADROOM_DELETE_SEGMENTS * segment {
             return payloads.clear(); // The disk itself has none.
         }
         // Whatever is taken costs twice its size now, at worst, and twice again what is owed.
-        let mut left = (room - compaction::ROOM_DELETE_SEGMENTS * segment) / 4;
+        let mut left = (room - compaction::HEADROOM_DELETE_SEGMENTS * segment) / 4;
         let fitting = payloads.iter().take_while(|payload| {
             let size = (payload_size(payload) + RECORD_OVERHEAD_MAX) as u64;
             let fits = size <= left;
@@ -73,7 +73,7 @@ impl Groups {
         let group = self.get(number);
         let news = accepted.iter().filter(|entry| !group.unapplied.has(entry.slot));
         let sizes = news.map(|entry| payload_size(&entry.payload) + RECORD_OVERHEAD_MAX);
-        let least = compaction::ROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
+        let least = compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
         4 * sizes.sum::<usize>() as u64 <= self.quota.room().to_move.saturating_sub(least)
     }
 
@@ -81,7 +81,7 @@ impl Groups {
     /// room than was counted on, and an append that is refused ends the process.
     pub(crate) fn can_reappend_unapplied(&self, number: u32) -> bool {
         let group = self.get(number);
-        !self.storage.engine().device_lacks_room_for(group.unapplied.sizes())
+        !self.storage.engine().device_lacks_space_for(group.unapplied.sizes())
     }
 
     /// Whether so much waits for names that no more may come: it is all in memory.

@@ -71,7 +71,7 @@ impl Leader {
     fn time_for_range(&self, group: &Group, since_ms: u64) -> Option<u64> {
         let (slots, said_ms) = (self.context.slots_of(group.number), group.machine.time_ms);
         let lately_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
-        match self.storage.store().has_ends_between(&slots, said_ms, lately_ms) {
+        match self.storage.store().has_expiries_between(&slots, said_ms, lately_ms) {
             false => Some(said_ms),
             true => self.quota.is_out_of_space().then(|| group.time_ms()),
         }

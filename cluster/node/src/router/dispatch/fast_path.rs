@@ -30,7 +30,7 @@ impl Router {
             false => self.follower_reads.time_as_replica(&group, order)?,
         };
         let mut store = self.storage.store_mut();
-        if store.may_be_shelved(slot, key) {
+        if store.may_be_spilled(slot, key) {
             return None;
         }
         let value = match store.get(slot, key) {
@@ -72,7 +72,7 @@ impl Router {
             [(KEYSPACE_CACHE, self.cache.store()), (KEYSPACE_DEFAULT, self.storage.store())]
         {
             let of_store = hints.iter().filter(|hint| hint.keyspace == keyspace);
-            store.warm(of_store.map(|hint| hint.hint));
+            store.prefetch(of_store.map(|hint| hint.hint));
         }
     }
 }

@@ -54,8 +54,9 @@ impl LocalExecutor {
         let Ok(command) = parse(&arguments) else { return ReadSet::Unsure };
         let (group, store) = (self.groups.get(request.group), self.storage.store());
         let machine = group.machine();
-        let is_unknown =
-            |slot, key| store.may_be_shelved(slot, key) && store.peek_named(slot, key).is_none();
+        let is_unknown = |slot, key| {
+            store.may_be_spilled(slot, key) && store.peek_unspilled(slot, key).is_none()
+        };
         let version = |key| match is_unknown(slots::slot(key), key) {
             true => Version::AsOf(machine.applied.0),
             false => Version::Is(token_of(&store, &machine.vanished, key, machine.time_ms)),

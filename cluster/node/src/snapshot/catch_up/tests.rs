@@ -33,7 +33,7 @@ fn what_a_laggard_has_got_is_given_back() {
             }
             hold.move_to(first);
             assert!(node.catch_up.read_entries(1, first).await.is_some(), "it lacks this");
-            held_max = held_max.max(node.storage.engine().leaving_count() as u64);
+            held_max = held_max.max(node.storage.engine().retired_count() as u64);
         }
         assert!((1..next().0 / 2).contains(&held_max), "{held_max} segments of {:?}", next());
     });

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Consensus, LogIndex};
-use evenkeel_engine::compaction::{self, Plan, ROOM_LOW_SEGMENTS};
+use evenkeel_engine::compaction::{self, HEADROOM_LOW_SEGMENTS, Plan};
 use evenkeel_runtime as runtime;
 
 use crate::context::PLACEMENT_GROUP;
@@ -60,7 +60,7 @@ impl SnapshotReceiver {
             "a shard that this node is being sent does not fit: room is made for it; if this goes on, give the log \
              more (`disk_bytes_max`)"
         );
-        let room = ROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
+        let room = HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
         if self.reservation.is_on()
             && self.reservation.is_exhausted.get()
             && number != PLACEMENT_GROUP
@@ -89,7 +89,7 @@ impl SnapshotReceiver {
         let missing = wanted.saturating_sub(self.quota.room().to_put);
         if missing == 0 || FUTILE_COUNT_MAX <= self.reservation.futile.get() {
             // What waits for a pin will be room.
-            self.reservation.open(0 < missing && engine.leaving_count() == 0);
+            self.reservation.open(0 < missing && engine.retired_count() == 0);
             return None;
         }
         let victims = compaction::victims(
@@ -111,8 +111,8 @@ impl SnapshotReceiver {
     pub(crate) fn has_space_for_snapshot(&self, number: u32) -> bool {
         if !self.storage.is_backlogged() && self.quota.is_out_of_space() {
             let held_back = 2 * self.groups.get(number).unapplied().bytes();
-            if self.storage.engine().room_granted() < held_back {
-                self.quota.grant_space_plus(compaction::ROOM_DELETE_SEGMENTS + 1);
+            if self.storage.engine().granted_space() < held_back {
+                self.quota.grant_space_plus(compaction::HEADROOM_DELETE_SEGMENTS + 1);
             }
         }
         !self.storage.is_backlogged() && !self.quota.is_out_of_space()

@@ -16,7 +16,7 @@ fn store(keys: &BTreeSet<String>) -> Store {
         eviction: Eviction::None,
         slot_of: slots::slot,
     });
-    store.keep_order();
+    store.enable_ordered_index();
     for key in keys {
         store.put(slots::slot(key.as_bytes()), key.as_bytes(), key.as_bytes(), 1, 0, None);
     }

@@ -97,7 +97,7 @@ fn keys_are_drawn_listed_and_sized_without_all_names() {
         let get = OwnedCommand::of(&[b"GET", b"k7"]);
         assert_eq!(node.reply_size(KEYSPACE_DEFAULT, &parse(&get.arguments()).unwrap()), 3);
         assert!(matches!(run(&node, &["RANDOMKEY"]).await, Reply::Bulk(key) if key[0] == b'k'));
-        assert!(COUNT - 2 <= node.storage.store().shelved_len());
+        assert!(COUNT - 2 <= node.storage.store().spilled_len());
         let listed = common::reply(node.keys_in_slot(0, slots::slot(b"k7"), 10)).await;
         assert_eq!(listed, Reply::Array(vec![Reply::bulk("k7")]));
     });
@@ -129,7 +129,7 @@ fn a_name_is_in_its_record_and_in_a_page() {
         let disk = MemoryDisk::new();
         let node = shelved(&disk).await;
         run(&node, &["EXISTS", "k1"]).await;
-        let (home, _) = node.storage.store().home(slots::slot(b"k1"), b"k1").unwrap();
+        let (home, _) = node.storage.store().value_pointer(slots::slot(b"k1"), b"k1").unwrap();
         node.spill.spill_all();
         rot(&disk, home);
         assert!(
@@ -139,10 +139,10 @@ fn a_name_is_in_its_record_and_in_a_page() {
         assert_eq!(run(&node, &["SET", "k1", "x"]).await, Reply::OK);
 
         let slot = slots::slot(b"k2");
-        let page = node.storage.store().pages_around(slot)[0];
+        let page = node.storage.store().bucket_pages(slot)[0];
         rot(&disk, page);
         node.storage.damage().suspect(page.segment);
-        while node.storage.store().pages_around(slot).contains(&page) {
+        while node.storage.store().bucket_pages(slot).contains(&page) {
             runtime::sleep(Duration::from_millis(5)).await;
         }
         assert_eq!(run(&node, &["KEYS", "k2"]).await, Reply::Array(vec![Reply::bulk("k2")]));
