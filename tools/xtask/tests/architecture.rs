@@ -1,12 +1,12 @@
-//! The walls of the house, held by a test: who may import whom, where simulation and `unsafe` may
-//! appear, how long a file may be. The table is the one of `ARCHITECTURE.md`.
+//! Checks the rules of `ARCHITECTURE.md`: imports between crates and between the node's modules,
+//! where simulation and `unsafe` may appear, and the length of files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folder, and the workspace crates that it may name in its `Cargo.toml`.
-const EDGES: &[(&str, &[&str])] = &[
+/// Each crate's directory, and the workspace crates that its `Cargo.toml` may name.
+const CRATES: &[(&str, &[&str])] = &[
     ("engine", &[]),
     ("cluster/core", &[]),
     ("cluster/runtime", &[]),
@@ -22,42 +22,186 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tools/xtask", &[]),
 ];
 
-/// The only places that may know whether the world is simulated.
-const SIMULATION_FOLDERS: &[&str] = &["cluster/runtime", "sim", "tools/xtask"];
+const NODE_SOURCE: &str = "cluster/node/src/";
 
-/// The only file that talks to the kernel behind the compiler's back.
+/// The top-level modules of the node crate. A module may import only those listed after it, which
+/// rules out cycles.
+const NODE_MODULES: &[&str] = &[
+    "fuzzing",
+    "server",
+    "cluster",
+    "recovery",
+    "router",
+    "maintenance",
+    "snapshot",
+    "replication",
+    "cache",
+    "placement",
+    "transport",
+    "state_machine",
+    "storage",
+    "command",
+    "api",
+    "compat",
+    "pipeline",
+    "encoding",
+    "context",
+    "config",
+    "error",
+    "diagnostics",
+];
+
+/// The only directories that may know whether the build is simulated.
+const SIMULATION_DIRECTORIES: &[&str] = &["cluster/runtime", "sim", "tools/xtask"];
+
+/// The only file that may contain `unsafe`.
 const UNSAFE_FILES: &[&str] = &["engine/src/disk/uring.rs"];
 
-/// More than a head holds.
-const FILE_LINES_MAX: usize = 600;
+/// The most lines of code in one file. Comments and blank lines do not count.
+const CODE_LINES_MAX: usize = 600;
 
-/// Files that are longer than that, with the lines they have: the list only shrinks, and so do they.
-const LONG_FILES: &[(&str, usize)] = &[];
+#[test]
+fn crates_import_only_what_the_architecture_allows() {
+    let mut violations = Vec::new();
+    for (directory, allowed) in CRATES {
+        let manifest = fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
+        for name in forbidden_dependencies(&manifest, allowed) {
+            violations.push(format!("{directory} must not import evenkeel-{name}"));
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}\nsee ARCHITECTURE.md");
+}
+
+#[test]
+fn every_workspace_member_is_in_the_table() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let members = manifest.split("members = [").nth(1).unwrap().split(']').next().unwrap();
+    for member in members.split(',').map(|member| member.trim().trim_matches('"')) {
+        let is_known = member.is_empty() || CRATES.iter().any(|(known, _)| *known == member);
+        assert!(is_known, "add `{member}` to CRATES, with the crates that it may import");
+    }
+}
+
+#[test]
+fn node_modules_import_only_lower_modules() {
+    let mut violations = BTreeSet::new();
+    for (name, module, text) in node_files() {
+        let level = NODE_MODULES.iter().position(|known| *known == module);
+        let level = level.unwrap_or_else(|| panic!("add `{module}` to NODE_MODULES"));
+        for import in imported_modules(&text) {
+            if !NODE_MODULES[level..].contains(&import.as_str()) {
+                violations.insert(format!("{name} must not import crate::{import}"));
+            }
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+/// Outside `server` nothing may name `Node`, so there is no `impl Node` and no function that takes
+/// the whole node.
+#[test]
+fn only_the_server_module_uses_the_node_struct() {
+    let mut violations = Vec::new();
+    for (name, _, text) in node_files().filter(|(_, module, _)| module != "server") {
+        let lines = matching_lines(&text, |code| has_word(code, "Node"));
+        violations.extend(lines.iter().map(|line| format!("{name}:{line}")));
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn only_the_runtime_and_the_simulator_know_of_simulation() {
+    let mut violations = Vec::new();
+    for (name, text) in files(".rs").into_iter().chain(files("Cargo.toml")) {
+        if !SIMULATION_DIRECTORIES.iter().any(|allowed| name.starts_with(&format!("{allowed}/"))) {
+            let lines = matching_lines(&text, checks_for_simulation);
+            violations.extend(lines.iter().map(|line| format!("{name}:{line}")));
+        }
+    }
+    assert!(violations.is_empty(), "cfg(madsim) belongs in cluster/runtime: {violations:#?}");
+}
+
+#[test]
+fn only_the_io_uring_backend_is_unsafe() {
+    let mut violations = Vec::new();
+    for (name, text) in files(".rs") {
+        if !UNSAFE_FILES.contains(&name.as_str()) && name != "tools/xtask/tests/architecture.rs" {
+            let lines = matching_lines(&text, |code| has_word(code, "unsafe"));
+            violations.extend(lines.iter().map(|line| format!("{name}:{line}")));
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn files_are_short() {
+    let mut violations = Vec::new();
+    for (name, text) in files(".rs") {
+        let count = matching_lines(&text, |code| !code.trim().is_empty()).len();
+        if CODE_LINES_MAX < count {
+            violations.push(format!("{name} has {count} lines of code, at most {CODE_LINES_MAX}"));
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+/// Catches, for example, a directory that a benchmark has left behind.
+#[test]
+fn the_root_has_only_the_agreed_directories() {
+    const DIRECTORIES: &[&str] = &[
+        "engine", "cluster", "sim", "proto", "tests", "fuzz", "benches", "deploy", "docs", "tools",
+    ];
+    let ignored = fs::read_to_string(root().join(".gitignore")).unwrap();
+    let is_unexpected = |name: &String| {
+        let is_ignored = ignored.lines().any(|line| line.trim_start_matches('/') == name);
+        !name.starts_with('.') && !DIRECTORIES.contains(&&**name) && !is_ignored
+    };
+    let entries = fs::read_dir(root()).unwrap().flatten();
+    let directories = entries.filter(|entry| entry.path().is_dir());
+    let names = directories.map(|entry| entry.file_name().into_string().unwrap());
+    let unexpected: Vec<String> = names.filter(is_unexpected).collect();
+    assert!(unexpected.is_empty(), "unexpected directories: {unexpected:?}");
+}
+
+/// Each check gets a violation and a harmless text that looks like one.
+#[test]
+fn the_checks_detect_violations() {
+    let manifest = "[dependencies]\nevenkeel-core = { workspace = true }\nbytes = \"1\"\n\
+                    [target.\"cfg(x)\".dependencies]\nevenkeel-node.workspace = true\n\
+                    [features]\nevenkeel-wire = []";
+    assert_eq!(forbidden_dependencies(manifest, &["core"]), ["node"]);
+    let simulated = "fn f() {}\n#[cfg(madsim)]\n// cfg(madsim)";
+    assert_eq!(matching_lines(simulated, checks_for_simulation), [2]);
+    let with_unsafe = "unsafe { f() }\n#![deny(unsafe_code)]\n// unsafe";
+    assert_eq!(matching_lines(with_unsafe, |code| has_word(code, "unsafe")), [1]);
+    let imports = "use crate::a::B;\nuse crate::{\n c::{D, e},\n f,\n};\n// crate::g\ncrate::h::i();";
+    assert_eq!(imported_modules(imports), ["a", "c", "f", "h"]);
+    assert!(50 < node_files().count(), "the node's sources were not found");
+}
 
 fn root() -> PathBuf {
-    // Cargo runs a test in its package's folder; where it was built may be another checkout.
+    // Cargo runs a test in its package's directory. It may have been built in another checkout.
     PathBuf::from("../..")
 }
 
-/// Every file of this ending in the rooms, with its text, by its path from the root.
-fn files(ending: &str) -> BTreeMap<String, String> {
+/// The text of every file with this suffix in the crates, by its path from the root.
+fn files(suffix: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    for (room, _) in EDGES {
-        collect(&root().join(room), ending, &mut found);
+    for (directory, _) in CRATES {
+        collect(&root().join(directory), suffix, &mut found);
     }
     found
 }
 
-fn collect(folder: &Path, ending: &str, found: &mut BTreeMap<String, String>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for entry in entries {
-        let path = entry.expect("the folder can be listed").path();
+fn collect(directory: &Path, suffix: &str, found: &mut BTreeMap<String, String>) {
+    for entry in fs::read_dir(directory).expect("the directory exists") {
+        let path = entry.expect("the directory can be listed").path();
         if path.is_dir() {
             let name = path.file_name().expect("an entry has a name");
             if name != "target" && name != "node_modules" {
-                collect(&path, ending, found);
+                collect(&path, suffix, found);
             }
-        } else if path.to_string_lossy().ends_with(ending) {
+        } else if path.to_string_lossy().ends_with(suffix) {
             let name = path.strip_prefix(root()).expect("it was found below the root");
             let name = name.to_string_lossy().into_owned();
             found.insert(name, fs::read_to_string(&path).expect("sources are text"));
@@ -65,8 +209,42 @@ fn collect(folder: &Path, ending: &str, found: &mut BTreeMap<String, String>) {
     }
 }
 
-/// What a manifest names that its room may not, by the table.
-fn forbidden_edges(manifest: &str, allowed: &[&str]) -> Vec<String> {
+/// The node's source files, without tests and `lib.rs`: path, top-level module, text.
+fn node_files() -> impl Iterator<Item = (String, String, String)> {
+    files(".rs").into_iter().filter_map(|(name, text)| {
+        let module = name.strip_prefix(NODE_SOURCE)?.split(['/', '.']).next()?.to_owned();
+        (module != "lib" && !name.ends_with("/tests.rs")).then_some((name, module, text))
+    })
+}
+
+/// The first segment of every path that starts with `crate::`.
+fn imported_modules(text: &str) -> Vec<String> {
+    let code: String = text.lines().map(without_comment).collect();
+    let first_word = |path: &str| path.trim_start().split(is_separator).next().map(str::to_owned);
+    let mut modules = Vec::new();
+    for path in code.split("crate::").skip(1) {
+        let Some(list) = path.strip_prefix('{') else {
+            modules.extend(first_word(path));
+            continue;
+        };
+        modules.extend(first_word(list));
+        let mut depth = 1;
+        for (at, character) in list.char_indices() {
+            match character {
+                '{' => depth += 1,
+                '}' if depth == 1 => break,
+                '}' => depth -= 1,
+                ',' if depth == 1 => modules.extend(first_word(&list[at + 1..])),
+                _ => (),
+            }
+        }
+    }
+    modules.retain(|module| !module.is_empty());
+    modules
+}
+
+/// The workspace crates that a manifest depends on and may not.
+fn forbidden_dependencies(manifest: &str, allowed: &[&str]) -> Vec<String> {
     let mut in_dependencies = false;
     let mut forbidden = Vec::new();
     for line in manifest.lines().map(str::trim) {
@@ -82,123 +260,24 @@ fn forbidden_edges(manifest: &str, allowed: &[&str]) -> Vec<String> {
     forbidden
 }
 
-/// Lines of code (comments are prose) for which `is_bad` holds, with their numbers.
-fn bad_lines(text: &str, is_bad: impl Fn(&str) -> bool) -> Vec<usize> {
-    let code = |line: &str| line.split("//").next().unwrap_or_default().to_owned();
-    (1..)
-        .zip(text.lines())
-        .filter(|(_, line)| is_bad(&code(line)))
-        .map(|(number, _)| number)
-        .collect()
+/// The numbers of the lines whose code, without comments, matches.
+fn matching_lines(text: &str, matches: impl Fn(&str) -> bool) -> Vec<usize> {
+    let lines = (1..).zip(text.lines());
+    lines.filter(|(_, line)| matches(without_comment(line))).map(|(number, _)| number).collect()
 }
 
-fn knows_simulation(code: &str) -> bool {
+fn without_comment(line: &str) -> &str {
+    line.split("//").next().unwrap_or_default()
+}
+
+fn checks_for_simulation(code: &str) -> bool {
     code.contains("madsim") && code.contains("cfg")
 }
 
-fn is_unsafe(code: &str) -> bool {
-    code.split(|character: char| !character.is_alphanumeric() && character != '_')
-        .any(|word| word == "unsafe")
+fn has_word(code: &str, word: &str) -> bool {
+    code.split(is_separator).any(|found| found == word)
 }
 
-/// Goal: the arrows between crates are those of the table. Method: read every manifest.
-#[test]
-fn crates_import_only_what_the_architecture_allows() {
-    let mut wrong = Vec::new();
-    for (room, allowed) in EDGES {
-        let manifest = fs::read_to_string(root().join(room).join("Cargo.toml")).unwrap_or_default();
-        for name in forbidden_edges(&manifest, allowed) {
-            wrong.push(format!("{room} must not import evenkeel-{name}"));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}\nan arrow more is a decision: see docs/decisions");
-}
-
-/// Goal: every member of the workspace is in the table. Method: read the root manifest.
-#[test]
-fn every_member_has_a_row_in_the_table() {
-    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    let members = manifest.split("members = [").nth(1).unwrap().split(']').next().unwrap();
-    for member in members.split(',').map(|member| member.trim().trim_matches('"')) {
-        let is_known = member.is_empty() || EDGES.iter().any(|(room, _)| *room == member);
-        assert!(is_known, "`{member}` is no room: which crates may it import?");
-    }
-}
-
-/// Goal: one crate knows whether time is real. Method: look for the condition in all code.
-#[test]
-fn only_the_runtime_and_the_simulator_know_of_simulation() {
-    let mut wrong = Vec::new();
-    for (name, text) in files(".rs").into_iter().chain(files("Cargo.toml")) {
-        if !SIMULATION_FOLDERS.iter().any(|folder| name.starts_with(&format!("{folder}/"))) {
-            let lines = bad_lines(&text, knows_simulation);
-            wrong.extend(lines.iter().map(|line| format!("{name}:{line}")));
-        }
-    }
-    assert!(wrong.is_empty(), "cfg(madsim) belongs into cluster/runtime: {wrong:#?}");
-}
-
-/// Goal: one file may be unsafe. Method: look for the word in all code.
-#[test]
-fn only_the_ring_is_unsafe() {
-    let mut wrong = Vec::new();
-    for (name, text) in files(".rs") {
-        if !UNSAFE_FILES.contains(&name.as_str()) && name != "tools/xtask/tests/architecture.rs" {
-            let lines = bad_lines(&text, is_unsafe);
-            wrong.extend(lines.iter().map(|line| format!("{name}:{line}")));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-/// Goal: a file fits a head. Method: count lines; the exceptions are listed, and must be needed.
-#[test]
-fn files_are_short() {
-    let mut wrong = Vec::new();
-    let files = files(".rs");
-    for (name, text) in &files {
-        let lines = text.lines().count();
-        let listed = LONG_FILES.iter().find(|(file, _)| file == name);
-        let lines_max = listed.map_or(FILE_LINES_MAX, |(_, lines)| *lines);
-        if lines > lines_max {
-            wrong.push(format!("{name} has {lines} lines, {lines_max} are allowed: split it"));
-        }
-    }
-    for (name, _) in LONG_FILES {
-        let lines = files.get(*name).map_or(0, |text| text.lines().count());
-        if lines <= FILE_LINES_MAX {
-            wrong.push(format!("{name} is short enough now: take it off LONG_FILES"));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-/// Goal: nothing lies at the top that does not belong there, such as what a benchmark has left. Method: whatever is
-/// no room, and is not ignored.
-#[test]
-fn the_top_has_these_folders_and_no_others() {
-    const ROOMS: &[&str] = &[
-        "engine", "cluster", "sim", "proto", "tests", "fuzz", "benches", "deploy", "docs", "tools",
-    ];
-    let ignored = fs::read_to_string(root().join(".gitignore")).unwrap();
-    let is_strange = |name: &String| {
-        let is_ignored = ignored.lines().any(|line| line.trim_start_matches('/') == name);
-        !name.starts_with('.') && !ROOMS.contains(&&**name) && !is_ignored
-    };
-    let entries = fs::read_dir(root()).unwrap().flatten();
-    let folders = entries.filter(|entry| entry.path().is_dir());
-    let names = folders.map(|entry| entry.file_name().into_string().unwrap());
-    let strange: Vec<String> = names.filter(is_strange).collect();
-    assert!(strange.is_empty(), "{strange:?} are no rooms of the architecture");
-}
-
-/// Goal: the checks can fail. Method: one breach of each rule, and its innocent look-alike.
-#[test]
-fn a_breach_is_noticed() {
-    let manifest = "[dependencies]\nevenkeel-core = { workspace = true }\nbytes = \"1\"\n\
-                    [target.\"cfg(x)\".dependencies]\nevenkeel-node.workspace = true\n\
-                    [features]\nevenkeel-wire = []";
-    assert_eq!(forbidden_edges(manifest, &["core"]), ["node"]);
-    assert_eq!(bad_lines("fn f() {}\n#[cfg(madsim)]\n// cfg(madsim)", knows_simulation), [2]);
-    assert_eq!(bad_lines("unsafe { f() }\n#![deny(unsafe_code)]\n// unsafe", is_unsafe), [1]);
+fn is_separator(character: char) -> bool {
+    !character.is_alphanumeric() && character != '_'
 }
