@@ -1,37 +1,27 @@
-//! The weather: one seed makes a world with bad disks, bad links, bad clocks and impatient clients,
-//! and checks what was promised.
+//! Deterministic simulator for Evenkeel. A seed selects a cluster, its workloads and its disk,
+//! network and clock faults; checkers verify the guarantees during and after the run.
 //!
-//! Read `checker` for what "right" means, `disk` for what a power cut may do, and `world` for how it
-//! all comes together. Everything but the world itself is plain code, tested in an ordinary build.
+//! | module | responsibility |
+//! | --- | --- |
+//! | [`scenarios`] | what to run: plans generated from a seed or read from a scenario file |
+//! | [`environment`] | where nodes run: disks, hosts, fault injection, real processes |
+//! | [`workloads`] | the clients and the requests they send |
+//! | [`checkers`] | the correctness properties |
+//! | [`reports`] | failure reports, repro files, timelines, fault coverage |
+//! | `simulation` | runs one plan and owns the state that the other modules share |
+//!
+//! `simulation` and the modules that use its state need `--cfg madsim`. Everything else is plain
+//! code that is tested in an ordinary build.
 
-pub mod capsule;
-pub mod checker;
-pub mod clients;
-pub mod coverage;
-pub mod deed;
-pub mod disk;
-pub mod episodes;
-pub mod execution;
-pub mod fault;
-pub mod focus;
-pub mod history;
-pub mod invariants;
-pub mod ledger;
-pub mod model;
-pub mod pipeline;
-pub mod plan;
+pub mod checkers;
+mod compat;
+pub mod environment;
 pub mod random;
-pub mod reader;
-#[cfg(not(madsim))]
-pub mod real;
-pub mod shelf;
-pub mod shrink;
-pub mod slates;
-pub mod story;
+pub mod reports;
+pub mod scenarios;
 #[cfg(madsim)]
-pub mod timeline;
-pub mod whims;
-pub mod workload;
-#[cfg(madsim)]
-pub mod world;
-pub mod written;
+pub mod simulation;
+pub mod workloads;
+
+#[allow(deprecated, reason = "keeps the released module paths working")]
+pub use self::compat::*;

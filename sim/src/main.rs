@@ -2,10 +2,7 @@
 //! without, it plays scenario files with real processes: `cargo sim --real`.
 #![expect(clippy::print_stderr, clippy::print_stdout, reason = "a command line tool talks so")]
 
-#[cfg(madsim)]
-mod command;
-#[cfg(not(madsim))]
-mod reality;
+mod cli;
 
 /// As the product's binary: a simulated second makes and drops some ten thousand small pieces of memory.
 /// Nothing in a run depends on where they lie.
@@ -22,10 +19,10 @@ fn main() -> std::process::ExitCode {
             usual(panic);
         }
     }));
-    command::main()
+    cli::main()
 }
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
-    reality::main()
+    cli::main()
 }

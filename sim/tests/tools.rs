@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use evenkeel_sim::capsule::{Asked, Capsule};
+use evenkeel_sim::reports::repro::{Asked, Capsule};
 use serde_json::Value;
 
 mod simulator;

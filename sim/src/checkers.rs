@@ -1,0 +1,21 @@
+//! Checkers (oracles): the properties that every run must satisfy, and the models and histories
+//! they are checked against.
+
+pub mod flushdb;
+pub mod history;
+pub mod history_text;
+pub mod invariants;
+pub mod linearizability;
+pub mod log_reader;
+pub mod model;
+#[cfg(madsim)]
+pub(crate) mod monitor;
+#[cfg(madsim)]
+pub(crate) mod nonces;
+pub mod pipeline;
+pub mod range_scan;
+#[cfg(madsim)]
+pub(crate) mod replicas;
+#[cfg(madsim)]
+pub(crate) mod scrub;
+pub mod synthetic;

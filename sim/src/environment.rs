@@ -1,0 +1,27 @@
+//! The environment that nodes run in: simulated disks and hosts, faults and their injection, the
+//! operator, and the harness for real processes.
+
+#[cfg(madsim)]
+pub(crate) mod active_faults;
+pub mod buggify;
+pub mod disk;
+pub mod fault;
+pub mod fault_windows;
+#[cfg(madsim)]
+pub(crate) mod hosts;
+#[cfg(madsim)]
+pub(crate) mod injector;
+#[cfg(madsim)]
+pub(crate) mod lost_flush;
+#[cfg(madsim)]
+pub(crate) mod machine_faults;
+#[cfg(madsim)]
+pub(crate) mod operator;
+#[cfg(madsim)]
+pub(crate) mod planted_bugs;
+#[cfg(madsim)]
+pub(crate) mod readmission;
+#[cfg(not(madsim))]
+pub mod real;
+#[cfg(madsim)]
+pub(crate) mod scripts;

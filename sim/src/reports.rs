@@ -1,0 +1,11 @@
+//! The output of a run: failure report, repro file and its minimization, timeline page and fault
+//! coverage.
+
+pub mod coverage;
+pub mod failure;
+#[cfg(madsim)]
+pub(crate) mod fault_effects;
+pub mod minimize;
+pub mod repro;
+#[cfg(madsim)]
+pub mod timeline;

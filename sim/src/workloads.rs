@@ -1,0 +1,28 @@
+//! Workloads: the main clients, whose history is checked for linearizability, and the auxiliary
+//! workloads, each of which has its own keys and its own checker.
+
+#[cfg(madsim)]
+pub(crate) mod auxiliary;
+#[cfg(madsim)]
+pub(crate) mod backup;
+#[cfg(madsim)]
+pub(crate) mod cache;
+#[cfg(madsim)]
+pub(crate) mod client_hosts;
+pub mod clients;
+#[cfg(madsim)]
+pub(crate) mod counters;
+#[cfg(madsim)]
+pub(crate) mod expiry;
+#[cfg(madsim)]
+pub(crate) mod flushdb;
+pub mod operation;
+#[cfg(madsim)]
+pub(crate) mod pipelines;
+#[cfg(madsim)]
+pub(crate) mod ranges;
+#[cfg(madsim)]
+pub(crate) mod renewals;
+#[cfg(madsim)]
+pub(crate) mod replay;
+pub mod requests;
