@@ -1,6 +1,5 @@
 //! What people use the simulator with: capsules that replay, failures that shrink, the page that shows a
 //! run. Builds the simulated world once, as `cargo sim` does, and runs its binary.
-#![cfg(not(madsim))]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,9 +8,7 @@ use std::time::Duration;
 use evenkeel_sim::reports::repro::{Asked, Capsule};
 use serde_json::Value;
 
-mod simulator;
-
-use simulator::{simulator, value};
+use crate::simulator::{simulator, value};
 
 /// Runs the binary; whether it was well, and what it said.
 fn sim(arguments: &[&str]) -> (bool, String) {
@@ -204,7 +201,7 @@ fn the_shrunk_failures_replay() {
 /// every seed shows it. The same world with clocks that are right must live.
 #[test]
 fn clocks_beyond_their_bounds_are_no_secret() {
-    let mut world = Capsule::parse(include_str!("../testdata/beyond/clocks.json")).unwrap();
+    let mut world = Capsule::parse(include_str!("../../testdata/beyond/clocks.json")).unwrap();
     let replay = |world: &Capsule| {
         let path = scratch("clocks.json");
         std::fs::write(&path, world.print()).unwrap();
@@ -224,7 +221,7 @@ fn clocks_beyond_their_bounds_are_no_secret() {
 /// world for three minutes, with one client and without faults.
 #[test]
 fn nodes_notice_clocks_beyond_their_bounds() {
-    let mut world = Capsule::parse(include_str!("../testdata/beyond/clocks.json")).unwrap();
+    let mut world = Capsule::parse(include_str!("../../testdata/beyond/clocks.json")).unwrap();
     (world.plan.client_count, world.plan.duration) = (1, Duration::from_secs(180));
     world.plan.faults.clear();
     let mut raises_alarms = |ppm: i32| {

@@ -1,14 +1,11 @@
 //! Whole clusters under plain `cargo test`: builds the simulated world once, as `cargo sim` does, and
 //! runs the kept seeds, each in a process of its own.
-#![cfg(not(madsim))]
 
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-mod simulator;
-
-use simulator::{simulator, value};
+use crate::simulator::{simulator, value};
 
 /// Runs `evenkeel-sim run` with these arguments; whether it was well, and what it said.
 fn run(arguments: &[&str]) -> (bool, String) {

@@ -1,0 +1,7 @@
+//! Integration tests that run the simulator binary. The binary is built once with `--cfg madsim`,
+//! as `cargo sim` builds it.
+#![cfg(not(madsim))]
+
+mod seeds;
+mod simulator;
+mod tools;
