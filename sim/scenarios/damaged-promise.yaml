@@ -6,7 +6,7 @@ think: 20ms
 objects: [journal, register, counter, register, journal, register]
 knobs: { shard_count: 8, segment_size: 4194304 }
 faults:
-  # What node-1 has to say waits for its next connection.
+  # The messages of node-1 are queued until it reconnects.
   - at: 990ms
     fault: { reset: { left: node-1, right: node-2 } }
   - at: 1s

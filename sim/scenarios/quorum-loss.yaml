@@ -1,11 +1,11 @@
-# Omni-Paxos (Ng, Haridi, Carbone 2023), figure 1a: the leader is there, and has no quorum.
+# Omni-Paxos (Ng, Haridi, Carbone 2023), figure 1a: the leader is alive but cannot reach a quorum.
 about: "The leader is cut off from all but one, and that one from nobody: it must come to lead."
 nodes: 5
 lasts: 12s
 clients: 5
 think: 5ms
 objects: [register, register, counter, text]
-promises: { silence_max: 2s, unled_max: 2s } # four election time-outs
+promises: { silence_max: 2s, unled_max: 2s } # four election timeouts
 faults:
   - at: 1s
     fault: { move-shard: { voters: [node-1, node-2, node-3, node-4, node-5] } }

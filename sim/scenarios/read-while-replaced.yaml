@@ -15,7 +15,7 @@ faults:
     times: 3
     every: 2s
     fault: { partition: { cut: { deaf: node-3 }, lasts: 200ms } }
-  # What was held up is lost.
+  # The reset drops the messages that the partition delayed.
   - at: 2190ms
     times: 3
     every: 2s

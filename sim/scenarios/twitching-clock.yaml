@@ -5,7 +5,7 @@ clients: 1
 think: 500ms
 objects: [register]
 knobs: { shard_count: 4, renewals: true }
-# Expiry looks when the clock of its process shows a multiple of 50 ms.
+# The expiry task runs when the process clock reaches a multiple of 50 ms.
 faults:
   - at: 999900us
     times: 500

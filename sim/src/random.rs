@@ -1,72 +1,72 @@
-//! Randomness by name: each part of the world draws from a stream of its own.
+//! Named random streams: each part of a simulation draws from its own stream.
 //!
-//! **Invariant.** A stream depends on the seed and on its name alone, so a fault that is taken away,
-//! or a log line that is added, does not reshuffle anybody else's draws.
+//! **Invariant.** A stream depends only on the seed and its name, so removing a fault or adding a
+//! log message does not change the values that other parts draw.
 
 use std::time::Duration;
 
-/// One stream. Steele, Lea and Flood, "Fast splittable pseudorandom number generators" (2014): enough
-/// for weather, not for secrets.
+/// One random stream: SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
+/// generators", 2014). Not suitable for cryptography.
 #[derive(Debug, Clone)]
 pub struct Random {
     state: u64,
 }
 
 impl Random {
-    /// The stream of this name in the world of this seed.
+    /// Creates the stream with this name for this seed.
     pub fn new(seed: u64, name: &str) -> Random {
         let named = name.bytes().fold(mix(seed), |state, byte| mix(state ^ u64::from(byte)));
         Random { state: named }
     }
 
-    /// A stream for a part of this part; it does not advance this one.
+    /// Derives a named substream without advancing this stream.
     pub fn child(&self, name: &str) -> Random {
         Random::new(self.state, name)
     }
 
-    /// Any number.
+    /// Returns a uniformly distributed number.
     pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.state)
     }
 
-    /// A number below `bound`, which is not zero.
+    /// Returns a number below `bound`, which must not be zero.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is no number below zero");
+        assert!(bound > 0, "the bound must be positive");
         // The bias is below 2^-32 for every bound the simulator uses.
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number from `low` to `high` inclusive.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        assert!(low <= high, "a range has its ends in order");
+        assert!(low <= high, "low must not exceed high");
         low + self.below(high - low + 1)
     }
 
-    /// True so many times out of a million.
+    /// Returns true with a probability of `ppm` parts per million.
     pub fn chance_ppm(&mut self, ppm: u32) -> bool {
         self.below(1_000_000) < u64::from(ppm)
     }
 
-    /// True every second time.
+    /// Returns true with a probability of one half.
     pub fn coin(&mut self) -> bool {
         self.next_u64() >> 63 == 1
     }
 
-    /// One of these; there is at least one.
+    /// Returns one of `choices`, which must not be empty.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         &choices[self.below(choices.len() as u64) as usize]
     }
 
-    /// A new order (Fisher and Yates).
+    /// Shuffles `items` (Fisher-Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for index in (1..items.len()).rev() {
             items.swap(index, self.below(index as u64 + 1) as usize);
         }
     }
 
-    /// A time with a long tail: at least `least`, `typical` on average above that, and one in a
-    /// hundred ten times as long.
+    /// Returns a long-tailed latency: `least` plus an exponentially distributed part with mean
+    /// `typical`. In 1% of the calls that part is multiplied by ten.
     pub fn latency(&mut self, least: Duration, typical: Duration) -> Duration {
         let tail = if self.chance_ppm(10_000) { 10 } else { 1 };
         // Inverse transform of the exponential distribution, cut off at 16 means.
@@ -76,35 +76,36 @@ impl Random {
     }
 }
 
-/// A stream that begins anew with every moment, so that what is drawn in one does not depend on what came before.
+/// A stream that is reseeded for every slice of virtual time, so that the values drawn in one slice
+/// do not depend on how many were drawn earlier.
 #[derive(Debug)]
 pub struct Moments {
     random: Random,
-    moment: u64,
+    slice: u64,
     stream: Random,
 }
 
 impl Moments {
-    /// How long a moment is, as a power of two of microseconds: 64.
-    const LENGTH: u32 = 6;
+    /// Base-2 logarithm of the slice length in microseconds (64 µs).
+    const SLICE_BITS: u32 = 6;
 
-    /// Moments of this stream.
+    /// Derives the per-slice streams from `random`.
     pub fn new(random: Random) -> Moments {
-        Moments { stream: random.clone(), random, moment: 0 }
+        Moments { stream: random.clone(), random, slice: 0 }
     }
 
-    /// The stream of this moment.
+    /// Returns the stream of the slice that contains `now_us`.
     pub fn at(&mut self, now_us: u64) -> &mut Random {
-        let moment = now_us >> Moments::LENGTH;
-        if self.moment != moment {
-            self.moment = moment;
-            self.stream = Random { state: mix(self.random.state ^ mix(moment)) };
+        let slice = now_us >> Moments::SLICE_BITS;
+        if self.slice != slice {
+            self.slice = slice;
+            self.stream = Random { state: mix(self.random.state ^ mix(slice)) };
         }
         &mut self.stream
     }
 }
 
-/// The finaliser of SplitMix64: each bit of the input reaches each bit of the output.
+/// The SplitMix64 finalizer: each input bit affects each output bit.
 pub fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -115,7 +116,6 @@ pub fn mix(value: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Goal: streams are independent of each other. Method: draw from one, and compare the other.
     #[test]
     fn a_stream_depends_on_seed_and_name_alone() {
         let mut first = Random::new(7, "disk 1");
@@ -126,18 +126,17 @@ mod tests {
         assert_ne!(first.next_u64(), Random::new(8, "disk 1").next_u64());
     }
 
-    /// Goal: what a disk does less at one time moves nothing at another. Method: a hundred draws early on, and none.
     #[test]
-    fn a_moment_does_not_depend_on_those_before() {
-        let moments = || Moments::new(Random::new(7, "disk 1"));
-        let (mut busy, mut idle) = (moments(), moments());
+    fn a_time_slice_does_not_depend_on_earlier_slices() {
+        let sliced = || Moments::new(Random::new(7, "disk 1"));
+        let (mut busy, mut idle) = (sliced(), sliced());
         let early: Vec<u64> = (0..100).map(|_| busy.at(1).next_u64()).collect();
-        assert_ne!(early[0], early[1], "within a moment it goes on");
+        assert_ne!(early[0], early[1], "the stream advances within a slice");
         assert_eq!(busy.at(5_000).next_u64(), idle.at(5_000).next_u64());
-        assert_ne!(moments().at(5_000).next_u64(), moments().at(9_000).next_u64());
+        assert_ne!(sliced().at(5_000).next_u64(), sliced().at(9_000).next_u64());
     }
 
-    /// Goal: bounds hold, both ends are reached, and the tail is there. Method: ten thousand draws.
+    /// Draws respect their bounds and reach both ends, and latencies have a long tail.
     #[test]
     fn draws_stay_within_their_bounds() {
         let mut random = Random::new(1, "test");

@@ -1,14 +1,14 @@
-//! The world of one seed: hosts that run the real node and gateway, clients that ask, faults that
-//! strike, and oracles that watch every step.
+//! Runs one simulation: hosts with the real node and gateway, clients, fault injection, and
+//! checkers that observe every step. `World` holds the state that they share.
 //!
 //! ```text
-//! live ─▶ hosts (process main: Node::start, Gateway::start)   keeper: restarts what is down
-//!      ─▶ clients (real client over simulated TCP) ─▶ ledger
-//!      ─▶ injector (the plan's faults, at their times)
-//!      ─▶ finale: heal, converge, serve, read all back, judge
+//! run ─▶ hosts (process main: Node::start, Gateway::start)   supervisor: restarts nodes
+//!     ─▶ clients (real client over simulated TCP) ─▶ history
+//!     ─▶ injector (the plan's faults, at their times)
+//!     ─▶ check phase: heal, serve, converge, read everything back, check the history
 //! ```
 //!
-//! **Invariant.** The first claim that breaks ends the run, at that very moment of virtual time.
+//! **Invariant.** The first violation ends the run, within a millisecond of virtual time.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -25,23 +25,23 @@ use evenkeel_runtime::simulated::record::record;
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use self::signal::Signal;
-use crate::checkers::flushdb::Slates;
-use crate::checkers::history::{Ledger, OPERATION_COUNT_USUAL};
+use crate::checkers::flushdb::FlushChecker;
+use crate::checkers::history::{History, OPERATION_COUNT_USUAL};
 use crate::checkers::invariants::Invariants;
-use crate::checkers::monitor::{self, Watch};
+use crate::checkers::monitor::{self, Monitor};
 use crate::checkers::nonces;
-use crate::checkers::range_scan::Shelf;
-use crate::environment::active_faults::LinkEpisodes;
-use crate::environment::disk::image::{Cut, Tearing};
-use crate::environment::disk::{Drive, Weather};
+use crate::checkers::range_scan::RangeChecker;
+use crate::environment::active_faults::LinkFaultWindows;
+use crate::environment::disk::image::{PowerLossStats, Tearing};
+use crate::environment::disk::{DiskFaults, Drive};
 use crate::environment::fault::{NodeIndex, node_name};
-use crate::environment::fault_windows::Episodes;
+use crate::environment::fault_windows::FaultWindows;
 use crate::environment::{hosts, injector};
 use crate::random::Random;
 use crate::reports::coverage::{Coverage, Kind};
 use crate::reports::failure::{Failure, Summary};
 use crate::reports::fault_effects;
-use crate::reports::repro::Asked;
+use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::Plan;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
@@ -57,177 +57,180 @@ pub use crate::environment::planted_bugs::{
     home as planted_home, names as planted_names, passed as passed_names, plant,
 };
 
-/// A machine of the cluster, over all lives of its node.
+/// A machine of the cluster. It persists across all process runs of its node.
 pub(crate) struct Host {
-    /// madsim's name for it.
+    /// The runtime's id for this host.
     pub(crate) id: OnceCell<NodeId>,
-    /// Where it is now.
+    /// The current IP address.
     pub(crate) address: Cell<IpAddr>,
-    /// Where its configuration says that all nodes are.
+    /// The addresses of all nodes according to this host's configuration.
     pub(crate) configured: RefCell<Vec<IpAddr>>,
-    /// What it keeps its data on.
+    /// The drive that holds the log.
     pub(crate) drive: Drive,
-    /// What its keyspace `cache` overflows to.
+    /// The drive for the disk tier of the `cache` keyspace.
     pub(crate) cache_drive: Drive,
-    /// Whose two drives are in this machine: its own, but for a mistake.
+    /// The host whose two drives are installed in this machine: itself, unless disks are swapped.
     pub(crate) disks_of: Cell<NodeIndex>,
-    /// What befalls both.
-    pub(crate) disk_episodes: Episodes<Weather>,
-    /// How many faults want it to stand still, and how many its wall clock.
+    /// The active faults of both drives.
+    pub(crate) disk_faults: FaultWindows<DiskFaults>,
+    /// Number of active faults that pause the host. `freezes` counts those that stop its wall
+    /// clock.
     pub(crate) pauses: Cell<u32>,
     pub(crate) freezes: Cell<u32>,
-    /// How often it has lost power.
+    /// Number of reboots.
     pub(crate) boots: Cell<u8>,
-    /// It must not be started before this moment of virtual time, in nanoseconds.
+    /// The node must not be started before this virtual time, in nanoseconds.
     pub(crate) down_until_ns: Cell<u64>,
-    /// Its disk may hold less than was flushed: rot.
+    /// True if the disk may have lost flushed data.
     pub(crate) is_damaged: Cell<bool>,
-    /// Whatever was wrong with its disk, it has noticed, and can do without.
+    /// True once a scrub has found and repaired all damage on the disk.
     pub(crate) is_scrubbed: Cell<bool>,
-    /// Reads that had failed when its last life began.
+    /// Number of read errors before the last start.
     pub(crate) read_errors_at_start: Cell<u64>,
-    /// Its last start has not come to an end.
+    /// True from the beginning of a start until the node is up.
     pub(crate) is_starting: Cell<bool>,
     /// The node, while it runs.
     pub(crate) node: RefCell<Weak<Node>>,
-    /// How often it came up.
+    /// Number of successful starts.
     pub(crate) starts: Cell<u32>,
-    /// How often it came up since its disk was empty.
+    /// Number of successful starts since the disk was last empty.
     pub(crate) starts_on_this_disk: Cell<u32>,
-    /// It has ended itself because it was removed from the cluster.
-    pub(crate) is_outcast: Cell<bool>,
-    /// Its disk has lost what it had called flushed.
-    pub(crate) has_lied: Cell<bool>,
-    /// Another node has said so, and then its operator will take that disk.
-    pub(crate) emptied_at_ns: Cell<Option<u64>>,
+    /// True if the node exited because it was removed from the cluster.
+    pub(crate) was_removed: Cell<bool>,
+    /// True if the disk lost data that it had acknowledged as flushed.
+    pub(crate) has_lost_flush: Cell<bool>,
+    /// When the operator will wipe the disk, after another node has fenced this one.
+    pub(crate) wipe_at_ns: Cell<Option<u64>>,
 }
 
-/// Everything there is in a run.
+/// The shared state of a simulation.
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) ledger: RefCell<Ledger>,
+    pub(crate) history: RefCell<History>,
     pub(crate) invariants: RefCell<Invariants>,
-    /// The keys that clients page through, and the nodes that have shown all of them since the weather ended.
-    pub(crate) shelf: RefCell<Shelf>,
-    pub(crate) paged: RefCell<BTreeSet<NodeIndex>>,
-    /// What happened, with times, for people.
+    /// The checker of the range workload. `scanned_nodes` are the nodes that have served the whole
+    /// range since healing.
+    pub(crate) range_checker: RefCell<RangeChecker>,
+    pub(crate) scanned_nodes: RefCell<BTreeSet<NodeIndex>>,
+    /// Timestamped notes for the failure report.
     notes: RefCell<Vec<String>>,
     fault_count: Cell<usize>,
-    /// What the weather asked for, and what of it was felt.
+    /// Which faults were injected, and which took effect.
     pub(crate) coverage: RefCell<Coverage>,
-    /// How many addresses have been given out, beside those with which nodes begin.
+    /// Number of addresses allocated in addition to the nodes' initial ones.
     pub(crate) addresses: Cell<u32>,
-    /// How often the operator has asked for something.
+    /// Number of operator requests so far.
     pub(crate) operations: Cell<u32>,
-    /// Those of them that were done.
-    pub(crate) obeyed: RefCell<BTreeSet<u32>>,
-    /// The machines from which it was asked.
+    /// The numbers of the operator requests that succeeded.
+    pub(crate) completed_commands: RefCell<BTreeSet<u32>>,
+    /// The hosts that operator requests were sent from.
     pub(crate) operators: RefCell<Vec<NodeId>>,
-    breach: RefCell<Option<Failure>>,
-    /// When there was enough in the ledger to break it.
+    first_failure: RefCell<Option<Failure>>,
+    /// When a violation in the history first became visible to clients.
     pub(crate) known: Cell<Option<Duration>>,
-    is_broken: Signal,
-    /// Clients ask while this holds.
+    has_failed: Signal,
+    /// Clients send requests while this is true.
     pub(crate) asks: Cell<bool>,
-    /// So many scripts want them to read only.
+    /// Number of scripts that currently restrict clients to reads.
     pub(crate) only_reads: Cell<u32>,
-    /// What befalls links.
-    pub(crate) link_episodes: RefCell<LinkEpisodes>,
-    /// Whether the weather is over.
+    /// The active faults of the links.
+    pub(crate) link_faults: RefCell<LinkFaultWindows>,
+    /// Set when all faults have ended.
     pub(crate) is_healed: Signal,
-    /// Of an order nobody knows what came of it: a node may still be busy with it.
-    pub(crate) is_order_in_doubt: Cell<bool>,
-    /// What clients ask, if not what they draw.
-    pub(crate) script: Option<Vec<Asked>>,
-    /// What is known of keys that end.
-    pub(crate) timed: RefCell<Vec<expiry::Key>>,
-    pub(crate) tallies: RefCell<Vec<counters::Tally>>,
-    pub(crate) slates: RefCell<Slates>,
-    /// What clients asked of whom.
-    pub(crate) asked: RefCell<Vec<Decision>>,
-    /// So many faults last now.
-    pub(crate) lasting: Cell<u32>,
-    /// See `Summary`.
+    /// True if an admin command had an unknown outcome, so a node may still be executing it.
+    pub(crate) has_unknown_admin_outcome: Cell<bool>,
+    /// The decision log to replay; `None` if clients draw their requests.
+    pub(crate) script: Option<Vec<DecisionRecord>>,
+    /// The expected state of each key of the expiry workload.
+    pub(crate) expiring_keys: RefCell<Vec<expiry::Key>>,
+    pub(crate) increments: RefCell<Vec<counters::AttemptCount>>,
+    pub(crate) flush_checker: RefCell<FlushChecker>,
+    /// The decision log of this run.
+    pub(crate) decision_log: RefCell<Vec<Decision>>,
+    /// Number of active faults.
+    pub(crate) active: Cell<u32>,
+    /// See `Summary::silence`.
     pub(crate) silence: Cell<Option<Duration>>,
-    pub(crate) watch: RefCell<Watch>,
+    pub(crate) monitor: RefCell<Monitor>,
     pub(crate) canary: bool,
     pub(crate) briefly: bool,
-    story: bool,
+    prints_notes: bool,
 }
 
 thread_local! {
     static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
 }
 
-/// The world of this thread.
+/// Returns the simulation of this thread.
 pub(crate) fn world() -> Rc<World> {
-    WORLD.with(|slot| slot.borrow().clone()).expect("a world has begun")
+    WORLD.with(|slot| slot.borrow().clone()).expect("a simulation is running")
 }
 
-/// The group whose leader and voters the weather goes for.
+/// The group whose leader and voters the faults target.
 const FIRST_SHARD: u32 = 1;
 /// The port that peers use.
 pub(crate) const PEER_PORT: u16 = 7_100;
 /// The port that clients use.
 pub(crate) const CLIENT_PORT: u16 = 7_001;
 
-/// How a run is to be told.
+/// Options for a run that are not part of its plan.
 #[derive(Debug, Clone, Default)]
-pub struct Telling {
-    /// What clients ask; `None`: what they draw from the seed.
-    pub script: Option<Vec<Asked>>,
-    /// One answer is falsified at the end.
+pub struct RunOptions {
+    /// The decision log to replay; `None` if clients draw their requests from the seed.
+    pub script: Option<Vec<DecisionRecord>>,
+    /// Falsify one answer at the end, to test the checker.
     pub canary: bool,
-    /// Print what happens as it happens.
+    /// Print notes as they happen.
     pub story: bool,
-    /// Only whether something breaks is asked for, and what: not the few operations that show it.
+    /// Report only whether and how the run fails, without a minimal counterexample.
     pub briefly: bool,
-    /// End the run at this moment, in milliseconds of virtual time.
+    /// End the run at this virtual time, in milliseconds.
     pub until_ms: Option<u64>,
 }
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// For the one line.
+    /// The statistics for the summary line.
     pub summary: Summary,
-    /// What broke, if something did.
+    /// The failure, if any.
     pub failure: Option<Failure>,
-    /// What clients asked, if something broke: the decision log.
-    pub asked: Vec<Asked>,
-    /// Which kinds of trouble there were.
+    /// The decision log, if the run failed.
+    pub asked: Vec<DecisionRecord>,
+    /// The fault coverage.
     pub coverage: Coverage,
 }
 
-/// Lives through a plan, as the supervisor of `simulated::run`.
-pub async fn live(plan: Plan, telling: Telling) -> Report {
-    let until_ms = telling.until_ms;
-    let world = begin(plan, telling);
+/// Runs a plan. Call it as the supervisor task of `simulated::run`.
+pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
+    let until_ms = run_options.until_ms;
+    let world = begin(plan, run_options);
     fault_effects::begin(&world);
-    nonces::watch();
+    nonces::install();
     hosts::start_all(&world);
-    drop(runtime::spawn(monitor::keep(Rc::clone(&world))));
-    let course = async {
+    drop(runtime::spawn(monitor::run(Rc::clone(&world))));
+    let run_phases = async {
         match until_ms {
-            None => course(&world).await,
+            None => run_phases(&world).await,
             Some(until_ms) => {
                 let limit = simulated::sleep_true(Duration::from_millis(until_ms));
-                if let runtime::Either::Right(()) = runtime::either(course(&world), limit).await {
-                    check_phase::judge(&world);
+                if let runtime::Either::Right(()) = runtime::either(run_phases(&world), limit).await
+                {
+                    check_phase::verify(&world);
                 }
             }
         }
     };
-    // Whatever breaks first ends it.
-    runtime::either(broken(&world), course).await;
+    // The first failure ends the run.
+    runtime::either(wait_for_failure(&world), run_phases).await;
     set_observer(None);
     let report = world.report();
     WORLD.with(|slot| slot.borrow_mut().take());
     report
 }
 
-async fn course(world: &Rc<World>) {
+async fn run_phases(world: &Rc<World>) {
     client_hosts::start_all(world);
     cache::start_all(world);
     expiry::start_all(world);
@@ -241,7 +244,7 @@ async fn course(world: &Rc<World>) {
     check_phase::finish(world).await;
 }
 
-fn begin(plan: Plan, telling: Telling) -> Rc<World> {
+fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
     let random = Random::new(plan.seed, "world");
     let hosts = (0..plan.node_count)
         .map(|index| Host {
@@ -249,9 +252,11 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
             address: Cell::new(address(index)),
             configured: RefCell::new((0..plan.node_count).map(address).collect()),
             drive: Drive::new(&random.child(&format!("disk {index}"))),
-            cache_drive: Drive::without_authors(&random.child(&format!("cache disk {index}"))),
+            cache_drive: Drive::without_overwrite_check(
+                &random.child(&format!("cache disk {index}")),
+            ),
             disks_of: Cell::new(index),
-            disk_episodes: Episodes::default(),
+            disk_faults: FaultWindows::default(),
             pauses: Cell::new(0),
             freezes: Cell::new(0),
             boots: Cell::new(0),
@@ -263,59 +268,59 @@ fn begin(plan: Plan, telling: Telling) -> Rc<World> {
             node: RefCell::default(),
             starts: Cell::new(0),
             starts_on_this_disk: Cell::new(0),
-            is_outcast: Cell::new(false),
-            has_lied: Cell::new(false),
-            emptied_at_ns: Cell::new(None),
+            was_removed: Cell::new(false),
+            has_lost_flush: Cell::new(false),
+            wipe_at_ns: Cell::new(None),
         })
         .collect();
     let world = Rc::new(World {
         plan,
         hosts,
-        ledger: RefCell::new(Ledger::roomy()),
+        history: RefCell::new(History::with_usual_capacity()),
         invariants: RefCell::default(),
-        shelf: RefCell::default(),
-        paged: RefCell::default(),
+        range_checker: RefCell::default(),
+        scanned_nodes: RefCell::default(),
         notes: RefCell::default(),
         fault_count: Cell::new(0),
         coverage: RefCell::default(),
         addresses: Cell::new(0),
         operations: Cell::new(0),
-        obeyed: RefCell::default(),
+        completed_commands: RefCell::default(),
         operators: RefCell::default(),
-        breach: RefCell::default(),
+        first_failure: RefCell::default(),
         known: Cell::new(None),
-        is_broken: Signal::default(),
+        has_failed: Signal::default(),
         asks: Cell::new(true),
         only_reads: Cell::new(0),
-        link_episodes: RefCell::default(),
+        link_faults: RefCell::default(),
         is_healed: Signal::default(),
-        is_order_in_doubt: Cell::new(false),
-        script: telling.script,
-        timed: RefCell::default(),
-        tallies: RefCell::default(),
-        slates: RefCell::default(),
-        asked: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
-        lasting: Cell::new(0),
+        has_unknown_admin_outcome: Cell::new(false),
+        script: run_options.script,
+        expiring_keys: RefCell::default(),
+        increments: RefCell::default(),
+        flush_checker: RefCell::default(),
+        decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
+        active: Cell::new(0),
         silence: Cell::new(None),
-        watch: RefCell::default(),
-        canary: telling.canary,
-        briefly: telling.briefly,
-        story: telling.story,
+        monitor: RefCell::default(),
+        canary: run_options.canary,
+        briefly: run_options.briefly,
+        prints_notes: run_options.story,
     });
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
     set_observer(Some(Box::new(observer::observe)));
     world
 }
 
-/// Ends when something has broken, and not before the next millisecond: whoever broke it has said
-/// all there is to say by then.
-async fn broken(world: &Rc<World>) {
-    world.is_broken.wait().await;
+/// Waits for a failure plus one millisecond, so that the code that caused it can finish recording
+/// its events.
+async fn wait_for_failure(world: &Rc<World>) {
+    world.has_failed.wait().await;
     simulated::sleep_true(Duration::from_millis(1)).await;
 }
 
 impl World {
-    /// Something happened that a reader of the story wants to know.
+    /// Adds a note to the event record and the failure report.
     pub(crate) fn note(&self, what: &str) {
         self.note_as("note", what);
     }
@@ -323,57 +328,57 @@ impl World {
     fn note_as(&self, kind: &'static str, what: &str) {
         let line = format!("{:>9.3}s  {what}", now_s());
         record(kind, simulated::supervisor(), || what);
-        if self.story {
-            tell(&line);
+        if self.prints_notes {
+            print_line(&line);
         }
         self.notes.borrow_mut().push(line);
     }
 
-    /// A fault strikes.
+    /// Notes that a fault is being injected.
     pub(crate) fn note_fault(&self, what: &str) {
         self.fault_count.set(self.fault_count.get() + 1);
         self.note_as("fault", what);
     }
 
-    /// The weather asks for this.
-    pub(crate) fn reach(&self, kinds: &[Kind]) {
+    /// Records the injection of these fault kinds.
+    pub(crate) fn record_injected(&self, kinds: &[Kind]) {
         kinds.iter().for_each(|kind| self.coverage.borrow_mut().reach(*kind));
     }
 
-    /// So many effects of this were felt.
-    pub(crate) fn feel(&self, kind: Kind, effects: u64) {
+    /// Records that a fault took effect `effects` times.
+    pub(crate) fn record_effect(&self, kind: Kind, effects: u64) {
         if effects > 0 {
             self.coverage.borrow_mut().activate(kind, effects);
         }
     }
 
-    /// A claim is broken: the first one is kept, with all there is to say about it.
-    pub(crate) fn fail(&self, oracle: &str, claim: String, ledger: Vec<String>) {
-        self.fail_with(oracle, claim, ledger, Vec::new());
+    /// Records a failure with its report. Only the first failure is kept.
+    pub(crate) fn fail(&self, oracle: &str, claim: String, operations: Vec<String>) {
+        self.fail_with(oracle, claim, operations, Vec::new());
     }
 
     pub(crate) fn fail_with(
         &self,
         oracle: &str,
         claim: String,
-        ledger: Vec<String>,
+        operations: Vec<String>,
         history: Vec<String>,
     ) {
-        let Ok(mut breach) = self.breach.try_borrow_mut() else { return };
-        if breach.is_some() {
+        let Ok(mut first_failure) = self.first_failure.try_borrow_mut() else { return };
+        if first_failure.is_some() {
             return;
         }
         let replicas = self.invariants.try_borrow().map(|invariants| invariants.table());
-        let ledger = match (ledger.is_empty(), self.ledger.try_borrow()) {
-            (true, Ok(ledger)) => ledger.tail(6),
-            _ => ledger,
+        let operations = match (operations.is_empty(), self.history.try_borrow()) {
+            (true, Ok(recorded)) => recorded.tail(6),
+            _ => operations,
         };
-        self.is_broken.set();
-        *breach = Some(Failure {
+        self.has_failed.set();
+        *first_failure = Some(Failure {
             oracle: oracle.to_owned(),
             claim,
             at_s: now_s(),
-            ledger,
+            ledger: operations,
             history,
             faults: self.notes.try_borrow().map(|notes| notes.clone()).unwrap_or_default(),
             events: self.last_events(),
@@ -383,7 +388,7 @@ impl World {
         });
     }
 
-    /// The last dozen events of each of the cluster's nodes.
+    /// Returns the last twelve events of each cluster node.
     fn last_events(&self) -> Vec<String> {
         const EVENT_COUNT: usize = 12;
         let recent = simulated::record::recent();
@@ -398,23 +403,23 @@ impl World {
     }
 
     fn report(&self) -> Report {
-        let failure = self.breach.borrow_mut().take();
-        let (ledger, invariants) = (self.ledger.borrow(), self.invariants.borrow());
+        let failure = self.first_failure.borrow_mut().take();
+        let (history, invariants) = (self.history.borrow(), self.invariants.borrow());
         let summary = Summary {
             seed: self.plan.seed,
             scenario: self.plan.scenario_name().to_owned(),
             nodes: self.plan.node_count,
             simulated_s: now_s(),
-            operations: ledger.answered(),
-            unknown: ledger.unknown(),
+            operations: history.answered(),
+            unknown: history.unknown(),
             faults: self.fault_count.get(),
             elections: invariants.elections(),
             facts: invariants.observations(),
             oracle: failure.as_ref().map(|failure| failure.oracle.clone()),
             known: self.known.get(),
             silence: self.silence.get(),
-            clock_alarms: self.watch.borrow().clock_alarms,
-            lag: self.watch.borrow().longest.map(|(lag, _)| lag),
+            clock_alarms: self.monitor.borrow().clock_alarms,
+            lag: self.monitor.borrow().longest.map(|(lag, _)| lag),
             ..Summary::default()
         };
         fault_effects::sum_up(self);
@@ -426,13 +431,13 @@ impl World {
         Report { summary, failure, asked, coverage }
     }
 
-    /// The decision log so far.
-    fn decisions(&self) -> Vec<Asked> {
-        let asked = self.asked.borrow();
-        asked.iter().map(Asked::new).collect()
+    /// Returns the decision log so far.
+    fn decisions(&self) -> Vec<DecisionRecord> {
+        let asked = self.decision_log.borrow();
+        asked.iter().map(DecisionRecord::new).collect()
     }
 
-    /// The objects that somebody has to do with: all, unless a script names fewer.
+    /// Returns the objects in use: all of them, or only those in the replayed decision log.
     pub(crate) fn objects(&self) -> Vec<usize> {
         match &self.script {
             None => (0..self.plan.objects.len()).collect(),
@@ -447,63 +452,63 @@ impl World {
         }
     }
 
-    /// Where peers reach a node.
+    /// Returns the address on which a node accepts peers.
     pub(crate) fn peer_address(node: NodeIndex) -> SocketAddr {
         SocketAddr::new(world().hosts[node].address.get(), PEER_PORT)
     }
 
-    /// Where clients reach a node.
+    /// Returns the address on which a node accepts clients.
     pub(crate) fn client_address(node: NodeIndex) -> SocketAddr {
         SocketAddr::new(world().hosts[node].address.get(), CLIENT_PORT)
     }
 
-    /// Where nobody has ever been.
+    /// Allocates an address that no host has had.
     pub(crate) fn unused_address(&self, node: NodeIndex) -> IpAddr {
         let number = self.addresses.get() + 1;
         self.addresses.set(number);
         IpAddr::from([11, (number >> 8) as u8, number as u8, node as u8 + 1])
     }
 
-    /// Writes a node's configuration anew: where everybody is now.
+    /// Rewrites a node's configuration with the current addresses of all nodes.
     pub(crate) fn configure(&self, node: NodeIndex) {
         let now = self.hosts.iter().map(|host| host.address.get()).collect();
         *self.hosts[node].configured.borrow_mut() = now;
     }
 
-    /// The host whose drives are in this machine.
+    /// Returns the host whose drives are installed in this machine.
     pub(crate) fn disks_in(&self, node: NodeIndex) -> &Host {
         &self.hosts[self.hosts[node].disks_of.get()]
     }
 
-    /// madsim's name for a node.
+    /// Returns the runtime's id for a node.
     pub(crate) fn id(&self, node: NodeIndex) -> NodeId {
-        *self.hosts[node].id.get().expect("hosts are made before anything happens to them")
+        *self.hosts[node].id.get().expect("the hosts have been created")
     }
 
-    /// The nodes that vote on the first shard.
+    /// Returns the voters of the first shard.
     pub(crate) fn voters(&self) -> Vec<NodeIndex> {
         self.invariants.borrow().voters(FIRST_SHARD)
     }
 
-    /// The highest ballot in which anybody has led the first shard.
+    /// Returns the highest ballot in which the first shard has had a leader.
     pub(crate) fn ballot(&self) -> Option<Ballot> {
         let leaderships = self.invariants.borrow().leaderships();
         leaderships.get(&FIRST_SHARD).map(|(_, ballot)| *ballot)
     }
 
-    /// The highest slot of the first shard that anybody knows chosen.
-    pub(crate) fn chosen(&self) -> Slot {
-        self.invariants.borrow().chosen(FIRST_SHARD)
+    /// Returns the highest log index of the first shard that any replica knows to be committed.
+    pub(crate) fn committed(&self) -> Slot {
+        self.invariants.borrow().committed(FIRST_SHARD)
     }
 
-    /// How often the operator has asked for something, for scripts that take turns.
+    /// Returns the number of operator requests so far. Scripts use it to alternate.
     pub(crate) fn turn(&self) -> u32 {
         self.operations.get()
     }
 
-    /// The machine loses power: both its drives decide what is left of what was not flushed. Call it before
-    /// the node's tasks are dropped.
-    pub(crate) fn cut_power(&self, node: NodeIndex, tearing: Tearing) -> Cut {
+    /// Simulates a power loss on both drives of a machine. Call it before the node's tasks are
+    /// dropped.
+    pub(crate) fn cut_power(&self, node: NodeIndex, tearing: Tearing) -> PowerLossStats {
         let host = &self.hosts[node];
         host.boots.set(host.boots.get().wrapping_add(1));
         let disks = self.disks_in(node);
@@ -511,21 +516,23 @@ impl World {
         disks.drive.power_cut(tearing)
     }
 
-    /// The node that leads the first shard, or any.
+    /// Returns the leader of the first shard, or node 0 if it has none.
     pub(crate) fn leader(&self) -> NodeIndex {
         self.invariants.borrow().leader(FIRST_SHARD).unwrap_or(0)
     }
 }
 
-/// What to say about a panic of this thread, if it is the simulation's, and the decision log.
-pub fn evidence(claim: String) -> Option<(Failure, Vec<Asked>)> {
+/// Records a panic as a failure and returns it with the decision log. Returns `None` if this thread
+/// runs no simulation.
+pub fn panic_report(claim: String) -> Option<(Failure, Vec<DecisionRecord>)> {
     let world = WORLD.try_with(|slot| slot.try_borrow().ok()?.clone()).ok()??;
     world.fail("panic", claim, Vec::new());
-    let asked = if world.asked.try_borrow().is_ok() { world.decisions() } else { Vec::new() };
-    Some((world.breach.try_borrow().ok()?.clone()?, asked))
+    let asked =
+        if world.decision_log.try_borrow().is_ok() { world.decisions() } else { Vec::new() };
+    Some((world.first_failure.try_borrow().ok()?.clone()?, asked))
 }
 
-/// Where a node begins.
+/// Returns the initial address of a node.
 pub(crate) fn address(node: NodeIndex) -> IpAddr {
     IpAddr::from([10, 0, 0, node as u8 + 1])
 }
@@ -539,12 +546,12 @@ fn shortened(line: &str) -> String {
     line.chars().take(CHARACTER_COUNT_MAX).collect()
 }
 
-/// As it happens. A reader that has gone changes nothing in the world.
-fn tell(line: &str) {
+/// Prints a line immediately. A closed stdout must not affect the simulation.
+fn print_line(line: &str) {
     let _gone = writeln!(std::io::stdout(), "{line}");
 }
 
-/// The name of a simulated node's host, for stories.
+/// Returns a node's display name.
 pub(crate) fn host_name(node: NodeIndex) -> String {
     node_name(node)
 }

@@ -1,171 +1,175 @@
-//! Keys on which clients leave marks while others wipe all of them, and what a look at one may find.
+//! Checker for the `FLUSHDB` workload. Clients append unique marks to keys while others run
+//! `FLUSHDB`; the checker decides which marks a read may return.
 //!
 //! ```text
-//! mark     sent ──── known
-//! flush                       began ──── done          the mark must be gone for whoever looks from here on
-//! flush    began ─────────────────────────────?        it may be gone, at any time
+//! mark     sent ──── acked
+//! flushdb                     began ──── done          later reads must not see the mark
+//! flushdb  began ─────────────────────────────?        the mark may disappear at any time
 //! ```
 //!
-//! Nothing else takes a mark away. All times are true ones, in nanoseconds.
+//! Only `FLUSHDB` removes marks. All times are true virtual time in nanoseconds.
 
 use std::collections::BTreeSet;
 
-/// All marks that were ever sent, and all flushes.
+/// Records every mark and every `FLUSHDB` that was sent.
 #[derive(Debug, Default)]
-pub struct Slates {
+pub struct FlushChecker {
     marks: Vec<Mark>,
     flushes: Vec<Flush>,
 }
 
 #[derive(Debug)]
 struct Mark {
-    slate: usize,
+    key: usize,
     sent_ns: u64,
-    fate: Fate,
+    status: WriteStatus,
 }
 
 #[derive(Debug)]
 struct Flush {
     began_ns: u64,
-    fate: Fate,
+    status: WriteStatus,
 }
 
-/// What has become of a write.
+/// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
-    /// It is under way, or nobody knows: it may take effect at any moment.
+pub enum WriteStatus {
+    /// In flight or unknown: it may take effect at any time.
     Open,
-    /// It had taken effect by then.
+    /// It had taken effect by this time.
     Done(u64),
-    /// It never does.
+    /// It never takes effect.
     Refused,
 }
 
-/// What flushes mean for somebody who asked at one moment and is answered now.
+/// The constraints that the recorded `FLUSHDB`s put on a read that completes now.
 #[derive(Debug, Clone, Copy)]
-struct Look {
+struct ReadBounds {
     asked_ns: u64,
-    /// What was there before this is gone.
+    /// Marks that were applied before this time must be absent.
     gone_ns: u64,
-    /// What was sent after this is out of their reach.
+    /// Marks sent after this time cannot have been removed.
     safe_ns: u64,
 }
 
-impl Slates {
-    /// A mark is about to leave. Returns its number.
-    pub fn mark(&mut self, slate: usize, now_ns: u64) -> usize {
-        self.marks.push(Mark { slate, sent_ns: now_ns, fate: Fate::Open });
+impl FlushChecker {
+    /// Records that a mark is about to be sent, and returns its number.
+    pub fn mark(&mut self, key: usize, now_ns: u64) -> usize {
+        self.marks.push(Mark { key, sent_ns: now_ns, status: WriteStatus::Open });
         self.marks.len() - 1
     }
 
-    /// Its writer was told. Somebody may have seen it before.
+    /// Records the reply to a mark. A read may already have seen the mark.
     ///
     /// # Errors
-    /// Somebody has, and the writer was told that nothing was done.
-    pub fn marked(&mut self, number: usize, fate: Fate) -> Result<(), String> {
-        match (&mut self.marks[number].fate, fate) {
-            (open @ Fate::Open, _) => *open = fate,
-            (_, Fate::Refused) => return Err(format!("refuses mark {number}, which was seen")),
+    /// The write was refused, but a read has seen the mark.
+    pub fn marked(&mut self, number: usize, status: WriteStatus) -> Result<(), String> {
+        match (&mut self.marks[number].status, status) {
+            (open @ WriteStatus::Open, _) => *open = status,
+            (_, WriteStatus::Refused) => {
+                return Err(format!("refuses mark {number}, which was seen"));
+            }
             _ => (),
         }
         Ok(())
     }
 
-    /// A flush is about to leave. Returns its number.
+    /// Records that a `FLUSHDB` is about to be sent, and returns its number.
     pub fn flush(&mut self, now_ns: u64) -> usize {
-        self.flushes.push(Flush { began_ns: now_ns, fate: Fate::Open });
+        self.flushes.push(Flush { began_ns: now_ns, status: WriteStatus::Open });
         self.flushes.len() - 1
     }
 
-    /// Whoever asked for it was told.
-    pub fn flushed(&mut self, number: usize, fate: Fate) {
-        self.flushes[number].fate = fate;
+    /// Records the reply to a `FLUSHDB`.
+    pub fn flushed(&mut self, number: usize, status: WriteStatus) {
+        self.flushes[number].status = status;
     }
 
-    /// Holds the marks that were found on a slate against what is known, and learns that they are there.
+    /// Checks the marks that a read found in a key, and records that they have been applied.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// A mark is unknown, duplicated, unexpectedly present or missing.
     pub fn check_marks(
         &mut self,
-        slate: usize,
+        key: usize,
         found: &[usize],
         asked_ns: u64,
         now_ns: u64,
     ) -> Result<(), String> {
-        let (look, mut seen) = (self.look(asked_ns), BTreeSet::new());
+        let (bounds, mut seen) = (self.bounds(asked_ns), BTreeSet::new());
         for &number in found {
-            let mark = self.marks.get_mut(number).filter(|mark| mark.slate == slate);
+            let mark = self.marks.get_mut(number).filter(|mark| mark.key == key);
             let mark = mark.ok_or_else(|| format!("has mark {number}, which nobody left there"))?;
             if !seen.insert(number) {
                 return Err(format!("has mark {number} twice"));
             }
-            if look.excludes(mark) {
+            if bounds.excludes(mark) {
                 return Err(format!(
                     "has mark {number}, which was refused, or there before a flush"
                 ));
             }
-            if mark.fate == Fate::Open {
-                mark.fate = Fate::Done(now_ns);
+            if mark.status == WriteStatus::Open {
+                mark.status = WriteStatus::Done(now_ns);
             }
         }
-        let mut needed = self.on(slate).filter(|(_, mark)| look.needs(mark));
+        let mut needed = self.marks_of(key).filter(|(_, mark)| bounds.needs(mark));
         match needed.find(|(number, _)| !seen.contains(number)) {
             Some((number, _)) => Err(format!("lacks mark {number}, which no flush can have taken")),
             None => Ok(()),
         }
     }
 
-    /// The same for whether a list of all keys has shown a slate.
+    /// Checks the presence or absence of a key in a listing of all keys.
     ///
     /// # Errors
-    /// Why that is wrong.
-    pub fn check_listed(&self, slate: usize, is_shown: bool, asked_ns: u64) -> Result<(), String> {
-        let look = self.look(asked_ns);
-        match is_shown {
-            true if self.on(slate).all(|(_, mark)| look.excludes(mark)) => {
+    /// The key is listed but cannot exist, or must exist but is not listed.
+    pub fn check_listed(&self, key: usize, is_listed: bool, asked_ns: u64) -> Result<(), String> {
+        let bounds = self.bounds(asked_ns);
+        match is_listed {
+            true if self.marks_of(key).all(|(_, mark)| bounds.excludes(mark)) => {
                 Err("is listed, and was not there".to_owned())
             }
-            false if self.on(slate).any(|(_, mark)| look.needs(mark)) => {
+            false if self.marks_of(key).any(|(_, mark)| bounds.needs(mark)) => {
                 Err("is not listed, and was there all the time".to_owned())
             }
             _ => Ok(()),
         }
     }
 
-    fn on(&self, slate: usize) -> impl Iterator<Item = (usize, &Mark)> {
-        self.marks.iter().enumerate().filter(move |(_, mark)| mark.slate == slate)
+    fn marks_of(&self, key: usize) -> impl Iterator<Item = (usize, &Mark)> {
+        self.marks.iter().enumerate().filter(move |(_, mark)| mark.key == key)
     }
 
-    fn look(&self, asked_ns: u64) -> Look {
-        let mut look = Look { asked_ns, gone_ns: 0, safe_ns: 0 };
+    fn bounds(&self, asked_ns: u64) -> ReadBounds {
+        let mut bounds = ReadBounds { asked_ns, gone_ns: 0, safe_ns: 0 };
         for flush in &self.flushes {
-            match flush.fate {
-                Fate::Open => look.safe_ns = u64::MAX,
-                Fate::Done(done_ns) => {
-                    look.safe_ns = look.safe_ns.max(done_ns);
+            match flush.status {
+                WriteStatus::Open => bounds.safe_ns = u64::MAX,
+                WriteStatus::Done(done_ns) => {
+                    bounds.safe_ns = bounds.safe_ns.max(done_ns);
                     if done_ns < asked_ns {
-                        look.gone_ns = look.gone_ns.max(flush.began_ns);
+                        bounds.gone_ns = bounds.gone_ns.max(flush.began_ns);
                     }
                 }
-                Fate::Refused => (),
+                WriteStatus::Refused => (),
             }
         }
-        look
+        bounds
     }
 }
 
-impl Look {
+impl ReadBounds {
     fn excludes(self, mark: &Mark) -> bool {
-        match mark.fate {
-            Fate::Open => false,
-            Fate::Done(known_ns) => known_ns < self.gone_ns,
-            Fate::Refused => true,
+        match mark.status {
+            WriteStatus::Open => false,
+            WriteStatus::Done(known_ns) => known_ns < self.gone_ns,
+            WriteStatus::Refused => true,
         }
     }
 
     fn needs(self, mark: &Mark) -> bool {
-        let was_there = matches!(mark.fate, Fate::Done(known_ns) if known_ns < self.asked_ns);
+        let was_there =
+            matches!(mark.status, WriteStatus::Done(known_ns) if known_ns < self.asked_ns);
         was_there && self.safe_ns < mark.sent_ns
     }
 }

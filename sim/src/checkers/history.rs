@@ -1,38 +1,38 @@
-//! What clients asked and were told, in the order in which it happened.
+//! The history of client operations, in the order in which they happened.
 //!
-//! **Invariant.** An operation is entered before its first byte leaves, and ended after its answer is
-//! read, so the ledger's intervals contain the real ones. Whatever ended without an answer may still
-//! take effect, for ever. What may be old is a read that began so much earlier: it must know of everything that
-//! had ended by then.
+//! **Invariant.** An operation is recorded before its first byte is sent and ended after its reply
+//! is read, so each recorded interval contains the real one. An operation that ends without a reply
+//! may take effect at any later time. A read with a staleness bound is treated as if it began that
+//! much earlier, so it must reflect everything that had completed by then.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::history_text::{KeysOperation, print};
 use super::linearizability::Verdict;
-use super::model::verdict::{glance, is_explained, judge};
+use super::model::verdict::{is_linearizable, verify, verify_brief};
 use super::model::{Answer, Step};
 
 mod sessions;
 #[cfg(test)]
 mod tests;
 
-/// Names an entry.
+/// Identifies an entry of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryId(usize);
 
-/// A place in the order of all invocations and ends.
+/// A position in the total order of all invocations and completions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment(u64);
+pub struct LogicalTime(u64);
 
 /// How an operation ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// With these answers, one for each step.
+    /// It succeeded, with one answer per step.
     Answered(Vec<Answer>),
-    /// Refused: it certainly has no effect.
+    /// It was refused and certainly had no effect.
     Refused(String),
-    /// Nobody knows.
+    /// It may or may not take effect.
     Unknown(String),
 }
 
@@ -40,72 +40,75 @@ pub enum Outcome {
 struct Entry {
     object: usize,
     operation: KeysOperation,
-    /// Virtual time of invocation and of the end, in nanoseconds, for people.
+    /// Virtual time of invocation and completion in nanoseconds.
     invoked_ns: u64,
     ended_ns: Option<u64>,
-    /// Why there is no answer.
+    /// Explanation shown in reports: why there is no answer, or the staleness bound.
     reason: Option<String>,
     is_refused: bool,
     is_final: bool,
-    /// What it was told may be so old, in nanoseconds.
+    /// Staleness bound of a read in nanoseconds.
     staleness_ns: u64,
-    /// What was asked before it on the same connection.
+    /// The previous operation on the same connection.
     after: Option<EntryId>,
 }
 
-/// See the module's text.
+/// The client operations of one run.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub struct History {
     entries: Vec<Entry>,
-    /// Counts invocations and ends: a clock that orders them all.
-    moment: u64,
+    /// Logical clock that counts invocations and completions.
+    logical_time: u64,
     answered: u64,
-    /// Operations that nobody knows the end of, by object.
-    unsettled: BTreeMap<usize, u64>,
+    /// Number of operations with unknown outcome, per object.
+    unknown_count: BTreeMap<usize, u64>,
     in_final_reads: bool,
-    /// When operations were answered, in nanoseconds, and the last moment at which one was by then.
+    /// For each reply: its virtual time in nanoseconds, and the highest logical completion time so
+    /// far.
     ends: Vec<(u64, u64)>,
 }
 
-/// A claim that does not hold.
+/// A consistency violation found in the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Breach {
-    /// "linearizability", "durability" or "sessions".
+pub struct Violation {
+    /// "linearizability", "durability", "sessions" or "undecided".
     pub oracle: &'static str,
-    /// In a sentence.
+    /// A one-sentence description.
     pub claim: String,
     /// The entries that contradict each other, with times.
     pub lines: Vec<String>,
-    /// The same in the format of `history`, to be kept in the corpus.
+    /// The same entries in the `history_text` format, for adding to the test corpus.
     pub history: Vec<String>,
-    /// When the last of these had its answer, in virtual time: whatever came after was not needed.
+    /// Virtual time of the last reply among those entries. Nothing later is needed to show the
+    /// violation.
     pub known: Option<Duration>,
 }
 
 impl Entry {
-    /// When its answer was there.
+    /// Returns the time at which the operation ended.
     fn known(&self) -> Option<Duration> {
         self.ended_ns.map(Duration::from_nanos)
     }
 }
 
-/// Operations that few worlds exceed. Room for them costs nothing until it is used; to grow to it, a copy of all.
+/// A number of operations that few runs exceed. Reserved capacity costs nothing until it is used,
+/// whereas growing copies all entries.
 pub const OPERATION_COUNT_USUAL: usize = 1 << 15;
 
-impl Ledger {
-    /// For a whole world.
-    pub fn roomy() -> Ledger {
-        Ledger { entries: Vec::with_capacity(OPERATION_COUNT_USUAL), ..Ledger::default() }
+impl History {
+    /// Creates a history with capacity for a typical run.
+    pub fn with_usual_capacity() -> History {
+        History { entries: Vec::with_capacity(OPERATION_COUNT_USUAL), ..History::default() }
     }
 
-    /// A client is about to ask for this.
+    /// Records that a client is about to send an operation.
     pub fn invoke(&mut self, now_ns: u64, client: u32, object: usize, steps: Vec<Step>) -> EntryId {
-        self.moment += 1;
+        self.logical_time += 1;
         self.entries.push(Entry {
             object,
             operation: KeysOperation {
                 client,
-                invoked: self.moment,
+                invoked: self.logical_time,
                 returned: None,
                 input: steps,
                 output: None,
@@ -121,49 +124,59 @@ impl Ledger {
         EntryId(self.entries.len() - 1)
     }
 
-    /// This was asked on the connection on which another was asked before.
+    /// Records that `id` follows `before` on the same connection.
     pub fn follows(&mut self, id: EntryId, before: Option<EntryId>) {
         self.entries[id.0].after = before;
     }
 
-    /// This read may be told of a state that is so old, but of none before what its connection knows.
-    pub fn may_be_old(&mut self, id: EntryId, staleness: Duration) {
+    /// Allows this read to return state that is up to `staleness` old, but not older than what its
+    /// connection has seen.
+    pub fn allow_stale(&mut self, id: EntryId, staleness: Duration) {
         let entry = &mut self.entries[id.0];
         entry.staleness_ns = staleness.as_nanos() as u64;
         entry.reason = Some(format!("may be {staleness:?} old"));
     }
 
-    /// A moment between what was entered before and what will be.
-    pub fn moment(&mut self) -> Moment {
-        self.moment += 1;
-        Moment(self.moment)
+    /// Returns a logical time after all recorded events and before all future ones.
+    pub fn logical_time(&mut self) -> LogicalTime {
+        self.logical_time += 1;
+        LogicalTime(self.logical_time)
     }
 
-    /// The client knows more.
+    /// Records the outcome of an operation.
     pub fn end(&mut self, now_ns: u64, id: EntryId, outcome: Outcome) {
-        let moment = self.moment();
-        self.end_as_of(now_ns, id, moment, outcome);
+        let logical_time = self.logical_time();
+        self.end_as_of(now_ns, id, logical_time, outcome);
     }
 
-    /// The client knows more, and that it was so by that moment already.
-    pub fn end_as_of(&mut self, now_ns: u64, id: EntryId, moment: Moment, outcome: Outcome) {
+    /// Records the outcome of an operation that had already taken effect at `logical_time`.
+    pub fn end_as_of(
+        &mut self,
+        now_ns: u64,
+        id: EntryId,
+        logical_time: LogicalTime,
+        outcome: Outcome,
+    ) {
         let entry = &mut self.entries[id.0];
         assert!(entry.ended_ns.is_none(), "an operation ends once");
         entry.ended_ns = Some(now_ns);
         match outcome {
             Outcome::Answered(answers) => {
-                assert!(entry.operation.invoked < moment.0, "an operation ends after it began");
+                assert!(
+                    entry.operation.invoked < logical_time.0,
+                    "an operation ends after it began"
+                );
                 if entry.staleness_ns > 0 {
                     let since_ns = entry.invoked_ns.saturating_sub(entry.staleness_ns);
                     let ended_before = self.ends.partition_point(|&(at_ns, _)| at_ns < since_ns);
                     let last = ended_before.checked_sub(1).map_or(0, |index| self.ends[index].1);
                     entry.operation.invoked = entry.operation.invoked.min(last + 1);
                 }
-                entry.operation.returned = Some(moment.0);
+                entry.operation.returned = Some(logical_time.0);
                 entry.operation.output = Some(answers);
                 self.answered += 1;
                 let last = self.ends.last().map_or(0, |&(_, last)| last);
-                self.ends.push((now_ns, last.max(moment.0)));
+                self.ends.push((now_ns, last.max(logical_time.0)));
             }
             Outcome::Refused(reason) => {
                 entry.is_refused = true;
@@ -171,35 +184,35 @@ impl Ledger {
             }
             Outcome::Unknown(reason) => {
                 entry.reason = Some(reason);
-                *self.unsettled.entry(entry.object).or_default() += 1;
+                *self.unknown_count.entry(entry.object).or_default() += 1;
             }
         }
     }
 
-    /// What is asked from now on only looks at what is left.
+    /// Marks all later operations as final reads, which belong to the check phase.
     pub fn begin_final_reads(&mut self) {
         self.in_final_reads = true;
     }
 
-    /// Operations asked for.
+    /// Number of operations invoked.
     pub fn count(&self) -> u64 {
         self.entries.len() as u64
     }
 
-    /// Operations answered.
+    /// Number of operations answered.
     pub fn answered(&self) -> u64 {
         self.answered
     }
 
-    /// Operations answered to one client.
+    /// Number of operations answered to one client.
     pub fn answered_by(&self, client: u32) -> u64 {
         let is_answer =
             |entry: &&Entry| entry.operation.client == client && entry.operation.returned.is_some();
         self.entries.iter().filter(is_answer).count() as u64
     }
 
-    /// The longest time without an answer to anybody, from the first answer to this moment, and when it
-    /// began; `None`: nobody was ever answered.
+    /// Returns the length and start of the longest period without any reply, between the first
+    /// reply and `until_ns`. Returns `None` if nothing was ever answered.
     pub fn longest_silence(&self, until_ns: u64) -> Option<(Duration, Duration)> {
         let is_answer = |entry: &&Entry| entry.operation.returned.is_some() && !entry.is_final;
         let answers = self.entries.iter().filter(is_answer);
@@ -211,19 +224,19 @@ impl Ledger {
         longest.map(|(silence, from)| (Duration::from_nanos(silence), Duration::from_nanos(from)))
     }
 
-    /// Operations without an answer, refused ones apart.
+    /// Number of operations that were neither answered nor refused.
     pub fn unknown(&self) -> u64 {
         let is_unknown = |entry: &&Entry| entry.operation.returned.is_none() && !entry.is_refused;
         self.entries.iter().filter(is_unknown).count() as u64
     }
 
-    /// Operations on one object that nobody knows the end of. Each may have happened or not, in any
-    /// order with the others: with many of them a verdict takes for ever.
-    pub fn unsettled(&self, object: usize) -> u64 {
-        self.unsettled.get(&object).copied().unwrap_or(0)
+    /// Number of operations on one object that ended with unknown outcome. Each may or may not have
+    /// taken effect, in any order, so many of them make the check very slow.
+    pub fn unknown_count(&self, object: usize) -> u64 {
+        self.unknown_count.get(&object).copied().unwrap_or(0)
     }
 
-    /// Falsifies one answer, for the canary: the last one that holds a value.
+    /// Falsifies the last answer that contains a value. Used by the canary bug.
     pub fn falsify(&mut self) {
         let answers =
             self.entries.iter_mut().rev().filter_map(|entry| entry.operation.output.as_mut());
@@ -235,32 +248,33 @@ impl Ledger {
         }
     }
 
-    /// Holds the whole ledger against the model, object by object. `briefly`: of an example there is only its end.
+    /// Checks the history against the model, object by object. With `briefly`, a counterexample
+    /// contains only its last operation.
     ///
     /// # Errors
-    /// The first object whose history no order explains.
-    pub fn judge(
+    /// A session guarantee is violated, an object is not linearizable, or the search gives up.
+    pub fn verify(
         &self,
         object_count: usize,
         key_count: usize,
         briefly: bool,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Violation> {
         self.check_sessions()?;
-        let judge = if briefly { glance } else { judge };
+        let verify = if briefly { verify_brief } else { verify };
         let mut histories = vec![Vec::new(); object_count];
         let counts = |entry: &&Entry| entry.object < object_count && !entry.is_refused;
         for entry in self.entries.iter().filter(counts) {
             histories[entry.object].push(&entry.operation);
         }
-        for (object, history) in histories.into_iter().enumerate() {
-            let all: Vec<KeysOperation> = history.into_iter().cloned().collect();
-            match judge(key_count, &all) {
+        for (object, operations) in histories.into_iter().enumerate() {
+            let all: Vec<KeysOperation> = operations.into_iter().cloned().collect();
+            match verify(key_count, &all) {
                 Verdict::Linearizable => (),
                 Verdict::Broken(example) => {
-                    return Err(self.breach(object, key_count, &example));
+                    return Err(self.violation(object, key_count, &example));
                 }
                 Verdict::Undecided(steps) => {
-                    return Err(Breach {
+                    return Err(Violation {
                         oracle: "undecided",
                         claim: format!("object {object}: no verdict after {steps} steps"),
                         lines: Vec::new(),
@@ -273,7 +287,7 @@ impl Ledger {
         Ok(())
     }
 
-    fn history(&self, object: usize, keeps: impl Fn(&Entry) -> bool) -> Vec<KeysOperation> {
+    fn operations_of(&self, object: usize, keeps: impl Fn(&Entry) -> bool) -> Vec<KeysOperation> {
         self.entries
             .iter()
             .filter(|entry| entry.object == object && !entry.is_refused && keeps(entry))
@@ -281,27 +295,30 @@ impl Ledger {
             .collect()
     }
 
-    fn breach(&self, object: usize, key_count: usize, example: &[KeysOperation]) -> Breach {
+    fn violation(&self, object: usize, key_count: usize, example: &[KeysOperation]) -> Violation {
         let involved = self.entries.iter().filter(|entry| {
             entry.object == object
                 && example.iter().any(|other| {
-                    // What may be old can have begun, as it counts, when something else did.
+                    // The adjusted start of a stale read can equal that of another operation.
                     (other.invoked, other.returned)
                         == (entry.operation.invoked, entry.operation.returned)
                 })
         });
         let involved: Vec<&Entry> = involved.collect();
-        // Fine until the final reads, and they disagree: something acknowledged is gone.
+        // If the history is valid up to the final reads and they contradict it, acknowledged data
+        // was lost.
         let is_loss = match involved.iter().max_by_key(|entry| entry.operation.returned) {
             Some(last) => last.is_final,
-            None => is_explained(key_count, &self.history(object, |entry| !entry.is_final)),
+            None => {
+                is_linearizable(key_count, &self.operations_of(object, |entry| !entry.is_final))
+            }
         };
         let (oracle, claim) = if is_loss {
             ("durability", format!("object {object}: what was acknowledged is not what is left"))
         } else {
             ("linearizability", format!("object {object}: no order explains these answers"))
         };
-        Breach {
+        Violation {
             oracle,
             claim,
             lines: involved.iter().map(|entry| describe(entry)).collect(),
@@ -310,7 +327,7 @@ impl Ledger {
         }
     }
 
-    /// The last entries of an object, for a story.
+    /// Formats the last `count` entries for a failure report.
     pub fn tail(&self, count: usize) -> Vec<String> {
         let skipped = self.entries.len().saturating_sub(count);
         self.entries[skipped..].iter().map(describe).collect()

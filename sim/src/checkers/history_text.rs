@@ -1,9 +1,9 @@
-//! Histories as text: what a failure prints, what the corpus in `testdata/histories` is written in.
+//! The text format of histories, used in failure reports and in the corpus in `testdata/histories`.
 //!
 //! ```text
 //! client  invoked..returned  action key [value]; ... -> answer; ...
 //! 1  0..10   set x a -> ok
-//! 2  5..?    append x b.                  nobody knows what became of it
+//! 2  5..?    append x b.                  unknown outcome
 //! 3  7..9    set x c -> failed            certainly without effect
 //! 1  11..15  get x; del y -> a; no        one transaction
 //! ```
@@ -18,12 +18,12 @@ use super::model::{Action, Answer, Step};
 /// One operation on an object of several keys.
 pub type KeysOperation = Operation<Vec<Step>, Vec<Answer>>;
 
-/// Why a line is not an operation.
+/// An invalid line in a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseError {
-    /// Counted from 1.
+    /// The line number, from 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// Why the line is invalid.
     pub reason: String,
 }
 
@@ -35,11 +35,11 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// Reads a history; empty lines and those that begin with `#` say nothing, and operations that
-/// certainly failed are left out.
+/// Parses a history. Skips empty lines, lines that begin with `#`, and operations that certainly
+/// failed.
 ///
 /// # Errors
-/// The first line that is no operation.
+/// A line is not a valid operation.
 pub fn parse(text: &str) -> Result<Vec<KeysOperation>, ParseError> {
     let mut history = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -91,7 +91,7 @@ fn parse_time(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("`{text}` is no time"))
 }
 
-/// What `print_step` prints.
+/// Parses the output of `print_step`.
 pub(crate) fn parse_action(text: &str) -> Result<Step, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let action = match words[..] {
@@ -154,14 +154,14 @@ fn parse_answer(action: &Action, word: &str) -> Result<Answer, String> {
     Ok(answer)
 }
 
-/// One line of the format above, without the line's end.
+/// Formats an operation as one line, without a newline.
 pub fn print(operation: &KeysOperation) -> String {
     let mut line = format!("{}  {}..", operation.client, operation.invoked);
     match operation.returned {
         Some(returned) => write!(line, "{returned}  "),
         None => write!(line, "?  "),
     }
-    .expect("strings take everything");
+    .expect("writing to a string cannot fail");
     line += &joined(operation.input.iter().map(print_step));
     if let Some(output) = &operation.output {
         line += " -> ";
@@ -174,14 +174,14 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-/// One action of the format above.
+/// Formats one action.
 pub fn print_step(step: &Step) -> String {
     let mut text = String::new();
     push_step(&mut text, step);
     text
 }
 
-/// The same, at the end of a text.
+/// Appends the output of `print_step` to `text`.
 pub(crate) fn push_step(text: &mut String, (key, action): &Step) {
     let key = key_name(*key);
     match action {
@@ -197,14 +197,14 @@ pub(crate) fn push_step(text: &mut String, (key, action): &Step) {
     }
 }
 
-/// One answer of the format above.
+/// Formats one answer.
 pub fn print_answer(answer: &Answer) -> String {
     let mut text = String::new();
     push_answer(&mut text, answer);
     text
 }
 
-/// The same, at the end of a text.
+/// Appends the output of `print_answer` to `text`.
 pub(crate) fn push_answer(text: &mut String, answer: &Answer) {
     match answer {
         Answer::Holds(value) => text.push_str(value.as_deref().unwrap_or("nil")),
@@ -217,7 +217,7 @@ pub(crate) fn push_answer(text: &mut String, answer: &Answer) {
     }
 }
 
-/// One more than the highest key that occurs.
+/// Returns the highest key index that occurs, plus one.
 pub fn key_count(history: &[KeysOperation]) -> usize {
     let keys = history.iter().flat_map(|operation| &operation.input).map(|step| step.0 + 1);
     keys.max().unwrap_or(1)

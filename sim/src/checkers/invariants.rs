@@ -1,7 +1,7 @@
-//! What consensus promises at every single step, held against what every replica reports.
+//! Checks the safety invariants of consensus against every observation that a replica reports.
 //!
-//! **Invariant.** Each claim is checked at the moment at which it could first be broken, so a failing
-//! run stops at the cause and not at the symptom that a client sees later.
+//! **Invariant.** Each property is checked at the first step that could violate it, so a failing
+//! run stops at the cause and not at a symptom that a client sees later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,43 +16,45 @@ mod shard;
 #[cfg(test)]
 mod tests;
 
-/// A claim that does not hold.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Broken {
-    /// The invariant, in one word with hyphens.
+pub struct InvariantViolation {
+    /// The invariant's hyphenated name.
     pub invariant: &'static str,
-    /// What contradicts it.
+    /// A description of the violation.
     pub claim: String,
 }
 
-/// Everything the oracle knows, from observations alone.
+/// The checker's state, built only from observations.
 #[derive(Debug, Default)]
 pub struct Invariants {
     shards: BTreeMap<u32, Shard>,
-    /// Lives that another member has met: what they said may have been counted.
-    met: BTreeSet<ReplicaId>,
+    /// Incarnations that another member has recorded. Their promises and acks may have counted
+    /// towards a quorum.
+    known_members: BTreeSet<ReplicaId>,
     observations: u64,
 }
 
 #[derive(Debug, Default)]
 struct Shard {
-    /// Who led in which ballot, and in which of its lives.
+    /// The leader of each ballot, and its process run.
     leaders: BTreeMap<Ballot, (ReplicaId, u64)>,
-    /// The digest of what was chosen.
-    chosen: Ascending<u64>,
-    /// What each replica accepted durably, by ballot, above what is chosen for long. A vote counts for its
-    /// own ballot even after the replica has voted again in a higher one: word of it may arrive late.
-    accepted: Ascending<Vec<Vote>>,
-    /// The state after applying a slot.
+    /// The digest of each committed entry.
+    committed: Ascending<u64>,
+    /// Each replica's durably accepted entries, by log index, except those committed long ago. An
+    /// acceptance still counts for its ballot after the replica has accepted in a higher one,
+    /// because the ack may arrive late.
+    accepted: Ascending<Vec<Acceptance>>,
+    /// The state digest after applying each log index.
     states: Ascending<u64>,
     replicas: BTreeMap<ReplicaId, Replica>,
-    /// The voters, each from its slot on; those it began with are at 0.
+    /// The voters in effect from each log index on. The initial voters are at index 0.
     configurations: BTreeMap<Slot, Configuration>,
 }
 
-/// What a replica has on its disk for a slot.
+/// An entry that a replica has durably accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Vote {
+struct Acceptance {
     voter: ReplicaId,
     ballot: Ballot,
     digest: u64,
@@ -61,71 +63,75 @@ struct Vote {
 #[derive(Debug)]
 struct Replica {
     node: NodeIndex,
-    life: u64,
+    process_run: u64,
     role: Option<Role>,
     promised: Ballot,
-    /// The highest of its promises that was to somebody, and no fence.
-    owed: Ballot,
-    chosen: Slot,
+    /// The highest promise made to an actual replica, excluding fences that the replica set itself.
+    promised_to_peer: Ballot,
+    committed: Slot,
     applied: Slot,
     state: u64,
-    /// Up to where snapshots were installed, and how many.
+    /// The log index of the last installed snapshot.
     installed: Slot,
     installs: u64,
-    /// How many of them came in a row, without an entry between two.
+    /// Number of consecutive snapshots with no entry applied in between.
     installs_in_a_row: u32,
-    /// Its disk is gone, with all that it had promised and accepted.
+    /// True if the disk was wiped, with all its promises and entries.
     is_wiped: bool,
-    /// In this life it does not know what it has lost.
-    forgetful_in: Option<u64>,
-    /// It need not have any more what it accepted up to this ballot. That was counted on all the same.
-    forgot: Ballot,
+    /// The process run in which the replica does not know which data it has lost.
+    in_repair_during: Option<u64>,
+    /// Entries accepted up to this ballot may be lost, although they counted towards quorums.
+    may_have_lost: Ballot,
 }
 
 impl Replica {
     fn promise(&mut self, ballot: Ballot) {
         self.promised = ballot;
         if ballot.replica != ReplicaId(0) {
-            self.owed = ballot;
+            self.promised_to_peer = ballot;
         }
     }
 
-    fn is_forgetful(&self) -> bool {
-        self.forgetful_in == Some(self.life)
+    fn is_in_repair(&self) -> bool {
+        self.in_repair_during == Some(self.process_run)
     }
 
     fn new(node: NodeIndex) -> Replica {
         Replica {
             node,
-            life: 0,
+            process_run: 0,
             role: None,
             promised: Ballot::default(),
-            owed: Ballot::default(),
-            chosen: Slot(0),
+            promised_to_peer: Ballot::default(),
+            committed: Slot(0),
             applied: Slot(0),
             state: 0,
             installed: Slot(0),
             installs: 0,
             installs_in_a_row: 0,
             is_wiped: false,
-            forgetful_in: None,
-            forgot: Ballot::default(),
+            in_repair_during: None,
+            may_have_lost: Ballot::default(),
         }
     }
 }
 
-/// Who has been sent the state of a shard gets from the log what was written meanwhile. Once or twice that may fail,
-/// for a new leader or a log that was full.
+/// After a snapshot, a replica catches up from the log. That may fail once or twice, because of a
+/// leader change or a full log, but not this often.
 const INSTALLS_IN_A_ROW_MAX: u32 = 10;
-/// Slots whose acceptances are remembered below the highest chosen one.
-const SLOTS_REMEMBERED: u64 = 4_096;
+/// Number of log indexes below the highest committed one whose acceptances are retained.
+const INDEXES_RETAINED: u64 = 4_096;
 
 impl Invariants {
-    /// Takes note of a fact, and holds it against all earlier ones.
+    /// Records an observation and checks it against all earlier ones.
     ///
     /// # Errors
-    /// The invariant that it breaks. What comes after means nothing any more.
-    pub fn note(&mut self, node: NodeIndex, observation: &Observation) -> Result<(), Broken> {
+    /// The observation violates an invariant. The checker's state is meaningless afterwards.
+    pub fn note(
+        &mut self,
+        node: NodeIndex,
+        observation: &Observation,
+    ) -> Result<(), InvariantViolation> {
         self.observations += 1;
         let shard = self.shards.entry(observation.shard).or_default();
         let replica = observation.replica;
@@ -133,14 +139,14 @@ impl Invariants {
         let result = match &observation.fact {
             Fact::Role { role, ballot } => shard.role(replica, role, *ballot),
             Fact::PromiseDurable(ballot) => shard.promise(replica, *ballot),
-            Fact::AcceptDurable { slot, ballot, digest } => {
-                shard.accept(replica, *slot, *ballot, *digest)
+            Fact::AcceptDurable { slot: index, ballot, digest } => {
+                shard.accept(replica, *index, *ballot, *digest)
             }
-            Fact::Chosen { slot, digest } => shard.choose(replica, *slot, *digest),
-            Fact::Applied { slot, state } => shard.apply(replica, *slot, *state),
+            Fact::Chosen { slot: index, digest } => shard.commit(replica, *index, *digest),
+            Fact::Applied { slot: index, state } => shard.apply(replica, *index, *state),
             Fact::LeaseServed { ballot } => shard.lease(replica, *ballot),
             Fact::Restarted { applied, state, promised } => {
-                if !self.met.contains(&replica) {
+                if !self.known_members.contains(&replica) {
                     shard.forget_if_wiped(replica);
                 }
                 shard.restart(replica, *applied, *state, *promised)
@@ -151,110 +157,113 @@ impl Invariants {
                 Ok(())
             }
             Fact::Forgot => {
-                shard.excuse(replica);
+                shard.begin_repair(replica);
                 Ok(())
             }
             Fact::Reminded => {
-                shard.replica(replica).forgetful_in = None;
+                shard.replica(replica).in_repair_during = None;
                 Ok(())
             }
             Fact::Recovered(entries) => shard.recovered(replica, entries),
             Fact::Met(other) => {
-                self.met.insert(*other);
+                self.known_members.insert(*other);
                 Ok(())
             }
-            Fact::Voters { slot, voters } => shard.voters(replica, *slot, voters),
+            Fact::Voters { slot: index, voters } => shard.voters(replica, *index, voters),
             Fact::PartTaken { is_durable: false } => {
-                broken("disks-keep-up", "a part was taken that the disk has not got".to_owned())
+                violation("disks-keep-up", "a part was taken that the disk has not got".to_owned())
             }
-            // Whether damage is fair, and which keys end, the world knows.
+            // The simulation's observer checks these, because it knows the injected faults and
+            // TTLs.
             Fact::PartTaken { .. }
             | Fact::ValueDamaged
             | Fact::LogDamaged
             | Fact::Shunned(_)
             | Fact::EndUnwritten => Ok(()),
         };
-        result.map_err(|broken| Broken {
-            claim: format!("shard {}: {}", Name(observation.shard), broken.claim),
-            ..broken
+        result.map_err(|violation| InvariantViolation {
+            claim: format!("shard {}: {}", Name(observation.shard), violation.claim),
+            ..violation
         })
     }
 
-    /// The voters that a shard began with. Does nothing once any are known.
-    pub fn found(&mut self, shard: u32, voters: Configuration) {
+    /// Records a shard's initial voters. Does nothing if any voters are already known.
+    pub fn set_initial_voters(&mut self, shard: u32, voters: Configuration) {
         let shard = self.shards.entry(shard).or_default();
         if shard.configurations.is_empty() {
             shard.configurations.insert(Slot(0), voters);
         }
     }
 
-    /// A node's disk is gone. Whoever was never met may begin again under the same identity, because
-    /// nobody can have counted what it said; all others may not.
+    /// Records that a node's disk was wiped. An incarnation that no member has recorded may restart
+    /// under the same identity, because it cannot have counted towards a quorum. Other incarnations
+    /// may not.
     pub fn wiped(&mut self, node: NodeIndex) {
         let replicas = self.shards.values_mut().flat_map(|shard| shard.replicas.values_mut());
         replicas.filter(|replica| replica.node == node).for_each(|replica| replica.is_wiped = true);
     }
 
-    /// Whether nothing depends any more on what a node that is down has promised and accepted since these slots were
-    /// chosen.
-    pub fn can_do_without(&self, node: NodeIndex, since: &BTreeMap<u32, Slot>) -> bool {
+    /// Returns true if nothing depends on what a stopped node has promised or accepted since the
+    /// log indexes in `since` were committed.
+    pub fn is_safe_to_lose(&self, node: NodeIndex, since: &BTreeMap<u32, Slot>) -> bool {
         let since = |number| since.get(number).copied().unwrap_or_default();
-        self.shards.iter().all(|(number, shard)| shard.can_do_without(node, since(number)))
+        self.shards.iter().all(|(number, shard)| shard.is_safe_to_lose(node, since(number)))
     }
 
-    /// A node may come back with any part of what it had, and not know.
+    /// Allows a node to restart with any subset of its data, without knowing of the loss.
     pub fn release(&mut self, node: NodeIndex) {
         self.shards.values_mut().for_each(|shard| shard.release(node));
     }
 
-    /// Whose disk has this life, if any still does.
-    pub fn home_of(&self, life: ReplicaId) -> Option<NodeIndex> {
-        let replica = self.shards.values().find_map(|shard| shard.replicas.get(&life))?;
+    /// Returns the node whose disk holds this incarnation, unless the disk was wiped.
+    pub fn node_of(&self, incarnation: ReplicaId) -> Option<NodeIndex> {
+        let replica = self.shards.values().find_map(|shard| shard.replicas.get(&incarnation))?;
         (!replica.is_wiped).then_some(replica.node)
     }
 
-    /// How many snapshots a node has installed, over all shards.
+    /// Number of snapshots that a node has installed, over all shards.
     pub fn installs(&self, node: NodeIndex) -> u64 {
         let replicas = self.shards.values().flat_map(|shard| shard.replicas.values());
         replicas.filter(|replica| replica.node == node).map(|replica| replica.installs).sum()
     }
 
-    /// Facts noted so far.
+    /// Number of observations so far.
     pub fn observations(&self) -> u64 {
         self.observations
     }
 
-    /// Who led a shard in its highest ballot.
+    /// Returns the leader of a shard's highest ballot.
     pub fn leader(&self, shard: u32) -> Option<NodeIndex> {
         let shard = self.shards.get(&shard)?;
         let (_, (replica, _)) = shard.leaders.last_key_value()?;
         shard.replicas.get(replica).map(|replica| replica.node)
     }
 
-    /// The highest slot of a shard that anybody knows chosen.
-    pub fn chosen(&self, shard: u32) -> Slot {
+    /// Returns the highest log index of a shard that any replica knows to be committed.
+    pub fn committed(&self, shard: u32) -> Slot {
         let shard = self.shards.get(&shard);
-        shard.and_then(|shard| shard.chosen.last().map(Slot)).unwrap_or_default()
+        shard.and_then(|shard| shard.committed.last().map(Slot)).unwrap_or_default()
     }
 
-    /// The same of all shards.
-    pub fn chosen_of_all(&self) -> BTreeMap<u32, Slot> {
-        self.shards.keys().map(|&shard| (shard, self.chosen(shard))).collect()
+    /// Returns `committed` for every shard.
+    pub fn committed_by_shard(&self) -> BTreeMap<u32, Slot> {
+        self.shards.keys().map(|&shard| (shard, self.committed(shard))).collect()
     }
 
-    /// The nodes that have a vote on some shard, and have not applied all of this there.
-    pub fn lacking(&self, chosen: &BTreeMap<u32, Slot>) -> BTreeSet<NodeIndex> {
-        let of_shard = |(number, chosen): (&u32, &Slot)| {
+    /// Returns the nodes that are voters of some shard and have not applied up to its index in
+    /// `committed`.
+    pub fn lagging_voters(&self, committed: &BTreeMap<u32, Slot>) -> BTreeSet<NodeIndex> {
+        let of_shard = |(number, committed): (&u32, &Slot)| {
             let shard = self.shards.get(number)?;
             let (_, voters) = shard.configurations.last_key_value()?;
             let voters = voters.voters.iter().filter_map(|voter| shard.replicas.get(voter));
-            let chosen = *chosen;
-            Some(voters.filter(move |voter| voter.applied < chosen).map(|voter| voter.node))
+            let committed = *committed;
+            Some(voters.filter(move |voter| voter.applied < committed).map(|voter| voter.node))
         };
-        chosen.iter().filter_map(of_shard).flatten().collect()
+        committed.iter().filter_map(of_shard).flatten().collect()
     }
 
-    /// The nodes that vote on a shard, as far as anybody knows.
+    /// Returns the latest known voters of a shard.
     pub fn voters(&self, shard: u32) -> Vec<NodeIndex> {
         let Some(shard) = self.shards.get(&shard) else { return Vec::new() };
         let last = shard.configurations.last_key_value();
@@ -262,10 +271,10 @@ impl Invariants {
         voters.filter_map(|voter| Some(shard.replicas.get(voter)?.node)).collect()
     }
 
-    /// Whether a shard's voters are these, and one of them leads it.
+    /// Checks that a shard's voters are `wanted` and that one of them leads.
     ///
     /// # Errors
-    /// Who votes or leads instead, in a sentence.
+    /// The voters differ, or the leader is not one of them.
     pub fn settled(&self, number: u32, wanted: &Configuration) -> Result<(), String> {
         let shard = self.shards.get(&number).ok_or("nobody has heard of it")?;
         let last = shard.configurations.last_key_value().map(|(_, last)| last);
@@ -278,7 +287,7 @@ impl Invariants {
         }
     }
 
-    /// For each shard, who led in its highest ballot, and that ballot.
+    /// Returns each shard's highest ballot and its leader.
     pub fn leaderships(&self) -> BTreeMap<u32, (NodeIndex, Ballot)> {
         let of_shard = |(number, shard): (&u32, &Shard)| {
             let (ballot, (replica, _)) = shard.leaders.last_key_value()?;
@@ -287,27 +296,27 @@ impl Invariants {
         self.shards.iter().filter_map(of_shard).collect()
     }
 
-    /// How many elections there were.
+    /// Number of elections won.
     pub fn elections(&self) -> u64 {
         self.shards.values().map(|shard| shard.leaders.len() as u64).sum()
     }
 
-    /// The highest slot applied anywhere, over all shards: a measure of useful work.
-    pub fn slots_applied(&self) -> u64 {
+    /// Sum of the highest applied log index of each shard, as a measure of useful work.
+    pub fn entries_applied(&self) -> u64 {
         let applied = |shard: &Shard| shard.states.last().unwrap_or(0);
         self.shards.values().map(applied).sum()
     }
 
-    /// Whether all voters of all shards have applied the same, and all there is.
+    /// Checks that all voters of all shards have applied every committed entry.
     ///
     /// # Errors
-    /// Who lags, in a sentence.
+    /// A voter lags, or a shard's voters are unknown.
     pub fn converged(&self) -> Result<(), String> {
         for (&number, shard) in &self.shards {
             let Some(voters) = shard.configurations.last_key_value() else {
                 return Err(format!("shard {}: nobody knows its voters", Name(number)));
             };
-            let last = shard.chosen.last().map(Slot).unwrap_or_default();
+            let last = shard.committed.last().map(Slot).unwrap_or_default();
             for voter in &voters.1.voters {
                 let applied = shard.replicas.get(voter).map_or(Slot(0), |replica| replica.applied);
                 if applied < last {
@@ -324,7 +333,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// One line for each replica, with a heading.
+    /// Formats the state of all replicas as a table with a header line.
     pub fn table(&self) -> Vec<String> {
         let mut lines = vec![format!(
             "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>7} {:>8}  state",
@@ -343,7 +352,7 @@ impl Invariants {
                         replica.promised.round,
                         replica.promised.replica.0 % 1_000_000
                     ),
-                    replica.chosen.0,
+                    replica.committed.0,
                     replica.applied.0,
                     replica.state,
                 ));
@@ -363,7 +372,7 @@ fn role_name(role: Option<Role>) -> &'static str {
     }
 }
 
-/// A shard's name: group 0 keeps the placement map.
+/// Displays a consensus group as a shard name. Group 0 holds the placement map.
 struct Name(u32);
 
 impl fmt::Display for Name {
@@ -375,6 +384,6 @@ impl fmt::Display for Name {
     }
 }
 
-fn broken(invariant: &'static str, claim: String) -> Result<(), Broken> {
-    Err(Broken { invariant, claim })
+fn violation(invariant: &'static str, claim: String) -> Result<(), InvariantViolation> {
+    Err(InvariantViolation { invariant, claim })
 }

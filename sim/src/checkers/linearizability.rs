@@ -1,18 +1,19 @@
-//! Is there an order of these operations, true to real time, in which each answer makes sense?
+//! A linearizability checker: decides whether the operations have a sequential order that respects
+//! real time and explains every answer.
 //!
-//! Two ways to the verdict, over one object; a caller splits its history by object first, since
-//! linearizability is local (Herlihy and Wing, 1990):
+//! There are two algorithms, both for a single object. The caller splits its history by object
+//! first, since linearizability is local (Herlihy and Wing, 1990).
 //!
 //! ```text
-//! register   a register whose writes all write different values: sorting decides     O(n log n)
-//! search     anything else: Wing and Gong's search with Lowe's memo (2017)            see `decide`
+//! register   a register whose writes all have distinct values: decided by sorting    O(n log n)
+//! search     anything else: Wing and Gong's search with Lowe's memo (2017)           see `decide`
 //! ```
 //!
-//! An operation whose outcome nobody learned may take effect at any moment after its invocation, or
-//! never. `model` turns what clients saw into such operations, and knows which way to take.
+//! An operation with unknown outcome may take effect at any time after its invocation, or never.
+//! `model` converts client observations into such operations and selects the algorithm.
 //!
-//! **Invariant.** A verdict of `Broken` is a proof: the search has tried everything. When it would
-//! take too long it says `Undecided`, which is no verdict and must be treated as a failure.
+//! **Invariant.** `Broken` is a proof, because the search is exhaustive. If the search would take
+//! too long it returns `Undecided`, which must be treated as a failure.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -27,20 +28,20 @@ pub(crate) mod shrink;
 #[cfg(test)]
 mod tests;
 
-/// What one object does, one operation after the other.
+/// The sequential specification of one object.
 pub trait Model {
-    /// Everything the object remembers.
+    /// The object's state.
     type State: Clone + Eq + Hash;
-    /// What is asked.
+    /// An operation's request.
     type Input: Clone + Eq + Hash;
-    /// What is answered.
+    /// An operation's response.
     type Output;
 
-    /// Before the first operation.
+    /// Returns the state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// The state after `input`, if `output` is a right answer to it in `state`; without an output,
-    /// any answer would have been right.
+    /// Returns the state after `input`, or `None` if `output` is not a valid response in `state`.
+    /// Without an output, any response is valid.
     fn step(
         &self,
         state: &Self::State,
@@ -48,22 +49,22 @@ pub trait Model {
         output: Option<&Self::Output>,
     ) -> Option<Self::State>;
 
-    /// Which parts of the state `input` has to do with; parts are numbered by bits.
+    /// Returns the parts of the state that `input` accesses, as bit sets.
     fn footprint(&self, input: &Self::Input) -> Footprint;
 
-    /// Whether `input` leaves every state as it is in which `output` is right.
+    /// Returns true if `input` is read-only in every state in which `output` is valid.
     fn only_looks(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         false
     }
 
-    /// Which passing things the state must hold for `output` to be right: things that never come back
-    /// once they are gone. They are numbered from 0.
+    /// Returns the transient values that the state must hold for `output` to be valid. A transient
+    /// value never returns once it is gone. They are numbered from 0.
     fn needs(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Vec<usize> {
         Vec::new()
     }
 
-    /// Whether a change from one state to the other leaves any passing thing behind for which `is_needed`
-    /// holds.
+    /// Returns true if the transition between the two states removes a transient value for which
+    /// `is_needed` is true.
     fn leaves(
         &self,
         _before: &Self::State,
@@ -77,59 +78,60 @@ pub trait Model {
 /// See `Model::footprint`.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Footprint {
-    /// Read or written.
+    /// Parts that are read or written.
     pub touched: u64,
-    /// Written without having been looked at.
+    /// Parts that are written without being read first.
     pub overwritten: u64,
 }
 
 /// One operation on one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<I, O> {
-    /// Who asked; a client asks one thing at a time, or several in a pipeline.
+    /// The client, which sends one operation at a time or several in a pipeline.
     pub client: u32,
-    /// When it was asked. Any clock that all operations share, and that grows.
+    /// Invocation time, on any monotonic clock that all operations share.
     pub invoked: u64,
-    /// When it had certainly taken effect, later than `invoked`: the answer came, or something else
-    /// gave it away. `None`: it may take effect at any later time, or never.
+    /// A time after `invoked` by which the operation had certainly taken effect, known from its
+    /// reply or from other evidence. `None` means that it may take effect at any later time, or
+    /// never.
     pub returned: Option<u64>,
-    /// What was asked.
+    /// The request.
     pub input: I,
-    /// What was answered, if that is known; only there if `returned` is.
+    /// The response, if known. Present only if `returned` is.
     pub output: Option<O>,
 }
 
-/// What was found.
+/// The result of checking a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict<I, O> {
-    /// An order exists.
+    /// A valid order exists.
     Linearizable,
-    /// None does; here is a small part of the history for which none does.
+    /// No valid order exists. Contains a small counterexample.
     Broken(Vec<Operation<I, O>>),
-    /// The search was given up after this many steps.
+    /// The search gave up after this many steps.
     Undecided(u64),
 }
 
-/// The search gives up after this many steps: a few seconds, and far above what any history of the
-/// simulator has needed.
+/// Step limit of the search. It takes a few seconds and is far above what simulated histories need.
 pub const STEPS_MAX: u64 = 20_000_000;
 
-/// Whether an order exists.
+/// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// One does.
+    /// A valid order exists.
     Order,
-    /// All have been tried. The operations that had returned before this moment have one.
+    /// No valid order exists. The operations that returned before this time do have one.
     Nothing(u64),
-    /// The steps are spent.
+    /// The step budget is exhausted.
     GaveUp,
 }
 
-/// Whether an order exists; `steps` is what may be spent, and shrinks. Cost: about one step an
-/// operation when few overlap; exponential in the number of overlapping operations at worst. Of
-/// operations without outcome only the number of *different* ones in doubt counts: those that ask
-/// the same are tried oldest first, and a position of the search is left when it was reached before
-/// with fewer of them used up.
+/// Searches for a valid order, decrementing the budget in `steps`.
+///
+/// The cost is about one step per operation when few overlap, and at worst exponential in the
+/// number of overlapping operations. Of the operations with unknown outcome, only the number of
+/// *distinct* ones matters: identical ones are tried oldest first, and a search position is skipped
+/// if it was reached before with fewer of them used.
 pub fn decide<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],

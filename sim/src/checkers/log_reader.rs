@@ -1,14 +1,16 @@
-//! A second reader of the log, written from `docs/internals/format.md` alone: what it can read, that
-//! page describes, and the engine does not merely agree with itself.
+//! An independent log reader, implemented only from the format documentation
+//! (docs/design/formats.md). It checks that the engine writes what is documented, and not merely
+//! what it can read back.
 //!
 //! ```text
-//! SUPER ─▶ the start ─▶ all headers behind it ─▶ without the dead ─▶ in sequence ─▶ records
+//! SUPER ─▶ replay start ─▶ all later headers ─▶ drop superseded chunks ─▶ in sequence ─▶ records
 //! ```
 //!
-//! **Invariant.** It shares no code and no constant with the engine; `Area` only names the files.
+//! **Invariant.** It shares no code and no constants with the engine; `Area` only names the files.
 //!
-//! It has no keys and does not read aside. Whatever is bad and not proved durable it takes for a torn
-//! tail, also where no power cut could have done it: who knows better looks at `Log::last_sequence`.
+//! It has no encryption keys and skips the cold (GC) stream. It treats any invalid data that is not
+//! proven durable as a torn tail, even where no power loss could have caused it. A caller that
+//! knows more should check `Log::last_sequence`.
 
 use std::collections::BTreeMap;
 
@@ -22,36 +24,37 @@ const BLOCK_SIZE: usize = 4096;
 const HEADER_SIZE: usize = 128;
 const TAG_SIZE: usize = 16;
 const PAYLOAD_SIZE_MAX: u64 = (1 << 20) + (64 << 10);
-const CHUNK_ASIDE: u64 = 2;
+const CHUNK_COLD: u64 = 2;
 const CHUNK_ENCRYPTED: u64 = 4;
 const RECORD_COMPRESSED: u8 = 64;
 const RECORD_ENCRYPTED: u8 = 128;
 
-/// What replay would see.
+/// The records that replay would see.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Log {
-    /// From the start on, in order.
+    /// All records from the replay start on, in order.
     pub records: Vec<Record>,
-    /// Of the last of them; if there is none, of the last one before the start.
+    /// Sequence number of the last record, or of the last one before the replay start if there is
+    /// none.
     pub last_sequence: u64,
 }
 
-/// One record of the log's order.
+/// One record of the log's main sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// 1 entry, 2 state, 3 item.
     pub kind: u8,
-    /// Whose it is.
+    /// The stream that it belongs to.
     pub stream: u32,
-    /// Where in the stream.
+    /// Its position in the stream.
     pub position: u64,
-    /// As it was appended; `None` if it is encrypted.
+    /// The payload as it was appended; `None` if it is encrypted.
     pub payload: Option<Vec<u8>>,
 }
 
-/// Why the files are not a log as the page describes it.
+/// A way in which the files violate the documented format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages say it")]
+#[expect(missing_docs, reason = "the error messages describe the variants")]
 pub enum Error {
     #[error("neither copy of the superblock holds")]
     Superblock,
@@ -63,11 +66,11 @@ pub enum Error {
     Damage { missing: u64, proved: u64 },
 }
 
-/// Reads the log from where replay begins to its end. Zeros at the end of a segment may be left out
-/// behind its last chunk.
+/// Reads the log from the replay start to its end. Trailing zeros after a segment's last chunk may
+/// be omitted.
 ///
 /// # Errors
-/// See `Error`; a torn tail is none.
+/// See `Error`. A torn tail is not an error.
 pub fn read(files: &BTreeMap<Area, Vec<u8>>) -> Result<Log, Error> {
     let superblock = Superblock::newest(files.get(&Area::Super).ok_or(Error::Superblock)?)?;
     let chunks = find_chunks(files, &superblock);
@@ -97,8 +100,9 @@ pub fn read(files: &BTreeMap<Area, Vec<u8>>) -> Result<Log, Error> {
     }
 }
 
-/// All chunks behind the start whose headers hold and that are not aside, by their places. It looks
-/// behind bad headers too: what lies there may prove that they were durable.
+/// Returns, in position order, all chunks after the replay start that have a valid header and are
+/// not in the cold stream. It continues past invalid headers, because a later chunk may prove that
+/// they were durable.
 fn find_chunks<'a>(files: &'a BTreeMap<Area, Vec<u8>>, superblock: &Superblock) -> Vec<Chunk<'a>> {
     let mut chunks = Vec::new();
     for (area, bytes) in files.range(Area::Segment(superblock.start_segment)..) {
@@ -109,13 +113,13 @@ fn find_chunks<'a>(files: &'a BTreeMap<Area, Vec<u8>>, superblock: &Superblock) 
             let chunk = Chunk::at(segment, offset, &bytes[offset..]);
             let payload_size = chunk.as_ref().map_or(0, |chunk| chunk.payload_size);
             offset += (HEADER_SIZE + payload_size).next_multiple_of(BLOCK_SIZE);
-            chunks.extend(chunk.filter(|chunk| chunk.flags & CHUNK_ASIDE == 0));
+            chunks.extend(chunk.filter(|chunk| chunk.flags & CHUNK_COLD == 0));
         }
     }
     chunks
 }
 
-/// What superblock and chunks both say of whoever wrote them.
+/// The fields that describe the writer, in both superblocks and chunks.
 struct Writer {
     cluster_and_node: [u64; 2],
     incarnation: u64,
@@ -134,7 +138,7 @@ struct Superblock {
 impl Superblock {
     fn newest(file: &[u8]) -> Result<Superblock, Error> {
         let copies = file.chunks_exact(BLOCK_SIZE).take(2);
-        let whole = copies.filter(|copy| &copy[4..12] == b"EVENKEEL" && holds(copy));
+        let whole = copies.filter(|copy| &copy[4..12] == b"EVENKEEL" && has_valid_checksum(copy));
         let copy = whole.max_by_key(|copy| integer(copy, 16, 8)).ok_or(Error::Superblock)?;
         let field = |offset, size| integer(copy, offset, size);
         if !FORMATS.contains(&field(12, 2)) {
@@ -156,7 +160,7 @@ impl Superblock {
 }
 
 struct Chunk<'a> {
-    /// From its header to the end of the file.
+    /// The bytes from the chunk's header to the end of the file.
     bytes: &'a [u8],
     segment: u32,
     offset: usize,
@@ -169,35 +173,38 @@ struct Chunk<'a> {
 }
 
 impl<'a> Chunk<'a> {
-    /// The chunk with which `bytes` begin, if its header holds and was written for this place.
+    /// Parses the chunk at the start of `bytes`, if its header is valid and was written for this
+    /// position.
     fn at(segment: u32, offset: usize, bytes: &'a [u8]) -> Option<Chunk<'a>> {
         let field = |offset, size| integer(bytes, offset, size);
         let is_here = (field(24, 4), field(28, 4)) == (segment.into(), offset as u64);
-        (&bytes[4..8] == b"EKCH" && is_here && holds(&bytes[..HEADER_SIZE])).then(|| Chunk {
-            bytes,
-            segment,
-            offset,
-            writer: Writer {
-                cluster_and_node: [field(80, 8), field(88, 8)],
-                incarnation: field(32, 8),
-                start: field(40, 8),
-                durable_upto: field(72, 8),
+        (&bytes[4..8] == b"EKCH" && is_here && has_valid_checksum(&bytes[..HEADER_SIZE])).then(
+            || Chunk {
+                bytes,
+                segment,
+                offset,
+                writer: Writer {
+                    cluster_and_node: [field(80, 8), field(88, 8)],
+                    incarnation: field(32, 8),
+                    start: field(40, 8),
+                    durable_upto: field(72, 8),
+                },
+                flags: field(10, 2),
+                payload_size: field(12, 4) as usize,
+                number: field(48, 8),
+                first_sequence: field(56, 8),
+                last_sequence: field(64, 8),
             },
-            flags: field(10, 2),
-            payload_size: field(12, 4) as usize,
-            number: field(48, 8),
-            first_sequence: field(56, 8),
-            last_sequence: field(64, 8),
-        })
+        )
     }
 
-    /// Its records, if they are as they were written.
+    /// Returns the chunk's records if their checksum matches.
     fn payload(&self) -> Option<&'a [u8]> {
         let payload = self.bytes[HEADER_SIZE..].get(..self.payload_size)?;
         (u64::from(crc32fast::hash(payload)) == integer(self.bytes, 16, 4)).then_some(payload)
     }
 
-    /// It belongs to this log, and behind `previous`.
+    /// Checks that the chunk belongs to this log and follows `previous`.
     fn check(&self, superblock: &Superblock, previous: Option<&Self>) -> Result<(), &'static str> {
         require(FORMATS.contains(&integer(self.bytes, 8, 2)), "has an unknown format")?;
         let is_ours = self.writer.cluster_and_node == superblock.writer.cluster_and_node;
@@ -207,7 +214,7 @@ impl<'a> Chunk<'a> {
         let (number, checksum) = match previous {
             Some(previous) => (previous.number, integer(previous.bytes, 0, 4)),
             None if superblock.start_segment == 0 => (0, 0),
-            None => return Ok(()), // What lay before the start may be gone.
+            None => return Ok(()), // Chunks before the start may have been freed.
         };
         require(self.number == number + 1, "does not have the next number")?;
         require(integer(self.bytes, 20, 4) == checksum, "is not chained to the one before")
@@ -229,11 +236,11 @@ impl<'a> Chunk<'a> {
 
     fn take_record(&self, offset: u32, rest: &mut &[u8]) -> Result<(u64, Record), &'static str> {
         let bytes = *rest;
-        let marks = take(rest, 5)?[4];
-        let kind = marks & !(RECORD_COMPRESSED | RECORD_ENCRYPTED);
-        let is_encrypted = marks & RECORD_ENCRYPTED != 0;
+        let flags = take(rest, 5)?[4];
+        let kind = flags & !(RECORD_COMPRESSED | RECORD_ENCRYPTED);
+        let is_encrypted = flags & RECORD_ENCRYPTED != 0;
         let [sequence_delta, stream, position, _stamp, _, _commit, size] = varints(rest)?;
-        let plain_size = (marks & RECORD_COMPRESSED != 0).then(|| varints(rest)).transpose()?;
+        let plain_size = (flags & RECORD_COMPRESSED != 0).then(|| varints(rest)).transpose()?;
         let stored = take(rest, size as usize)?;
         take(rest, if is_encrypted { TAG_SIZE } else { 0 })?;
 
@@ -242,11 +249,11 @@ impl<'a> Chunk<'a> {
         checksum.update(&self.segment.to_le_bytes());
         checksum.update(&offset.to_le_bytes());
         checksum.update(&bytes[4..bytes.len() - rest.len()]);
-        let is_whole = u64::from(checksum.finalize()) == integer(bytes, 0, 4);
-        require(is_whole, "has a record whose checksum does not hold")?;
+        let is_valid = u64::from(checksum.finalize()) == integer(bytes, 0, 4);
+        require(is_valid, "has a record whose checksum does not hold")?;
         require((1..=3).contains(&kind), "has a record of a kind that is not of the log's order")?;
-        let is_alike = is_encrypted == (self.flags & CHUNK_ENCRYPTED != 0);
-        require(is_alike, "has a record with another cipher than its own")?;
+        let has_same_cipher = is_encrypted == (self.flags & CHUNK_ENCRYPTED != 0);
+        require(has_same_cipher, "has a record with another cipher than its own")?;
         let stream = u32::try_from(stream).map_err(|_| "has a stream beyond 32 bits")?;
         let payload = match plain_size {
             _ if is_encrypted => None,
@@ -279,8 +286,8 @@ fn take<'a>(rest: &mut &'a [u8], size: usize) -> Result<&'a [u8], &'static str> 
     rest.split_off(..size).ok_or("ends within a record")
 }
 
-/// Whether the first four bytes are the checksum of the others.
-fn holds(bytes: &[u8]) -> bool {
+/// Returns true if the first four bytes are the checksum of the rest.
+fn has_valid_checksum(bytes: &[u8]) -> bool {
     integer(bytes, 0, 4) == u64::from(crc32fast::hash(&bytes[4..]))
 }
 
@@ -288,6 +295,6 @@ fn integer(bytes: &[u8], offset: usize, size: usize) -> u64 {
     bytes[offset..][..size].iter().rfold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-fn require(is_so: bool, flaw: &'static str) -> Result<(), &'static str> {
-    if is_so { Ok(()) } else { Err(flaw) }
+fn require(condition: bool, flaw: &'static str) -> Result<(), &'static str> {
+    if condition { Ok(()) } else { Err(flaw) }
 }

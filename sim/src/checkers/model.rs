@@ -1,12 +1,13 @@
-//! What the simulator's clients believe a key does, written a second time, independently of the node.
+//! The sequential model of keys, implemented independently of the node.
 //!
-//! An object is a group of keys that share a hash tag, since a transaction over them is one step.
+//! An object is a group of keys that share a hash tag, so a transaction over them is one atomic
+//! step.
 
 use std::rc::Rc;
 
 use super::linearizability::{Footprint, Model};
 
-/// Whoever judges a run looks up its values thousands of times.
+/// A map with a fast hasher, because checking a run looks up values thousands of times.
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
 type HashSet<T> = std::collections::HashSet<T, foldhash::fast::FixedState>;
 
@@ -18,7 +19,7 @@ pub mod verdict;
 #[cfg(test)]
 pub(crate) use compile::is_sorted;
 
-/// What a key holds.
+/// The value of a key.
 pub type Value = Rc<str>;
 
 /// One command on one key of the object.
@@ -30,7 +31,7 @@ pub enum Action {
     Set(Value),
     /// SET with NX
     SetIfAbsent(Value),
-    /// SET inside WATCH and EXEC, after seeing this
+    /// SET inside WATCH and EXEC, after reading the expected value
     CompareAndSet(Option<Value>, Value),
     /// DEL
     Delete,
@@ -43,27 +44,27 @@ pub enum Action {
 /// The answer to one action.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Answer {
-    /// To `Get`: what the key holds.
+    /// To `Get`: the key's value.
     Holds(Option<Value>),
     /// To `Set`.
     Done,
-    /// To `SetIfAbsent`, `CompareAndSet`, `Delete`: whether anything happened.
+    /// To `SetIfAbsent`, `CompareAndSet`, `Delete`: whether it had an effect.
     Happened(bool),
     /// To `Increment`: the new number.
     Number(i64),
     /// To `Append`: the new size in bytes.
     Size(usize),
-    /// To `Increment`: the key holds something else than a number; nothing happened.
+    /// To `Increment`: the value is not a number and is unchanged.
     NotANumber,
 }
 
 /// One action on one key; the key is an index into the object's keys.
 pub type Step = (usize, Action);
 
-/// Several keys at once; see the module's text.
+/// The model of an object with several keys.
 #[derive(Debug, Clone, Copy)]
 pub struct Keys {
-    /// How many keys the object has.
+    /// Number of keys in the object.
     pub count: usize,
 }
 
@@ -105,7 +106,7 @@ impl Model for Keys {
     }
 }
 
-/// What a key answers, and what it holds from then on.
+/// Applies an action to a key's value and returns the answer.
 pub(crate) fn act(held: &mut Option<Value>, action: &Action) -> Answer {
     match action {
         Action::Get => Answer::Holds(held.clone()),

@@ -1,7 +1,7 @@
-//! What is looked at in regular moments: whether nodes keep within their memory and queues, whether their maps only get
-//! newer, whether anybody is answered while nothing is wrong, and who lags while clients write.
+//! Periodic checks: nodes stay within their memory and queue limits, placement map epochs only
+//! grow, a fault-free cluster answers clients, and the scenario's guarantees hold.
 //!
-//! **Invariant.** Looking changes nothing.
+//! **Invariant.** The checks have no effect on the cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -14,73 +14,77 @@ use evenkeel_node::observe::{Memory, Queue};
 use evenkeel_runtime::simulated::{self, clocks};
 
 use crate::environment::fault::NodeIndex;
-use crate::scenarios::file::RoomComes;
+use crate::scenarios::file::FreeSpaceGuarantee;
 use crate::simulation::{Host, World, host_name};
 
-/// Between two looks.
+/// Interval between checks.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// Queues have one look in so many: one that has no bound stays long.
-const LOOKS_PER_QUEUES: u64 = 16;
-/// Who has applied what was chosen so long ago is up to date: word of it comes with the next heartbeat.
-const LATELY: Duration = Duration::from_millis(250);
-/// While all nodes are up and nothing befalls them, somebody is answered within this and a client's patience: by
-/// then TCP has tried again, and nobody waits any more for an answer that was lost.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// Queues are checked only once in this many intervals, because an unbounded queue stays long.
+const QUEUE_CHECK_PERIOD: u64 = 16;
+/// A node counts as up to date if it has applied what was committed this long ago. Followers learn
+/// of a commit with the next heartbeat.
+const LAG_GRACE: Duration = Duration::from_millis(250);
+/// While all nodes are up and no fault is active, some request must be answered within this time
+/// plus the client timeout. By then TCP has retransmitted, and no client still waits for a lost
+/// reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A disk that has let anything wait for longer does not answer.
+/// A disk with an operation pending for longer than this counts as unresponsive.
 const DISK_WAIT_MAX: Micros = Micros(200_000);
 
-/// What was seen so far.
+/// The state of the periodic checks.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
-    /// Since when all has been well and nobody was answered, and how many answers there were by then.
+pub(crate) struct Monitor {
+    /// The start of the current fault-free period without replies, and the number of replies before
+    /// it.
     silent: Option<(u64, u64)>,
-    /// Of each node: which of its lives it is, and the epoch of its map.
+    /// Each node's start count and placement map epoch.
     epochs: Vec<(u32, u64)>,
-    /// What was chosen of each group, at the moments of late.
-    chosen: VecDeque<(u64, BTreeMap<u32, Slot>)>,
-    /// When each group was last seen to be led well.
+    /// Recent samples of each group's highest committed log index.
+    committed: VecDeque<(u64, BTreeMap<u32, Slot>)>,
+    /// When each group was last seen with a leader that could serve.
     led_ns: BTreeMap<u32, u64>,
-    /// Since when each node has run and lagged.
+    /// The time since which each running node has lagged.
     lagging: BTreeMap<NodeIndex, u64>,
-    /// For how long at a stretch one did, at most, and which one.
+    /// The longest continuous lag, and the node that had it.
     pub(crate) longest: Option<(Duration, NodeIndex)>,
-    /// The most that nodes which ran at one time had raised.
+    /// The maximum total of clock drift alarms over the nodes running at one time.
     pub(crate) clock_alarms: u64,
 }
 
-/// Runs for as long as the world.
-pub(crate) async fn keep(world: Rc<World>) {
-    for look in 1.. {
+/// Runs the periodic checks until the simulation ends.
+pub(crate) async fn run(world: Rc<World>) {
+    for round in 1.. {
         simulated::sleep_true(INTERVAL).await;
-        world.watch();
-        if look % LOOKS_PER_QUEUES == 0 {
-            world.watch_queues();
+        world.monitor();
+        if round % QUEUE_CHECK_PERIOD == 0 {
+            world.check_queues();
         }
     }
 }
 
 impl World {
-    fn watch(&self) {
-        self.watch_memory();
-        self.watch_epochs();
-        self.watch_clock_alarms();
+    fn monitor(&self) {
+        self.check_memory();
+        self.check_epochs();
+        self.count_clock_alarms();
         if !self.is_healed.get() {
-            self.watch_service();
-            self.watch_lag();
-            self.watch_leaders();
-            self.watch_room();
+            self.check_service();
+            self.track_lag();
+            self.check_leaders();
+            self.check_free_space();
         }
     }
 
-    fn watch_memory(&self) {
+    fn check_memory(&self) {
         for (index, host) in self.hosts.iter().enumerate() {
             let Some(node) = host.node.borrow().upgrade() else { continue };
             for (memory, keyspace) in node.memory().into_iter().zip(KEYSPACE_NAMES) {
                 let Memory { used, max, allocated } = memory;
                 if max < used || used + (BASE_BYTES as u64) < allocated {
                     let claim = format!(
-                        "{} counts {used} bytes for keyspace {keyspace} and holds {allocated}; {max} are allowed",
+                        "{} counts {used} bytes for keyspace {keyspace} and holds {allocated}; \
+                         {max} are allowed",
                         host_name(index)
                     );
                     self.fail("bounds", claim, Vec::new());
@@ -89,7 +93,7 @@ impl World {
         }
     }
 
-    fn watch_queues(&self) {
+    fn check_queues(&self) {
         for (index, host) in self.hosts.iter().enumerate() {
             let Some(node) = host.node.borrow().upgrade() else { continue };
             for Queue { what, length, max } in node.queues() {
@@ -102,9 +106,10 @@ impl World {
         }
     }
 
-    /// (A restart may go back: what a node was only told of is not on its disk.)
-    fn watch_epochs(&self) {
-        let epochs = &mut self.watch.borrow_mut().epochs;
+    /// Checks that epochs grow within a process run. A restart may go back, because a map that a
+    /// node only received from a peer is not on its disk.
+    fn check_epochs(&self) {
+        let epochs = &mut self.monitor.borrow_mut().epochs;
         epochs.resize(self.hosts.len(), (0, 0));
         for (index, (host, seen)) in self.hosts.iter().zip(epochs).enumerate() {
             let Some(node) = host.node.borrow().upgrade() else { continue };
@@ -117,26 +122,26 @@ impl World {
         }
     }
 
-    fn watch_clock_alarms(&self) {
+    fn count_clock_alarms(&self) {
         let nodes = self.hosts.iter().filter_map(|host| host.node.borrow().upgrade());
-        let most = &mut self.watch.borrow_mut().clock_alarms;
+        let most = &mut self.monitor.borrow_mut().clock_alarms;
         *most = nodes.map(|node| node.clock_alarms()).sum::<u64>().max(*most);
     }
 
-    fn watch_service(&self) {
+    fn check_service(&self) {
         let is_up = |(index, host): (NodeIndex, &Host)| {
             simulated::is_running(self.id(index)) && host.node.borrow().strong_count() != 0
         };
-        // Clients with a script may have nothing to ask.
-        let is_well = self.lasting.get() == 0
+        // Clients that replay a decision log may have nothing to send.
+        let is_ok = self.active.get() == 0
             && self.script.is_none()
             && self.hosts.iter().enumerate().all(is_up);
-        let (now_ns, answered) = (simulated::now_ns(), self.ledger.borrow().answered());
-        let mut watch = self.watch.borrow_mut();
-        let silent = watch.silent.filter(|(_, before)| is_well && *before == answered);
-        let (since_ns, _) = *watch.silent.insert(silent.unwrap_or((now_ns, answered)));
+        let (now_ns, answered) = (simulated::now_ns(), self.history.borrow().answered());
+        let mut monitor = self.monitor.borrow_mut();
+        let silent = monitor.silent.filter(|(_, before)| is_ok && *before == answered);
+        let (since_ns, _) = *monitor.silent.insert(silent.unwrap_or((now_ns, answered)));
         let silence = Duration::from_nanos(now_ns - since_ns);
-        if ANSWERS_WITHIN + self.plan.knobs.client_timeout < silence {
+        if REPLY_TIMEOUT + self.plan.knobs.client_timeout < silence {
             let claim = format!(
                 "all nodes are up, no fault lasts, and nobody was answered for {silence:?}"
             );
@@ -144,11 +149,11 @@ impl World {
         }
     }
 
-    /// If a promise depends on it.
-    fn watch_leaders(&self) {
-        let promised = self.plan.written.as_ref().and_then(|written| written.promises.unled_max);
-        let Some(max) = promised else { return };
-        let (led_ns, now_ns) = (&mut self.watch.borrow_mut().led_ns, simulated::now_ns());
+    /// Checks `Guarantees::unled_max`, if set.
+    fn check_leaders(&self) {
+        let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.unled_max);
+        let Some(max) = guarantee else { return };
+        let (led_ns, now_ns) = (&mut self.monitor.borrow_mut().led_ns, simulated::now_ns());
         for group in 1..=self.plan.knobs.shard_count {
             let leads = |(index, host): (NodeIndex, &Host)| {
                 let node = host.node.borrow().upgrade();
@@ -168,16 +173,17 @@ impl World {
         }
     }
 
-    /// If a promise depends on it.
-    fn watch_room(&self) {
-        let promised = self.plan.written.as_ref().and_then(|written| written.promises.room);
-        let Some(promised) = promised else { return };
+    /// Checks `Guarantees::room`, if set.
+    fn check_free_space(&self) {
+        let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.room);
+        let Some(guarantee) = guarantee else { return };
         for (index, host) in self.hosts.iter().enumerate() {
             let Some(node) = host.node.borrow().upgrade() else { continue };
             let NodeStatus { full_refusals, room_waits, .. } = node.status();
-            if full_refusals != 0 || room_waits != 0 && promised == RoomComes::AtOnce {
+            if full_refusals != 0 || room_waits != 0 && guarantee == FreeSpaceGuarantee::AtOnce {
                 let claim = format!(
-                    "for want of room {} has refused {full_refusals} writes, and had {room_waits} wait",
+                    "for want of room {} has refused {full_refusals} writes, and had {room_waits} \
+                     wait",
                     host_name(index)
                 );
                 self.fail("promises", claim, Vec::new());
@@ -185,28 +191,28 @@ impl World {
         }
     }
 
-    /// If a promise depends on it.
-    fn watch_lag(&self) {
-        let promised = self.plan.written.as_ref().and_then(|written| written.promises.lag_max);
-        if promised.is_none() {
+    /// Tracks lag for `Guarantees::lag_max`, if set.
+    fn track_lag(&self) {
+        let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.lag_max);
+        if guarantee.is_none() {
             return;
         }
-        let (mut watch, invariants) = (self.watch.borrow_mut(), self.invariants.borrow());
+        let (mut monitor, invariants) = (self.monitor.borrow_mut(), self.invariants.borrow());
         let now_ns = simulated::now_ns();
-        watch.chosen.push_back((now_ns, invariants.chosen_of_all()));
-        let lately_ns = now_ns.saturating_sub(LATELY.as_nanos() as u64);
-        while watch.chosen.get(1).is_some_and(|(at_ns, _)| *at_ns <= lately_ns) {
-            watch.chosen.pop_front();
+        monitor.committed.push_back((now_ns, invariants.committed_by_shard()));
+        let recent_ns = now_ns.saturating_sub(LAG_GRACE.as_nanos() as u64);
+        while monitor.committed.get(1).is_some_and(|(at_ns, _)| *at_ns <= recent_ns) {
+            monitor.committed.pop_front();
         }
-        let lacking = invariants.lacking(&watch.chosen[0].1);
+        let lagging_voters = invariants.lagging_voters(&monitor.committed[0].1);
         for node in 0..self.hosts.len() {
-            if !lacking.contains(&node) || !simulated::is_running(self.id(node)) {
-                watch.lagging.remove(&node);
+            if !lagging_voters.contains(&node) || !simulated::is_running(self.id(node)) {
+                monitor.lagging.remove(&node);
                 continue;
             }
-            let since_ns = *watch.lagging.entry(node).or_insert(now_ns);
+            let since_ns = *monitor.lagging.entry(node).or_insert(now_ns);
             let lag = Duration::from_nanos(now_ns - since_ns);
-            watch.longest = watch.longest.max(Some((lag, node)));
+            monitor.longest = monitor.longest.max(Some((lag, node)));
         }
     }
 }

@@ -1,6 +1,8 @@
-//! **The claim.** No key encrypts twice with one nonce: on no node, in no life, for no log and no cache.
+//! Checks that no encryption key is used twice with the same nonce, across all nodes, process runs,
+//! logs and disk tiers.
 //!
-//! Clients would never notice. Whoever has both texts can read them, and forge others (NIST SP 800-38D, 8).
+//! Clients would never notice a reuse, but an attacker with both ciphertexts could decrypt them and
+//! forge others (NIST SP 800-38D, section 8).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,12 +15,12 @@ thread_local! {
     static USED: RefCell<BTreeSet<u128>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// From now on every encryption is held against all before it.
-pub(crate) fn watch() {
-    WITNESS.get_or_init(|| witness);
+/// Checks every later encryption against all earlier ones.
+pub(crate) fn install() {
+    WITNESS.get_or_init(|| record_nonce);
 }
 
-fn witness(pair: u128) {
+fn record_nonce(pair: u128) {
     if !USED.with_borrow_mut(|used| used.insert(pair)) {
         let claim = "a key encrypts with a nonce that it has used before".to_owned();
         world().fail("nonce-used-once", claim, Vec::new());

@@ -1,10 +1,12 @@
-//! Keys that one client alone writes, in pipelines, and what it must be told of them.
+//! Generates pipelines on keys that only one client writes, and checks their replies.
 //!
-//! What one connection asks for takes effect in the order in which it was asked, so each answer follows from what
-//! was asked before. A write of which nobody knows the end may take effect at any later moment, or never; those of
-//! one pipeline do so in their order. A key of which that is in doubt has several chances, until it gets another name.
+//! The commands of one connection take effect in the order sent, so each reply follows from the
+//! earlier commands. A write with unknown outcome may take effect at any later time, or never; such
+//! writes from one pipeline keep their order. A key with such writes has several possible states
+//! until the client replaces it with a fresh key.
 //!
-//! **Invariant.** What is the case is among a key's chances: when an answer leaves none, it was wrong.
+//! **Invariant.** A key's actual state is always among its possible states, so a reply that matches
+//! none of them is wrong.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,32 +18,34 @@ use crate::workloads::requests::Command;
 #[cfg(test)]
 mod tests;
 
-/// How many keys a client has.
+/// Number of keys per client.
 const KEY_COUNT: u64 = 4;
-/// Commands of one pipeline, at most.
+/// Maximum number of commands in a pipeline.
 const COMMAND_COUNT_MAX: u64 = 12;
-/// Writes of one key in one pipeline, at most: each may have taken effect or not, and doubles the chances.
+/// Maximum number of writes to one key in a pipeline. Each may or may not take effect, which
+/// doubles the possible states.
 const WRITE_COUNT_MAX: usize = 5;
-/// A key of which more writes are in doubt is only read: whatever comes after them may come between them.
+/// A key with more unknown writes than this is only read, because a later write could be ordered
+/// between them.
 const REWRITTEN_COUNT_MAX: usize = 2;
-/// A key in doubt gets another name after so many looks at it.
-const LOOK_COUNT_MAX: u32 = 8;
-/// Only smaller values are set several at a time, in bytes.
+/// A key with unknown writes is replaced after this many replies.
+const REPLY_COUNT_MAX: u32 = 8;
+/// Only values smaller than this many bytes are combined into an `MSET`.
 const BUNDLED_SIZE_MAX: usize = 100_000;
-/// One pipeline in so many has large values only.
+/// One pipeline in this many has only large values.
 const HEAVY_ONE_IN: u64 = 24;
 
-/// One command of a pipeline, as the decision log has it.
+/// One command of a pipeline, as stored in the decision log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piped {
+pub struct PipelinedCommand {
     key: usize,
     verb: Verb,
-    /// One command with those behind it, as far as they are alike.
+    /// Combine this command with the following compatible ones into one multi-key command.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     bundles: bool,
 }
 
-/// A value is a number that is never used twice, and so many bytes of padding.
+/// The kind of a command. A value is a unique number and a padding size in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Verb {
@@ -56,11 +60,11 @@ enum Verb {
 }
 
 impl Verb {
-    fn wish(self, size_max: usize) -> Wish {
+    fn key_command(self, size_max: usize) -> KeyCommand {
         let value = |number: u64, size: usize| {
             Value::from(format!("{number}.{}", "_".repeat(size.min(size_max))))
         };
-        Wish::Plain(match self {
+        KeyCommand::Plain(match self {
             Verb::Get => Action::Get,
             Verb::Set(number, size) => Action::Set(value(number, size)),
             Verb::SetIfAbsent(number, size) => Action::SetIfAbsent(value(number, size)),
@@ -68,91 +72,94 @@ impl Verb {
             Verb::Append(number) => Action::Append(value(number, 0)),
             Verb::Increment => Action::Increment(1),
             Verb::Delete => Action::Delete,
-            Verb::Take => return Wish::Take,
+            Verb::Take => return KeyCommand::Take,
         })
     }
 }
 
-/// What is asked of a key.
+/// A command on one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
-    /// As other clients ask.
+pub enum KeyCommand {
+    /// An action that the main clients also use.
     Plain(Action),
     /// GETDEL
     Take,
 }
 
-impl Wish {
+impl KeyCommand {
     fn writes(&self) -> bool {
-        *self != Wish::Plain(Action::Get)
+        *self != KeyCommand::Plain(Action::Get)
     }
 
     fn act(&self, held: &mut Option<Value>) -> Answer {
         match self {
-            Wish::Plain(action) => act(held, action),
-            Wish::Take => Answer::Holds(held.take()),
+            KeyCommand::Plain(action) => act(held, action),
+            KeyCommand::Take => Answer::Holds(held.take()),
         }
     }
 
-    /// Whether one command can ask for both: what it writes to a shard must fit into one entry.
-    fn goes_with(&self, other: &Wish) -> bool {
+    /// Returns true if one multi-key command can carry both. Its writes to a shard must fit in one
+    /// entry.
+    fn combines_with(&self, other: &KeyCommand) -> bool {
         match (self, other) {
-            (Wish::Plain(Action::Set(one)), Wish::Plain(Action::Set(another))) => {
+            (KeyCommand::Plain(Action::Set(one)), KeyCommand::Plain(Action::Set(another))) => {
                 one.len().max(another.len()) < BUNDLED_SIZE_MAX
             }
-            (Wish::Plain(Action::Get), Wish::Plain(Action::Get)) => true,
+            (KeyCommand::Plain(Action::Get), KeyCommand::Plain(Action::Get)) => true,
             _ => false,
         }
     }
 
-    /// What a reply to it has to be read as a reply to.
+    /// Returns the action whose reply format this command has.
     pub fn as_action(&self) -> Action {
         match self {
-            Wish::Plain(action) => action.clone(),
-            Wish::Take => Action::Get,
+            KeyCommand::Plain(action) => action.clone(),
+            KeyCommand::Take => Action::Get,
         }
     }
 }
 
-/// What a key may hold, and how many of the writes in doubt cannot come any more.
-type Chance = (Option<Value>, usize);
+/// A possible value of a key, and how many of its unknown writes can no longer take effect.
+type PossibleState = (Option<Value>, usize);
 
-/// What is known of one key.
+/// What the client knows about one key.
 #[derive(Debug)]
-struct Known {
-    /// Which of its names it has.
-    name: u64,
-    chances: Vec<Chance>,
-    /// Writes of unknown end, in their order.
-    in_doubt: Vec<Wish>,
-    /// How many of them are of earlier pipelines.
-    was_in_doubt: usize,
-    /// How often it was looked at since.
-    looks: u32,
-    /// Writes of several pipelines are in doubt, which may come in any order: nothing is known until it has another name.
-    is_lost: bool,
+struct KeyState {
+    /// The generation, which is part of the key.
+    generation: u64,
+    possible: Vec<PossibleState>,
+    /// The writes with unknown outcome, in the order sent.
+    unknown_writes: Vec<KeyCommand>,
+    /// How many of them come from earlier pipelines.
+    earlier_unknown: usize,
+    /// Number of replies since the last unknown write.
+    reply_count: u32,
+    /// Writes from several pipelines are unknown and may apply in any order, so nothing is checked
+    /// until the key is replaced.
+    is_untracked: bool,
 }
 
-impl Known {
-    fn new(name: u64) -> Known {
-        Known {
-            name,
-            chances: vec![(None, 0)],
-            in_doubt: Vec::new(),
-            was_in_doubt: 0,
-            looks: 0,
-            is_lost: false,
+impl KeyState {
+    fn new(generation: u64) -> KeyState {
+        KeyState {
+            generation,
+            possible: vec![(None, 0)],
+            unknown_writes: Vec::new(),
+            earlier_unknown: 0,
+            reply_count: 0,
+            is_untracked: false,
         }
     }
 
-    /// The chances as of any later moment: some of the writes in doubt have come.
-    fn later(&self) -> Vec<Chance> {
-        let mut all = self.chances.clone();
+    /// Returns the possible states at any later time, when some of the unknown writes may have
+    /// taken effect.
+    fn later(&self) -> Vec<PossibleState> {
+        let mut all = self.possible.clone();
         let mut at = 0;
         while let Some((held, past)) = all.get(at).cloned() {
-            for (index, wish) in self.in_doubt.iter().enumerate().skip(past) {
+            for (index, key_command) in self.unknown_writes.iter().enumerate().skip(past) {
                 let mut held = held.clone();
-                wish.act(&mut held);
+                key_command.act(&mut held);
                 if !all.contains(&(held.clone(), index + 1)) {
                     all.push((held, index + 1));
                 }
@@ -162,54 +169,60 @@ impl Known {
         all
     }
 
-    /// Holds an answer against what may be; what was to be expected, if it is none of that.
-    fn hear(&mut self, wish: &Wish, answer: &Answer) -> Result<(), Vec<Answer>> {
+    /// Keeps the possible states that match an answer. If none does, returns the answers that were
+    /// possible.
+    fn check_reply(
+        &mut self,
+        key_command: &KeyCommand,
+        answer: &Answer,
+    ) -> Result<(), Vec<Answer>> {
         let (mut left, mut expected) = (Vec::new(), Vec::new());
         for (mut held, past) in self.later() {
-            match wish.act(&mut held) {
+            match key_command.act(&mut held) {
                 right if right == *answer => left.push((held, past)),
                 other => expected.push(other),
             }
         }
-        self.looks += 1;
+        self.reply_count += 1;
         if left.is_empty() {
             return Err(expected);
         }
-        self.chances = left;
+        self.possible = left;
         Ok(())
     }
 }
 
-/// One client with its keys.
+/// The generator and checker for one pipelining client.
 #[derive(Debug)]
 pub struct Pipeliner {
     prefix: String,
-    keys: Vec<Known>,
-    /// Values: none is used twice.
+    keys: Vec<KeyState>,
+    /// Counter that makes every value unique.
     count: u64,
-    /// The largest value, in bytes.
+    /// Maximum value size in bytes.
     size_max: usize,
-    /// Of a key so many writes may be in doubt when it is written again.
-    in_doubt_max: usize,
+    /// Maximum number of unknown writes on a key that is written again.
+    unknown_max: usize,
 }
 
 impl Pipeliner {
-    /// Its keys begin with this prefix; values have so many bytes at most. `rewrites`: also keys in doubt.
+    /// Creates a client whose keys start with `prefix` and whose values have at most `size_max`
+    /// bytes of padding. With `rewrites`, it also writes keys that have unknown writes.
     pub fn new(prefix: String, size_max: usize, rewrites: bool) -> Pipeliner {
-        let keys = (0..KEY_COUNT).map(|_| Known::new(0)).collect();
-        let in_doubt_max = if rewrites { REWRITTEN_COUNT_MAX } else { 0 };
-        Pipeliner { prefix, keys, count: 0, size_max, in_doubt_max }
+        let keys = (0..KEY_COUNT).map(|_| KeyState::new(0)).collect();
+        let unknown_max = if rewrites { REWRITTEN_COUNT_MAX } else { 0 };
+        Pipeliner { prefix, keys, count: 0, size_max, unknown_max }
     }
 
-    /// What it would like to ask for next, all at once.
-    pub fn draw(&mut self, random: &mut Random) -> Vec<Piped> {
+    /// Draws the next pipeline.
+    pub fn draw(&mut self, random: &mut Random) -> Vec<PipelinedCommand> {
         let is_heavy = random.below(HEAVY_ONE_IN) == 0;
         let count = if is_heavy { COMMAND_COUNT_MAX } else { random.between(1, COMMAND_COUNT_MAX) };
         let favourite = random.below(KEY_COUNT) as usize;
         let command = |_| {
-            // What one command leaves of a key the next one builds upon.
+            // Prefer one key, so that commands depend on each other.
             let key = if random.coin() { favourite } else { random.below(KEY_COUNT) as usize };
-            Piped { key, verb: self.verb(is_heavy, random), bundles: random.coin() }
+            PipelinedCommand { key, verb: self.verb(is_heavy, random), bundles: random.coin() }
         };
         (0..count).map(command).collect()
     }
@@ -234,56 +247,63 @@ impl Pipeliner {
         }
     }
 
-    /// What it does ask for: keys by their places, each with what is asked of it. One that would have too many
-    /// chances is only read.
-    pub fn begin(&mut self, commands: &[Piped]) -> Vec<(usize, Wish)> {
-        self.rename();
+    /// Resolves a drawn pipeline to key indexes and commands. A write becomes a read if its key
+    /// would get too many possible states.
+    pub fn begin(&mut self, commands: &[PipelinedCommand]) -> Vec<(usize, KeyCommand)> {
+        self.replace_keys();
         let mut writes = [0; KEY_COUNT as usize];
-        let wish = |piped: &Piped| {
-            let key = piped.key % self.keys.len();
-            let is_clear = self.keys[key].in_doubt.len() <= self.in_doubt_max;
+        let key_command = |drawn: &PipelinedCommand| {
+            let key = drawn.key % self.keys.len();
+            let is_clear = self.keys[key].unknown_writes.len() <= self.unknown_max;
             let may_write = is_clear && writes[key] < WRITE_COUNT_MAX;
-            let wish = if may_write { piped.verb } else { Verb::Get }.wish(self.size_max);
-            writes[key] += usize::from(wish.writes());
-            (key, wish)
+            let key_command =
+                if may_write { drawn.verb } else { Verb::Get }.key_command(self.size_max);
+            writes[key] += usize::from(key_command.writes());
+            (key, key_command)
         };
-        commands.iter().map(wish).collect()
+        commands.iter().map(key_command).collect()
     }
 
-    /// A key in doubt is done with when it was looked at for a while.
-    fn rename(&mut self) {
-        for known in &mut self.keys {
-            known.was_in_doubt = known.in_doubt.len();
-            if known.is_lost || !known.in_doubt.is_empty() && LOOK_COUNT_MAX <= known.looks {
-                *known = Known::new(known.name + 1);
+    /// Replaces each key with unknown writes once it has been read often enough.
+    fn replace_keys(&mut self) {
+        for key_state in &mut self.keys {
+            key_state.earlier_unknown = key_state.unknown_writes.len();
+            if key_state.is_untracked
+                || !key_state.unknown_writes.is_empty() && REPLY_COUNT_MAX <= key_state.reply_count
+            {
+                *key_state = KeyState::new(key_state.generation + 1);
             }
         }
     }
 
-    /// A command as it goes over the wire.
-    pub fn command(&self, key: usize, wish: &Wish) -> Command {
-        let name = format!("{}{key}:{}", self.prefix, self.keys[key].name);
-        let words: Vec<&str> = match wish {
-            Wish::Take => vec!["GETDEL", &name],
-            Wish::Plain(Action::Get) => vec!["GET", &name],
-            Wish::Plain(Action::Set(value) | Action::CompareAndSet(_, value)) => {
+    /// Encodes one command.
+    pub fn command(&self, key: usize, key_command: &KeyCommand) -> Command {
+        let name = format!("{}{key}:{}", self.prefix, self.keys[key].generation);
+        let words: Vec<&str> = match key_command {
+            KeyCommand::Take => vec!["GETDEL", &name],
+            KeyCommand::Plain(Action::Get) => vec!["GET", &name],
+            KeyCommand::Plain(Action::Set(value) | Action::CompareAndSet(_, value)) => {
                 vec!["SET", &name, value]
             }
-            Wish::Plain(Action::SetIfAbsent(value)) => vec!["SET", &name, value, "NX"],
-            Wish::Plain(Action::Delete) => vec!["DEL", &name],
-            Wish::Plain(Action::Append(value)) => vec!["APPEND", &name, value],
-            Wish::Plain(Action::Increment(_)) => vec!["INCR", &name],
+            KeyCommand::Plain(Action::SetIfAbsent(value)) => vec!["SET", &name, value, "NX"],
+            KeyCommand::Plain(Action::Delete) => vec!["DEL", &name],
+            KeyCommand::Plain(Action::Append(value)) => vec!["APPEND", &name, value],
+            KeyCommand::Plain(Action::Increment(_)) => vec!["INCR", &name],
         };
         words.into_iter().map(|word| word.as_bytes().to_vec()).collect()
     }
 
-    /// The commands of a pipeline as they go over the wire, each with how many it is: some say together what several
-    /// keys are to have, or what they hold.
-    pub fn bundle(&self, commands: &[Piped], wishes: &[(usize, Wish)]) -> Vec<(Command, usize)> {
+    /// Encodes a pipeline, combining some commands into `MSET` or `MGET`. Returns each wire command
+    /// with the number of commands that it carries.
+    pub fn bundle(
+        &self,
+        commands: &[PipelinedCommand],
+        key_commands: &[(usize, KeyCommand)],
+    ) -> Vec<(Command, usize)> {
         let mut bundles: Vec<(Command, usize)> = Vec::new();
-        let mut rest = wishes;
-        while let Some((key, wish)) = rest.first() {
-            let alike = rest.iter().take_while(|(_, other)| wish.goes_with(other));
+        let mut rest = key_commands;
+        while let Some((key, key_command)) = rest.first() {
+            let alike = rest.iter().take_while(|(_, other)| key_command.combines_with(other));
             let mut keys = Vec::new();
             let count = alike.take_while(|(key, _)| {
                 let is_new = !keys.contains(key);
@@ -291,12 +311,14 @@ impl Pipeliner {
                 is_new
             });
             let (bundled, after) = match count.count() {
-                count @ 2.. if commands[wishes.len() - rest.len()].bundles => rest.split_at(count),
+                count @ 2.. if commands[key_commands.len() - rest.len()].bundles => {
+                    rest.split_at(count)
+                }
                 _ => rest.split_at(1),
             };
             let command = match bundled.len() {
-                1 => self.command(*key, wish),
-                _ => self.together(bundled),
+                1 => self.command(*key, key_command),
+                _ => self.encode_multi_key(bundled),
             };
             bundles.push((command, bundled.len()));
             rest = after;
@@ -304,32 +326,37 @@ impl Pipeliner {
         bundles
     }
 
-    fn together(&self, bundled: &[(usize, Wish)]) -> Command {
-        let commands = bundled.iter().map(|(key, wish)| self.command(*key, wish));
+    fn encode_multi_key(&self, bundled: &[(usize, KeyCommand)]) -> Command {
+        let commands = bundled.iter().map(|(key, key_command)| self.command(*key, key_command));
         let words = commands.flat_map(|command| command.into_iter().skip(1));
         let name = if bundled[0].1.writes() { "MSET" } else { "MGET" };
         std::iter::once(name.as_bytes().to_vec()).chain(words).collect()
     }
 
-    /// How one of the commands ended; they must be told in their order.
+    /// Checks the outcome of one command. Outcomes must be passed in pipeline order.
     ///
     /// # Errors
-    /// The answer, and what was to be expected instead.
-    pub fn hear(&mut self, key: usize, wish: &Wish, outcome: &Outcome) -> Result<(), String> {
-        let known = &mut self.keys[key];
+    /// The answer matches no possible state of the key.
+    pub fn check_reply(
+        &mut self,
+        key: usize,
+        key_command: &KeyCommand,
+        outcome: &Outcome,
+    ) -> Result<(), String> {
+        let key_state = &mut self.keys[key];
         match outcome {
-            _ if known.is_lost => Ok(()),
+            _ if key_state.is_untracked => Ok(()),
             Outcome::Refused(_) => Ok(()),
             Outcome::Unknown(_) => {
-                if wish.writes() {
-                    known.is_lost = known.was_in_doubt != 0;
-                    known.in_doubt.push(wish.clone());
-                    known.looks = 0;
+                if key_command.writes() {
+                    key_state.is_untracked = key_state.earlier_unknown != 0;
+                    key_state.unknown_writes.push(key_command.clone());
+                    key_state.reply_count = 0;
                 }
                 Ok(())
             }
             Outcome::Answered(answers) => answers.iter().try_for_each(|answer| {
-                known.hear(wish, answer).map_err(|expected| {
+                key_state.check_reply(key_command, answer).map_err(|expected| {
                     format!("{} where {} was to be expected", short(answer), list(&expected))
                 })
             }),
@@ -344,7 +371,7 @@ fn list(answers: &[Answer]) -> String {
     words.join(" or ")
 }
 
-/// Words for people: of a long value its beginning, which names it.
+/// Formats a value for a report. A long value is cut to its beginning, which identifies it.
 pub fn short(what: &impl std::fmt::Debug) -> String {
     const CHARACTER_COUNT_MAX: usize = 40;
     let text = format!("{what:?}").replace("__", "");

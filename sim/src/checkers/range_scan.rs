@@ -1,59 +1,59 @@
-//! Keys that come and go while others page through them, and what a page must have then.
+//! Checks the pages of range scans over keys that are concurrently written and deleted.
 //!
-//! A key is there from when its writer was told so until it sends the next write, or it is known not to
-//! be. In between, and for ever after a write of unknown end, a page may have it or not. Each key has one
-//! writer, so that nothing else can be true.
+//! A key's presence or absence is certain from the acknowledgement of a write until the next write
+//! is sent. While a write is in flight, and forever after a write with unknown outcome, a page may
+//! or may not contain the key. Each key has a single writer, so there are no other cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
-/// All keys that were ever written, with what is known of them.
+/// The known state of every key that was ever written.
 #[derive(Debug, Default)]
-pub struct Shelf {
-    keys: BTreeMap<Vec<u8>, Known>,
+pub struct RangeChecker {
+    keys: BTreeMap<Vec<u8>, KeyState>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Known {
-    /// `None`: a write is under way, or nobody knows how one ended.
-    is_there: Option<bool>,
+struct KeyState {
+    /// `None` if a write is in flight or its outcome is unknown.
+    exists: Option<bool>,
     since_ns: u64,
 }
 
-/// What a client asked for, and what it was told.
+/// A range request and its reply.
 #[derive(Debug, Clone, Copy)]
 pub struct Page<'a> {
-    /// The lower end of the range.
+    /// The lower bound of the range.
     pub min: Bound<&'a [u8]>,
-    /// The upper end.
+    /// The upper bound of the range.
     pub max: Bound<&'a [u8]>,
-    /// From the upper end down.
+    /// True for descending order.
     pub is_reverse: bool,
-    /// When the question left.
+    /// When the request was sent.
     pub asked_ns: u64,
-    /// The answer, at the moment in which it is looked at.
+    /// The keys returned. The reply must be checked as soon as it is received.
     pub keys: &'a [Vec<u8>],
 }
 
-impl Shelf {
-    /// A write of these keys is about to leave.
-    pub fn change(&mut self, keys: &[Vec<u8>]) {
+impl RangeChecker {
+    /// Records that a write of these keys is about to be sent.
+    pub fn begin_write(&mut self, keys: &[Vec<u8>]) {
         for key in keys {
-            self.keys.insert(key.clone(), Known { is_there: None, since_ns: 0 });
+            self.keys.insert(key.clone(), KeyState { exists: None, since_ns: 0 });
         }
     }
 
-    /// The writer was told that the keys are there now, or that they are not.
-    pub fn settle(&mut self, keys: &[Vec<u8>], is_there: bool, now_ns: u64) {
+    /// Records that the write was acknowledged, and whether the keys now exist.
+    pub fn end_write(&mut self, keys: &[Vec<u8>], exists: bool, now_ns: u64) {
         for key in keys {
-            self.keys.insert(key.clone(), Known { is_there: Some(is_there), since_ns: now_ns });
+            self.keys.insert(key.clone(), KeyState { exists: Some(exists), since_ns: now_ns });
         }
     }
 
-    /// Holds a page against what is known.
+    /// Checks a page against the known state.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The page is unsorted, has a key that it must not have, or lacks one that it must have.
     pub fn check(&self, page: &Page<'_>) -> Result<(), String> {
         let Page { min, max, is_reverse, asked_ns, keys } = *page;
         let is_sorted = |pair: &[Vec<u8>]| match is_reverse {
@@ -63,7 +63,8 @@ impl Shelf {
         if let Some(pair) = keys.windows(2).find(|pair| !is_sorted(pair)) {
             return Err(format!("has `{}` before `{}`", text(&pair[0]), text(&pair[1])));
         }
-        // The next page begins behind the last key; an empty one says that there is nothing left.
+        // The page covers the range only up to its last key. An empty page means that no keys
+        // remain.
         let (min, max) = match keys.last() {
             Some(last) if is_reverse => (Bound::Included(&last[..]), max),
             Some(last) => (min, Bound::Included(&last[..])),
@@ -76,8 +77,8 @@ impl Shelf {
         if let Some(key) = keys.iter().find(|key| !self.keys.contains_key(*key)) {
             return Err(format!("has `{}`, which nobody ever wrote", text(key)));
         }
-        for (key, known) in self.keys.iter().filter(|(key, _)| is_within(min, max, key)) {
-            match (known.is_there.filter(|_| known.since_ns < asked_ns), shown.contains(key)) {
+        for (key, state) in self.keys.iter().filter(|(key, _)| is_within(min, max, key)) {
+            match (state.exists.filter(|_| state.since_ns < asked_ns), shown.contains(key)) {
                 (Some(true), false) => {
                     return Err(format!("lacks `{}`, which was there all the time", text(key)));
                 }
@@ -107,31 +108,31 @@ mod tests {
         names.split_whitespace().map(|name| name.as_bytes().to_vec()).collect()
     }
 
-    /// `a`, `c` and `e` are there since 10, `b` was there until then, `d` is being written.
-    fn shelf() -> Shelf {
-        let mut shelf = Shelf::default();
-        shelf.change(&keys("a b c d e"));
-        shelf.settle(&keys("a c e"), true, 10);
-        shelf.settle(&keys("b"), false, 10);
-        shelf
+    /// `a`, `c` and `e` exist since time 10, `b` was deleted at time 10, and `d` is being written.
+    fn range_checker() -> RangeChecker {
+        let mut range_checker = RangeChecker::default();
+        range_checker.begin_write(&keys("a b c d e"));
+        range_checker.end_write(&keys("a c e"), true, 10);
+        range_checker.end_write(&keys("b"), false, 10);
+        range_checker
     }
 
     fn check(names: &str, asked_ns: u64, is_reverse: bool, expected: &str) {
         let keys = keys(names);
         let (min, max) = (Bound::Excluded(&b"a"[..]), Bound::Unbounded);
         let page = Page { min, max, is_reverse, asked_ns, keys: &keys };
-        let verdict = shelf().check(&page).err().unwrap_or_default();
+        let verdict = range_checker().check(&page).err().unwrap_or_default();
         assert_eq!(verdict, expected, "{names}");
     }
 
     #[test]
-    fn a_page_has_what_it_must_and_may_have_the_rest() {
+    fn a_page_must_have_the_certain_keys_and_may_have_the_uncertain_ones() {
         for good in ["c", "c e", "c d", "c d e"] {
             check(good, 11, false, "");
         }
         check("e d c", 11, true, "");
         check("e", 11, true, "");
-        check("", 10, false, ""); // All of them may have come since.
+        check("", 10, false, ""); // All keys may have been written after the request.
         check("b e", 10, false, "");
         check("", 11, false, "lacks `c`, which was there all the time");
         check("d", 11, false, "lacks `c`, which was there all the time");

@@ -1,5 +1,6 @@
-//! When all is calm each replica is held against the others, and asked for all that it has: what it would have said
-//! once it led, and what no digest of its history shows.
+//! After convergence, compares the replicas with each other and reads every key from each. This
+//! checks what a replica would serve as leader, which the digest of its applied entries does not
+//! cover.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,27 +10,27 @@ use evenkeel_runtime::simulated;
 
 use crate::environment::fault::NodeIndex;
 use crate::environment::operator;
-use crate::simulation::check_phase::{SERVES_WITHIN, is_done_within};
+use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
 use crate::simulation::{World, host_name, world};
 use crate::workloads::clients;
 
-/// Clients in the ledger that ask replicas are numbered from here.
+/// The first client number of the replica readers in the history.
 const FIRST_CLIENT: u32 = 200;
 
-/// To be called in a cluster that has converged just now, and to which nobody writes.
+/// Call right after the cluster has converged, with no writes in progress.
 pub(crate) async fn check(world: &Rc<World>) {
     if let Err(claim) = compare(world) {
         return world.fail("replicas", claim, Vec::new());
     }
-    // By then nothing that they may still say is older than the last write.
+    // After this wait, even the stalest allowed reply includes the last write.
     simulated::sleep_true(2 * world.plan.knobs.replica_staleness).await;
-    if !is_done_within(SERVES_WITHIN, look_at_all(world)).await {
-        let claim = format!("not every replica answers for its keys within {SERVES_WITHIN:?}");
+    if !is_done_within(SERVE_TIMEOUT, read_from_all_nodes(world)).await {
+        let claim = format!("not every replica answers for its keys within {SERVE_TIMEOUT:?}");
         world.fail("service", claim, Vec::new());
     }
 }
 
-/// Voters that have applied the same slots have the same keys, with the same versions and deadlines.
+/// Checks that voters at the same applied index have the same keys, versions and expiry times.
 fn compare(world: &World) -> Result<(), String> {
     for group in 1..=world.plan.knobs.shard_count {
         let mut first = None;
@@ -41,10 +42,10 @@ fn compare(world: &World) -> Result<(), String> {
             let both = |place| [&keys, &*known].map(|all| all.get(place).unwrap_or(&none));
             let differs = places.find(|place| !may_be_same(both(place)));
             if let Some([here, there]) = differs.filter(|_| applied == *wanted).map(both) {
-                let (shard, slot) = (group - 1, applied.0);
+                let (shard, index) = (group - 1, applied.0);
                 let (node, other) = (host_name(node), host_name(*other));
                 return Err(format!(
-                    "shard {shard}, slot {slot}: {node} has {here:?}, and {other} has {there:?}"
+                    "shard {shard}, slot {index}: {node} has {here:?}, and {other} has {there:?}"
                 ));
             }
         }
@@ -52,7 +53,8 @@ fn compare(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Of a shelved key only its place is known, and that it has no deadline; its value is asked for next.
+/// For a spilled key, only its position is known and that it has no expiry. Its value is read
+/// afterwards.
 fn may_be_same([one, other]: [&Alike; 2]) -> bool {
     let mut all = one.named.clone();
     let agree = other.named.iter().all(|(key, it)| all.entry(key.clone()).or_insert(*it) == it);
@@ -60,11 +62,11 @@ fn may_be_same([one, other]: [&Alike; 2]) -> bool {
     agree && volatile(one) == volatile(other) && one.count == other.count && all.len() <= one.count
 }
 
-async fn look_at_all(world: &Rc<World>) {
+async fn read_from_all_nodes(world: &Rc<World>) {
     let start = |node: NodeIndex| {
         let number = operator::next_number(world);
         let name = format!("reader-{number}");
-        simulated::create_node(&name, operator::address(number), move || look_at(node))
+        simulated::create_node(&name, operator::address(number), move || read_all_keys(node))
     };
     let readers: Vec<_> = (0..world.hosts.len()).map(start).collect();
     while readers.iter().any(|&reader| simulated::is_running(reader)) {
@@ -72,7 +74,7 @@ async fn look_at_all(world: &Rc<World>) {
     }
 }
 
-async fn look_at(node: NodeIndex) {
+async fn read_all_keys(node: NodeIndex) {
     let world = world();
-    clients::look_at(&*world, node, FIRST_CLIENT + node as u32, &world.objects()).await;
+    clients::read_all_keys(&*world, node, FIRST_CLIENT + node as u32, &world.objects()).await;
 }

@@ -1,6 +1,6 @@
-//! Histories without a cluster: the simulator's own workload against the model itself, each operation
-//! taking effect at a moment of its own. What comes out is linearizable by construction, and as long
-//! as one likes; it tests and measures the checker.
+//! Generates histories without a cluster, by running the simulator's workload against the model
+//! with each operation taking effect at its own instant. The histories are linearizable by
+//! construction and can have any length. They are used to test and benchmark the checker.
 
 use super::history_text::KeysOperation;
 use super::linearizability::{Model, Operation};
@@ -9,45 +9,45 @@ use crate::random::Random;
 use crate::scenarios::plan::ObjectKind;
 use crate::workloads::requests::{KEY_COUNT, Request, Shape, Workload};
 
-/// How to execute.
+/// The parameters of a generated history.
 #[derive(Debug, Clone, Copy)]
 pub struct Execution {
-    /// What is asked.
-    pub kind: Asked,
-    /// Who ask at the same time, each one thing after the other.
+    /// The kind of requests.
+    pub kind: RequestMix,
+    /// Number of concurrent clients, each with one operation at a time.
     pub client_count: u32,
-    /// How often, all together.
+    /// Total number of operations.
     pub operation_count: usize,
-    /// Out of a million operations, so many have no known outcome; of these one in three takes
-    /// effect as others do, one in three much later, one in three never.
+    /// Operations with unknown outcome, in parts per million. A third of them take effect normally,
+    /// a third much later, and a third never.
     pub unknown_ppm: u32,
 }
 
-/// What is asked.
+/// The kind of requests in a generated history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asked {
-    /// Reads and writes of one key, half and half.
+pub enum RequestMix {
+    /// Equal shares of reads and writes of one key.
     ReadsAndWrites,
-    /// What the simulator's clients ask of such an object.
+    /// The requests that the simulator's clients send to this kind of object.
     Workload(ObjectKind),
 }
 
-/// Times between two requests of a client, in the unit of the history.
+/// Maximum pause between two requests of a client, in history time units.
 const PAUSE_MAX: u64 = 100;
-/// How long an operation takes at most.
-const TAKES_MAX: u64 = 400;
-/// How much later one of unknown outcome may take effect.
+/// Maximum duration of an operation.
+const DURATION_MAX: u64 = 400;
+/// Maximum delay until an operation with unknown outcome takes effect.
 const DELAY_MAX: u64 = 20_000;
 
 struct Planned {
     operation: KeysOperation,
     effect: Option<u64>,
     is_unknown: bool,
-    /// The operation whose expectation is what this one reads.
+    /// The compare-and-set operation that expects the value which this operation reads.
     guards: Option<usize>,
 }
 
-/// Executes; the history is in order of invocation.
+/// Generates a history, in invocation order.
 pub fn execute(random: &Random, execution: &Execution) -> Vec<KeysOperation> {
     let mut planned: Vec<Planned> = Vec::with_capacity(execution.operation_count);
     let each = execution.operation_count.div_ceil(execution.client_count.max(1) as usize);
@@ -59,7 +59,7 @@ pub fn execute(random: &Random, execution: &Execution) -> Vec<KeysOperation> {
             workload: Workload::new(random.child(&format!("requests {client}")), client, 0),
         };
         for _ in 0..each {
-            client.turn(execution, &mut planned);
+            client.next_request(execution, &mut planned);
         }
     }
     let mut order: Vec<(u64, usize)> =
@@ -97,19 +97,19 @@ struct Client {
 }
 
 impl Client {
-    fn turn(&mut self, execution: &Execution, planned: &mut Vec<Planned>) {
+    fn next_request(&mut self, execution: &Execution, planned: &mut Vec<Planned>) {
         let request = match execution.kind {
-            Asked::Workload(kind) => self.workload.request(kind),
-            Asked::ReadsAndWrites => {
+            RequestMix::Workload(kind) => self.workload.request(kind),
+            RequestMix::ReadsAndWrites => {
                 let is_read = self.random.coin();
                 let action = if is_read { Action::Get } else { Action::Set(self.workload.value()) };
                 Request { steps: vec![(0, action)], shape: Shape::Single }
             }
         };
         if request.shape == Shape::Guarded {
-            // WATCH and GET first; it is answered, or the client would not go on.
-            let look = vec![(request.steps[0].0, Action::Get)];
-            self.ask(0, look, planned);
+            // WATCH and GET come first. They must be answered, or the client would not continue.
+            let read = vec![(request.steps[0].0, Action::Get)];
+            self.ask(0, read, planned);
             let index = planned.len() - 1;
             planned[index].guards = Some(index + 1);
         }
@@ -118,7 +118,7 @@ impl Client {
 
     fn ask(&mut self, unknown_ppm: u32, input: Vec<(usize, Action)>, planned: &mut Vec<Planned>) {
         let invoked = self.now + self.random.below(PAUSE_MAX);
-        let returned = invoked + 2 + self.random.below(TAKES_MAX);
+        let returned = invoked + 2 + self.random.below(DURATION_MAX);
         let is_unknown = self.random.chance_ppm(unknown_ppm);
         let soon = self.random.between(invoked, returned);
         let late = returned + self.random.below(DELAY_MAX);
@@ -139,7 +139,7 @@ impl Client {
     }
 }
 
-/// Makes one answer of a history a wrong-looking one; it may still be explicable.
+/// Changes one answer in a history. The result may still be linearizable.
 pub fn falsify(random: &mut Random, history: &mut [KeysOperation]) {
     let values: Vec<Option<Value>> = history
         .iter()

@@ -1,10 +1,10 @@
-//! `evenkeel-sim real`: what `cargo sim --real` calls, in namespaces made for it.
+//! The `evenkeel-sim real` command, which `cargo sim --real` runs inside new namespaces.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use evenkeel_runtime::block_on;
-use evenkeel_sim::environment::real::{self, Place, Report};
+use evenkeel_sim::environment::real::{self, Report, RunPaths};
 use evenkeel_sim::scenarios::file::{self, ScenarioFile};
 use evenkeel_sim::scenarios::plan::Plan;
 
@@ -15,23 +15,23 @@ evenkeel-sim real SCENARIO SEED BINARY FOLDER [OLDER]    in network, mount and p
 This build has real clocks, disks and networks, and nothing to simulate: `cargo sim --real` makes the
 namespaces, and `cargo sim` builds the simulated world and runs it; `cargo sim help` says more.";
 
-/// Nothing that the scenario asks for can be made here.
+/// Exit code if none of the scenario's faults is supported with real processes.
 const EXIT_SKIPPED: u8 = 77;
 
 pub(crate) fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     if words == ["names"] {
-        file::names(&file::library()).iter().for_each(|name| println!("{name}"));
+        file::names(&file::default_directory()).iter().for_each(|name| println!("{name}"));
         return ExitCode::SUCCESS;
     }
-    let ["real", scenario, seed, binary, folder, ref rest @ ..] = words[..] else {
+    let ["real", scenario, seed, binary, directory, ref rest @ ..] = words[..] else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
     let older = rest.first().map(PathBuf::from);
-    let place = Place { binary: PathBuf::from(binary), older, folder: PathBuf::from(folder) };
-    match plan(scenario, seed).and_then(|plan| play(plan, &place)) {
+    let paths = RunPaths { binary: PathBuf::from(binary), older, folder: PathBuf::from(directory) };
+    match plan(scenario, seed).and_then(|plan| run_plan(plan, &paths)) {
         Ok(code) => code,
         Err(reason) => {
             eprintln!("{reason}");
@@ -42,16 +42,16 @@ pub(crate) fn main() -> ExitCode {
 
 fn plan(scenario: &str, seed: &str) -> Result<Plan, String> {
     let seed = seed.parse().map_err(|_| format!("`{seed}` is no seed"))?;
-    ScenarioFile::load(&file::library(), scenario)?.plan(seed)
+    ScenarioFile::load(&file::default_directory(), scenario)?.plan(seed)
 }
 
-fn play(plan: Plan, place: &Place) -> Result<ExitCode, String> {
+fn run_plan(plan: Plan, paths: &RunPaths) -> Result<ExitCode, String> {
     let (name, nodes, seed) = (plan.scenario_name().to_owned(), plan.node_count, plan.seed);
-    if !real::is_worth_it(&plan) {
+    if !real::has_supported_faults(&plan) {
         println!("real skipped scenario={name}: only a simulator can make what happens in it");
         return Ok(ExitCode::from(EXIT_SKIPPED));
     }
-    let report = block_on(real::live(plan, place))?;
+    let report = block_on(real::run(plan, paths))?;
     let Report { failure, left_out, notes, operations, silence } = report;
     let verdict = match &failure {
         None => "ok".to_owned(),

@@ -1,4 +1,4 @@
-//! `evenkeel-sim run SEED [...]`: what `cargo sim` calls.
+//! The commands of the simulated build, which `cargo sim` calls.
 
 use std::fs;
 use std::process::ExitCode;
@@ -8,11 +8,11 @@ use self::run::{Job, Outputs};
 use evenkeel_runtime::simulated;
 use evenkeel_sim::environment::buggify;
 use evenkeel_sim::reports::coverage::Kind;
-use evenkeel_sim::reports::repro::Capsule;
+use evenkeel_sim::reports::repro::Repro;
 use evenkeel_sim::scenarios::file::{self, ScenarioFile};
-use evenkeel_sim::scenarios::filter::{self, Focus};
+use evenkeel_sim::scenarios::filter::{self, PlanFilter};
 use evenkeel_sim::scenarios::plan::{Plan, Scenario, plan};
-use evenkeel_sim::simulation::{self, Telling};
+use evenkeel_sim::simulation::{self, RunOptions};
 
 mod check;
 mod run;
@@ -35,40 +35,40 @@ evenkeel-sim scenarios
 evenkeel-sim written
 evenkeel-sim kinds";
 
-/// How long nothing happens in an idle cluster.
+/// Simulated duration of the `idle` command.
 const IDLE: Duration = Duration::from_secs(600);
 
-/// The bug that is none of the product's: the oracle's own test.
+/// The planted bug that falsifies an answer in the history, to test the checker itself.
 const CANARY: &str = "canary";
 
-/// Where plans come from.
-enum Weather {
-    /// All of it is drawn from the seed.
+/// The source of a run's plan.
+enum ScenarioSource {
+    /// A built-in scenario, drawn entirely from the seed.
     Kind(Scenario),
-    /// A file says what, and leaves the rest to the seed.
+    /// A scenario file, with its open values drawn from the seed.
     File(ScenarioFile),
 }
 
-impl Weather {
-    /// By the name of a kind, or of a file among the written ones.
-    fn named(name: &str) -> Result<Weather, String> {
+impl ScenarioSource {
+    /// Looks up a built-in scenario or a scenario file by name.
+    fn named(name: &str) -> Result<ScenarioSource, String> {
         match Scenario::ALL.iter().find(|scenario| scenario.name() == name) {
-            Some(scenario) => Ok(Weather::Kind(*scenario)),
-            None => Ok(Weather::File(ScenarioFile::load(&file::library(), name)?)),
+            Some(scenario) => Ok(ScenarioSource::Kind(*scenario)),
+            None => Ok(ScenarioSource::File(ScenarioFile::load(&file::default_directory(), name)?)),
         }
     }
 
     fn name(&self) -> &str {
         match self {
-            Weather::Kind(scenario) => scenario.name(),
-            Weather::File(file) => file.name(),
+            ScenarioSource::Kind(scenario) => scenario.name(),
+            ScenarioSource::File(file) => file.name(),
         }
     }
 
     fn plan(&self, seed: u64) -> Result<Plan, String> {
         match self {
-            Weather::Kind(scenario) => Ok(plan(seed, *scenario)),
-            Weather::File(file) => file.plan(seed),
+            ScenarioSource::Kind(scenario) => Ok(plan(seed, *scenario)),
+            ScenarioSource::File(file) => file.plan(seed),
         }
     }
 }
@@ -76,12 +76,12 @@ impl Weather {
 struct Options {
     /// A seed or a file.
     subject: String,
-    scenario: Weather,
-    focus: Focus,
-    /// As `focus` was typed.
-    narrowing: Vec<String>,
+    scenario: ScenarioSource,
+    plan_filter: PlanFilter,
+    /// The command-line arguments that produced `plan_filter`.
+    filter_arguments: Vec<String>,
     planted: Option<String>,
-    /// Without the bug that a capsule names.
+    /// Run without the planted bug that the repro file names.
     is_healthy: bool,
     /// Faults to leave out, by their number in the plan.
     without: Vec<usize>,
@@ -90,24 +90,24 @@ struct Options {
     briefly: bool,
     log: bool,
     outputs: Outputs,
-    /// Of shrinking.
+    /// The output file of `shrink`.
     out: Option<String>,
     time_max: Duration,
-    /// Small is enough: it need not be the smallest.
-    is_content: bool,
+    /// Stop shrinking as soon as the result is small enough.
+    stops_when_small: bool,
     jobs: usize,
 }
 
 impl Options {
-    /// Of the seed.
+    /// Returns the filtered plan of the seed.
     fn plan(&self) -> Result<Plan, String> {
         let mut plan = self.scenario.plan(number(&self.subject)?)?;
-        self.focus.narrow(&mut plan);
+        self.plan_filter.narrow(&mut plan);
         Ok(plan)
     }
 
-    fn telling(&self) -> Telling {
-        Telling { story: self.story, briefly: self.briefly, ..Telling::default() }
+    fn run_options(&self) -> RunOptions {
+        RunOptions { story: self.story, briefly: self.briefly, ..RunOptions::default() }
     }
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         "written" => {
-            let lines = file::list(&file::library());
+            let lines = file::list(&file::default_directory());
             for line in &lines {
                 match line {
                     Ok(line) => println!("{line}"),
@@ -165,7 +165,7 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// What operations cost; an error if one costs more than it may.
+/// Prints the cost of each operation, and fails if one exceeds its limit.
 fn costs() -> ExitCode {
     let outcome = simulated::run(1, simulation::costs::measure).outcome;
     let costs = match outcome.unwrap_or_else(|_| Err("a panic ended the run".to_owned())) {
@@ -177,13 +177,17 @@ fn costs() -> ExitCode {
     };
     println!("{:<50} {:>15} {:>15}", "", "round trips", "flushes");
     for cost in &costs {
-        let verdict = if cost.is_fair() { "" } else { "  TOO MANY" };
+        let verdict = if cost.is_within_limits() { "" } else { "  TOO MANY" };
         println!(
             "{:<50} {:>3} of at most {} {:>3} of at most {}{verdict}",
             cost.operation, cost.round_trips, cost.round_trips_max, cost.flushes, cost.flushes_max
         );
     }
-    if costs.iter().all(|cost| cost.is_fair()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if costs.iter().all(|cost| cost.is_within_limits()) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn usage(reason: &str) -> ExitCode {
@@ -195,9 +199,9 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut arguments = arguments.iter();
     let mut options = Options {
         subject: arguments.next().ok_or("which seed, or which file?")?.clone(),
-        scenario: Weather::Kind(Scenario::Swarm),
-        focus: Focus::default(),
-        narrowing: Vec::new(),
+        scenario: ScenarioSource::Kind(Scenario::Swarm),
+        plan_filter: PlanFilter::default(),
+        filter_arguments: Vec::new(),
         planted: None,
         is_healthy: false,
         without: Vec::new(),
@@ -208,25 +212,26 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         outputs: Outputs::default(),
         out: None,
         time_max: Duration::from_secs(60),
-        is_content: false,
+        stops_when_small: false,
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
     };
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{argument} wants a value"));
         match argument.as_str() {
             "--scenario" => {
-                options.scenario = Weather::named(value()?)?;
+                options.scenario = ScenarioSource::named(value()?)?;
             }
             "--mode" => {
                 let name = value()?;
-                options.focus.mode = Some(filter::named(filter::MODES, name)?);
-                options.narrowing.extend([argument.clone(), name.clone()]);
+                options.plan_filter.mode = Some(filter::named(filter::MODES, name)?);
+                options.filter_arguments.extend([argument.clone(), name.clone()]);
             }
             "--faults" => {
                 let names = value()?;
-                let origins = names.split(',').map(|name| filter::named(filter::ORIGINS, name));
-                options.focus.faults = Some(origins.collect::<Result<_, _>>()?);
-                options.narrowing.extend([argument.clone(), names.clone()]);
+                let origins =
+                    names.split(',').map(|name| filter::named(filter::FAULT_CATEGORIES, name));
+                options.plan_filter.faults = Some(origins.collect::<Result<_, _>>()?);
+                options.filter_arguments.extend([argument.clone(), names.clone()]);
             }
             "--planted" => options.planted = Some(value()?.clone()),
             "--without" => {
@@ -242,11 +247,11 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--for-replay" => options.outputs.is_for_replay = true,
             "--record" => options.outputs.record = Some(value()?.clone()),
             "--timeline" => options.outputs.timeline = Some(value()?.clone()),
-            "--capsule" => options.outputs.capsule = Some(value()?.clone()),
+            "--capsule" => options.outputs.repro = Some(value()?.clone()),
             "--until" => options.until_ms = Some(number(value()?)?),
             "--out" => options.out = Some(value()?.clone()),
             "--seconds" => options.time_max = Duration::from_secs(number(value()?)?),
-            "--enough" => options.is_content = true,
+            "--enough" => options.stops_when_small = true,
             "--jobs" => options.jobs = number(value()?)?.max(1) as usize,
             _ => return Err(format!("no option is `{argument}`")),
         }
@@ -258,7 +263,7 @@ fn number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("`{text}` is no number"))
 }
 
-/// What a seed means.
+/// Builds the job for a seed.
 fn job(options: &Options) -> Result<Job, String> {
     let seed = number(&options.subject)?;
     let mut plan = options.plan()?;
@@ -271,38 +276,38 @@ fn job(options: &Options) -> Result<Job, String> {
     if plan.scenario != Scenario::Swarm {
         command += &format!(" --scenario {}", options.scenario.name());
     }
-    options.narrowing.iter().for_each(|word| command += &format!(" {word}"));
+    options.filter_arguments.iter().for_each(|word| command += &format!(" {word}"));
     if let Some(bug) = &options.planted {
         command += &format!(" --planted {bug}");
     }
     let until_ms = options.until_ms;
     Ok(Job {
-        capsule: Capsule {
+        repro: Repro {
             oracle: None,
             says: String::new(),
-            commit: String::new(), // Only a failure is worth asking git.
+            commit: String::new(), // Filled in only on failure, because running git is slow.
             planted: options.planted.clone(),
             hash: None,
             plan,
             requests: None,
             until: until_ms.map(Duration::from_millis),
         },
-        telling: options.telling(),
+        run_options: options.run_options(),
         log: options.log,
         outputs: options.outputs.clone(),
         command,
     })
 }
 
-/// What a file says.
+/// Builds the job for a repro file.
 fn replayed(options: &Options) -> Result<Job, String> {
     let path = &options.subject;
     let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-    let mut capsule = Capsule::parse(&text).map_err(|error| format!("{path}: {error}"))?;
-    capsule.planted.take_if(|_| options.is_healthy);
+    let mut repro = Repro::parse(&text).map_err(|error| format!("{path}: {error}"))?;
+    repro.planted.take_if(|_| options.is_healthy);
     Ok(Job {
-        capsule,
-        telling: options.telling(),
+        repro,
+        run_options: options.run_options(),
         log: options.log,
         outputs: options.outputs.clone(),
         command: format!("cargo sim replay {path}"),

@@ -1,6 +1,7 @@
-//! Disks and links, as the episodes that befall them now make them.
+//! Applies the currently active fault windows to disks and links.
 //!
-//! **Invariant.** Whoever begins an episode holds it for as long as it lasts; once the weather is over, none counts.
+//! **Invariant.** A fault is active for as long as its guard exists. After the cluster is healed,
+//! no fault has any effect.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,96 +9,96 @@ use std::rc::Rc;
 use evenkeel_runtime::simulated::NodeId;
 use evenkeel_runtime::simulated::network::{self, Link};
 
-use super::disk::Weather;
+use super::disk::DiskFaults;
 use super::fault::NodeIndex;
-use super::fault_windows::Episodes;
-use super::hosts::{plain_disk, plain_link};
+use super::fault_windows::FaultWindows;
+use super::hosts::{baseline_disk, baseline_link};
 use crate::simulation::World;
 
-/// From one node to another; `None`: from everybody to everybody.
-type Way = Option<(NodeId, NodeId)>;
+/// A directed link; `None` stands for all links.
+type LinkId = Option<(NodeId, NodeId)>;
 
-/// Of links, by where they are.
-pub(crate) type LinkEpisodes = BTreeMap<Way, Episodes<Link>>;
+/// The fault windows of each link.
+pub(crate) type LinkFaultWindows = BTreeMap<LinkId, FaultWindows<Link>>;
 
-/// A node's disks behave otherwise until this is dropped.
-pub(crate) struct DiskEpisode {
+/// Applies a fault to a node's disks until it is dropped.
+pub(crate) struct DiskFaultGuard {
     world: Rc<World>,
     node: NodeIndex,
     number: u64,
 }
 
-impl DiskEpisode {
+impl DiskFaultGuard {
     pub(crate) fn begin(
         world: &Rc<World>,
         node: NodeIndex,
-        change: impl Fn(&mut Weather) + 'static,
-    ) -> DiskEpisode {
-        let number = world.hosts[node].disk_episodes.begin(change);
+        change: impl Fn(&mut DiskFaults) + 'static,
+    ) -> DiskFaultGuard {
+        let number = world.hosts[node].disk_faults.begin(change);
         set_disks(world, node);
-        DiskEpisode { world: Rc::clone(world), node, number }
+        DiskFaultGuard { world: Rc::clone(world), node, number }
     }
 }
 
-impl Drop for DiskEpisode {
+impl Drop for DiskFaultGuard {
     fn drop(&mut self) {
-        self.world.hosts[self.node].disk_episodes.end(self.number);
+        self.world.hosts[self.node].disk_faults.end(self.number);
         set_disks(&self.world, self.node);
     }
 }
 
-/// Links behave otherwise until this is dropped: what was sent before stays as late as it was.
-pub(crate) struct LinkEpisode {
+/// Applies a fault to links until it is dropped. Data that is already in flight keeps its delay.
+pub(crate) struct LinkFaultGuard {
     world: Rc<World>,
-    way: Way,
+    link_id: LinkId,
     number: u64,
 }
 
-impl LinkEpisode {
+impl LinkFaultGuard {
     pub(crate) fn begin(
         world: &Rc<World>,
-        way: Way,
+        link_id: LinkId,
         change: impl Fn(&mut Link) + 'static,
-    ) -> LinkEpisode {
-        let number = world.link_episodes.borrow_mut().entry(way).or_default().begin(change);
+    ) -> LinkFaultGuard {
+        let number = world.link_faults.borrow_mut().entry(link_id).or_default().begin(change);
         set_links(world);
-        LinkEpisode { world: Rc::clone(world), way, number }
+        LinkFaultGuard { world: Rc::clone(world), link_id, number }
     }
 }
 
-impl Drop for LinkEpisode {
+impl Drop for LinkFaultGuard {
     fn drop(&mut self) {
-        if let Some(episodes) = self.world.link_episodes.borrow().get(&self.way) {
-            episodes.end(self.number);
+        if let Some(windows) = self.world.link_faults.borrow().get(&self.link_id) {
+            windows.end(self.number);
         }
         set_links(&self.world);
     }
 }
 
-/// To be called when something has changed for a node's disks.
+/// Recomputes the behaviour of a node's disks. Call it whenever their faults change.
 pub(crate) fn set_disks(world: &World, node: NodeIndex) {
-    let (host, plain) = (&world.hosts[node], plain_disk(world));
-    let weather = match world.is_healed.get() {
-        true => plain,
-        false => host.disk_episodes.disturb(plain),
+    let (host, baseline) = (&world.hosts[node], baseline_disk(world));
+    let faults = match world.is_healed.get() {
+        true => baseline,
+        false => host.disk_faults.apply(baseline),
     };
-    host.cache_drive.set_weather(weather.clone());
-    host.drive.set_weather(weather);
+    host.cache_drive.set_faults(faults.clone());
+    host.drive.set_faults(faults);
 }
 
-/// To be called when something has changed for any link.
+/// Recomputes the behaviour of all links. Call it whenever the faults of any link change.
 pub(crate) fn set_links(world: &World) {
-    let episodes = world.link_episodes.borrow();
-    let disturbed = |way: Way, plain: Link| {
-        let lasting = episodes.get(&way).filter(|episodes| !episodes.are_over());
-        lasting.filter(|_| !world.is_healed.get()).map(|episodes| episodes.disturb(plain))
+    let windows = world.link_faults.borrow();
+    let with_faults = |link_id: LinkId, baseline: Link| {
+        let active = windows.get(&link_id).filter(|windows| !windows.is_empty());
+        active.filter(|_| !world.is_healed.get()).map(|windows| windows.apply(baseline))
     };
-    let plain = plain_link(world);
-    let usual = disturbed(None, plain).unwrap_or(plain);
-    network::set_default_link(usual);
-    for way in episodes.keys() {
-        if let Some((from, to)) = *way {
-            network::set_link(from, to, disturbed(*way, usual));
+    let baseline = baseline_link(world);
+    let default_link = with_faults(None, baseline).unwrap_or(baseline);
+    network::set_default_link(default_link);
+    for link_id in windows.keys() {
+        if let Some((from, to)) = *link_id {
+            network::set_link(from, to, with_faults(*link_id, default_link));
         }
     }
 }

@@ -1,41 +1,41 @@
-//! Whims of all crates, by name: what the product may do at any time and hardly ever does. Most worlds have
-//! some of them all the time; see `evenkeel_node::whims`.
+//! The buggify points of all crates, by name. A buggify point forces behaviour that is legal but
+//! rare. Most runs enable some of them for their whole duration.
 
 use std::fmt::Write as _;
 
-use evenkeel_engine::whims::{self as engine_whims, Whim as EngineWhim};
-use evenkeel_node::whims::{self as node_whims, Whim as NodeWhim};
+use evenkeel_engine::whims::{self as engine_buggify, Whim as EnginePoint};
+use evenkeel_node::whims::{self as node_buggify, Whim as NodePoint};
 
-enum Whim {
-    Engine(EngineWhim),
-    Node(NodeWhim),
+enum Point {
+    Engine(EnginePoint),
+    Node(NodePoint),
 }
 
-fn all() -> impl Iterator<Item = (String, Whim)> {
-    let engine = EngineWhim::ALL.iter();
-    let engine = engine.map(|(whim, name)| (format!("engine/{name}"), Whim::Engine(*whim)));
-    let node = NodeWhim::ALL.iter();
-    engine.chain(node.map(|(whim, name)| (format!("node/{name}"), Whim::Node(*whim))))
+fn all() -> impl Iterator<Item = (String, Point)> {
+    let engine = EnginePoint::ALL.iter();
+    let engine = engine.map(|(point, name)| (format!("engine/{name}"), Point::Engine(*point)));
+    let node = NodePoint::ALL.iter();
+    engine.chain(node.map(|(point, name)| (format!("node/{name}"), Point::Node(*point))))
 }
 
-fn named(name: &str) -> Option<Whim> {
-    all().find(|(of, _)| of == name).map(|(_, whim)| whim)
+fn named(name: &str) -> Option<Point> {
+    all().find(|(of, _)| of == name).map(|(_, point)| point)
 }
 
-/// "room/name" of each.
+/// Returns the names of all points, as `crate/name`.
 pub fn names() -> Vec<String> {
     all().map(|(name, _)| name).collect()
 }
 
-/// From now on this process has these.
+/// Enables the named points for the rest of this process.
 ///
 /// # Errors
-/// The name that means nothing.
-pub fn have(names: &[String]) -> Result<(), String> {
+/// A name is unknown.
+pub fn enable(names: &[String]) -> Result<(), String> {
     names.iter().try_for_each(|name| {
         match named(name) {
-            Some(Whim::Engine(whim)) => engine_whims::have(whim),
-            Some(Whim::Node(whim)) => node_whims::have(whim),
+            Some(Point::Engine(point)) => engine_buggify::have(point),
+            Some(Point::Node(point)) => node_buggify::have(point),
             None => {
                 return Err(format!("no whim is `{name}`; there are {}", self::names().join(", ")));
             }
@@ -44,15 +44,15 @@ pub fn have(names: &[String]) -> Result<(), String> {
     })
 }
 
-/// Which of these has made a difference, as `coverage` says it of troubles.
+/// Returns which of the named points were triggered, in the format of the `coverage:` line.
 pub fn coverage(names: &[String]) -> String {
     names.iter().fold(String::new(), |mut line, name| {
-        let felt = match named(name) {
-            Some(Whim::Engine(whim)) => engine_whims::was_felt(whim),
-            Some(Whim::Node(whim)) => node_whims::was_felt(whim),
+        let triggered = match named(name) {
+            Some(Point::Engine(point)) => engine_buggify::was_felt(point),
+            Some(Point::Node(point)) => node_buggify::was_felt(point),
             None => false,
         };
-        let _ = write!(line, " {name}=1/{}", u8::from(felt));
+        let _ = write!(line, " {name}=1/{}", u8::from(triggered));
         line
     })
 }

@@ -1,12 +1,14 @@
-//! A disk that takes its time, fails, forgets and rots, as real ones do.
+//! A simulated disk with latency, I/O errors, loss of unflushed writes and corruption.
 //!
-//! A `Drive` outlives the nodes that use it; each start of a node gets a `SimDisk` of its own.
+//! A `Drive` outlives the processes that use it; each node start opens its own `SimDisk`.
 //!
-//! **Invariant.** After `Drive::power_cut` no older `SimDisk` touches the drive again, whatever the
-//! destructors of the killed node still try: each carries the incarnation it was made for.
+//! **Invariant.** After `Drive::power_cut`, no older `SimDisk` can access the drive, even from the
+//! destructors of the killed node: each `SimDisk` carries the drive incarnation that it was opened
+//! for.
 //!
-//! It is an oracle too: an incarnation of the engine writes a place in a segment once. Other bytes there
-//! could not be told from what may lie there since before a crash, and would use a nonce twice.
+//! The drive also checks that an engine incarnation writes each position of a segment only once.
+//! Different bytes at the same position could not be distinguished from data left by a crash, and
+//! would reuse a nonce.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,8 +22,8 @@ use evenkeel_core::ascending::Ascending;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 use evenkeel_runtime::clock;
 
-pub use self::faults::Weather;
-use self::image::{Change, ChangeId, Cut, Platter, Rot, Sheet, Tearing};
+pub use self::faults::DiskFaults;
+use self::image::{Block, Change, ChangeId, DiskImage, PowerLossStats, Rot, Tearing};
 use crate::random::{Moments, Random};
 use crate::reports::coverage::Kind;
 
@@ -31,113 +33,114 @@ mod lost_flush;
 #[cfg(test)]
 mod tests;
 
-/// Where a chunk says which incarnation wrote it (docs/internals/format.md).
+/// Offset of the writer's incarnation in a chunk header (docs/design/formats.md).
 const INCARNATION_AT: usize = 32;
 
-/// What became of operations so far, by name: "read", "write error", "torn" and so on.
+/// Counts of operations and outcomes so far, by name: "read", "error", "torn" and so on.
 pub type Counts = BTreeMap<&'static str, u64>;
 
-/// Hears of every completion: what, where, whether it worked, and how long it took. Feeds the record of
-/// the run.
+/// Called for every completion with the operation name, the area, whether it succeeded, and its
+/// latency. Feeds the event record.
 pub type Listener = Box<dyn FnMut(&'static str, Option<Area>, bool, Duration)>;
 
-/// The thing in the machine. Clones are the same drive.
+/// A simulated storage device. Clones refer to the same device.
 #[derive(Clone)]
 pub struct Drive(Rc<RefCell<State>>);
 
 struct State {
-    platter: Platter,
-    /// What was last submitted to be written, whatever became of it: by area and block, the engine's
-    /// incarnation and a digest.
+    image: DiskImage,
+    /// The last write submitted for each area and block, whatever its outcome: the engine
+    /// incarnation and a digest of the data.
     written: BTreeMap<Area, Ascending<(u64, u64)>>,
-    /// Whoever uses it may write a place as often as he likes.
-    is_free: bool,
+    /// Disables the check that each position is written only once.
+    allows_overwrite: bool,
     incarnation: u64,
-    weather: Weather,
-    /// How long things take.
-    times: Moments,
-    /// What goes wrong.
-    faults: Random,
-    /// As `Counts`; there are a handful. A name that stands twice in the code may be here twice.
+    faults: DiskFaults,
+    /// Random stream for latencies.
+    latency_random: Moments,
+    /// Random stream for errors and corruption.
+    fault_random: Random,
+    /// The entries of `Counts`; there are only a few. Names are compared by address, so one name
+    /// can have several entries.
     counts: Vec<(&'static str, u64)>,
-    felt: BTreeMap<Kind, u64>,
-    /// By then all that was to be written so far is written.
+    triggered: BTreeMap<Kind, u64>,
+    /// Time at which all writes submitted so far have been transferred.
     busy_until_ns: u64,
-    /// The node that uses it has read its log.
-    serves: bool,
-    /// See `lies`.
-    lies: bool,
+    /// True once the node has recovered its log.
+    is_serving: bool,
+    /// True while flushes are acknowledged but not performed; see `lost_flush`.
+    ignores_flushes: bool,
     listener: Option<Listener>,
-    /// Of whoever has polled the current `SimDisk` last.
+    /// Waker of the task that last polled the current `SimDisk`.
     waker: Waker,
-    /// What is in flight completes at the next poll.
-    hurries: bool,
+    /// Makes all in-flight operations complete at the next poll.
+    completes_at_once: bool,
 }
 
 impl Drive {
-    /// An empty drive with streams of its own.
+    /// Creates an empty drive with its own random streams.
     pub fn new(random: &Random) -> Drive {
         Drive(Rc::new(RefCell::new(State {
-            platter: Platter::new(),
+            image: DiskImage::new(),
             written: BTreeMap::new(),
-            is_free: false,
+            allows_overwrite: false,
             incarnation: 0,
-            weather: Weather::default(),
-            times: Moments::new(random.child("times")),
-            faults: random.child("faults"),
+            faults: DiskFaults::default(),
+            latency_random: Moments::new(random.child("times")),
+            fault_random: random.child("faults"),
             counts: Vec::new(),
-            felt: BTreeMap::new(),
+            triggered: BTreeMap::new(),
             busy_until_ns: 0,
-            serves: false,
-            lies: false,
+            is_serving: false,
+            ignores_flushes: false,
             listener: None,
             waker: Waker::noop().clone(),
-            hurries: false,
+            completes_at_once: false,
         })))
     }
 
-    /// The same for what is no log: it may write a place as often as it likes.
-    pub fn without_authors(random: &Random) -> Drive {
+    /// Like `new`, for a drive that holds no log and may overwrite any position.
+    pub fn without_overwrite_check(random: &Random) -> Drive {
         let drive = Drive::new(random);
-        drive.0.borrow_mut().is_free = true;
+        drive.0.borrow_mut().allows_overwrite = true;
         drive
     }
 
-    /// For one start of a node; whatever was opened before is cut off.
+    /// Opens the drive for one node start and disconnects any earlier `SimDisk`.
     pub fn open(&self) -> SimDisk {
         let mut state = self.0.borrow_mut();
         state.incarnation += 1;
         state.waker = Waker::noop().clone();
-        state.hurries = false;
-        state.serves = false;
-        state.own_up();
+        state.completes_at_once = false;
+        state.is_serving = false;
+        state.resume_flushes();
         SimDisk { drive: self.clone(), incarnation: state.incarnation, in_flight: Vec::new() }
     }
 
-    /// The node that uses it has come up, and can do without what a read does not show.
-    pub fn serve(&self) {
-        self.0.borrow_mut().serves = true;
+    /// Records that the node has finished recovery and can tolerate reads that return wrong data.
+    pub fn mark_serving(&self) {
+        self.0.borrow_mut().is_serving = true;
     }
 
-    /// How many operations have ended so far.
+    /// Number of completed creates, reads, writes and flushes.
     pub fn operation_count(&self) -> u64 {
         let counts = self.counts();
         ["create", "read", "write", "flush"].iter().filter_map(|what| counts.get(what)).sum()
     }
 
-    /// How many operations that change something have ended so far.
+    /// Number of completed creates and writes.
     pub fn write_count(&self) -> u64 {
         let counts = self.counts();
         ["create", "write"].iter().filter_map(|what| counts.get(what)).sum()
     }
 
-    /// How many reads have failed so far.
+    /// Number of failed reads.
     pub fn read_errors(&self) -> u64 {
-        self.0.borrow().felt.get(&Kind::ReadError).copied().unwrap_or_default()
+        self.0.borrow().triggered.get(&Kind::ReadError).copied().unwrap_or_default()
     }
 
-    /// Nobody who read it has ever been shown anything but what was written.
-    pub fn was_always_right(&self) -> bool {
+    /// Returns true if no read has failed or returned wrong data, and no flushed data was lost.
+    pub fn is_fault_free(&self) -> bool {
         let wrong = [
             Kind::ReadError,
             Kind::ReadFlip,
@@ -149,62 +152,62 @@ impl Drive {
             Kind::WriteLost,
             Kind::FlushLies,
         ];
-        wrong.iter().all(|kind| !self.0.borrow().felt.contains_key(kind))
+        wrong.iter().all(|kind| !self.0.borrow().triggered.contains_key(kind))
     }
 
-    /// How often each kind of trouble was felt by whoever used it.
-    pub fn felt(&self) -> BTreeMap<Kind, u64> {
-        self.0.borrow().felt.clone()
+    /// Returns how often each kind of fault took effect.
+    pub fn triggered(&self) -> BTreeMap<Kind, u64> {
+        self.0.borrow().triggered.clone()
     }
 
-    /// The machine loses power, now. Call it before the node's tasks are dropped.
-    pub fn power_cut(&self, tearing: Tearing) -> Cut {
+    /// Simulates a power loss. Call it before the node's tasks are dropped.
+    pub fn power_cut(&self, tearing: Tearing) -> PowerLossStats {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
         state.incarnation += 1;
-        state.own_up();
-        let cut = state.platter.power_cut(tearing, &mut state.faults);
-        for (name, count) in [("lost", cut.lost), ("torn", cut.torn), ("kept", cut.kept)] {
+        state.resume_flushes();
+        let stats = state.image.power_cut(tearing, &mut state.fault_random);
+        for (name, count) in [("lost", stats.lost), ("torn", stats.torn), ("kept", stats.kept)] {
             state.add(name, count.into());
         }
-        cut
+        stats
     }
 
-    /// A new, empty drive takes this one's place.
+    /// Replaces the drive with an empty one.
     pub fn wipe(&self) {
         let mut state = self.0.borrow_mut();
         state.incarnation += 1;
-        (state.platter, state.lies) = (Platter::new(), false);
+        (state.image, state.ignores_flushes) = (DiskImage::new(), false);
         state.written.clear();
     }
 
-    /// A sector goes bad at rest; tells where, if anything was written yet.
+    /// Corrupts data at rest and returns the position; `None` if nothing was corrupted.
     pub fn rot(&self, rot: Rot) -> Option<(Area, u64)> {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
-        let place = state.platter.rot(rot, &mut state.faults);
+        let place = state.image.rot(rot, &mut state.fault_random);
         state.add("rotten", place.is_some().into());
         place
     }
 
-    /// Changes how the drive behaves. Healing also ends the waits of what is in flight.
-    pub fn set_weather(&self, weather: Weather) {
+    /// Sets the fault profile. If that reduces the stall or the slowdown, in-flight operations
+    /// complete at once.
+    pub fn set_faults(&self, faults: DiskFaults) {
         let mut state = self.0.borrow_mut();
-        let heals =
-            weather.stall < state.weather.stall || weather.slowness < state.weather.slowness;
-        state.weather = weather;
+        let heals = faults.stall < state.faults.stall || faults.slowness < state.faults.slowness;
+        state.faults = faults;
         if heals {
-            state.hurries = true;
+            state.completes_at_once = true;
             state.waker.wake_by_ref();
         }
     }
 
-    /// How it behaves now.
-    pub fn weather(&self) -> Weather {
-        self.0.borrow().weather.clone()
+    /// Returns the current fault profile.
+    pub fn faults(&self) -> DiskFaults {
+        self.0.borrow().faults.clone()
     }
 
-    /// See `Counts`.
+    /// Returns the operation counts.
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::new();
         for &(what, count) in &self.0.borrow().counts {
@@ -213,19 +216,19 @@ impl Drive {
         counts
     }
 
-    /// See `Listener`.
+    /// Sets the completion listener.
     pub fn listen(&self, listener: Listener) {
         self.0.borrow_mut().listener = Some(listener);
     }
 
-    /// See `Platter::flushed`. It takes no time, and nobody hears of it.
+    /// See `DiskImage::flushed`. Takes no virtual time and records no event.
     pub fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
-        self.0.borrow().platter.flushed()
+        self.0.borrow().image.flushed()
     }
 
-    /// A copy of what the drive remembers.
-    pub fn platter(&self) -> Platter {
-        self.0.borrow().platter.clone()
+    /// Returns a copy of the disk image.
+    pub fn image(&self) -> DiskImage {
+        self.0.borrow().image.clone()
     }
 }
 
@@ -237,41 +240,45 @@ impl State {
         }
     }
 
-    fn count(&mut self, what: &'static str, area: Option<Area>, worked: bool, took: Duration) {
+    fn count(&mut self, what: &'static str, area: Option<Area>, succeeded: bool, took: Duration) {
         self.add(what, 1);
         if let Some(listener) = &mut self.listener {
-            listener(what, area, worked, took);
+            listener(what, area, succeeded, took);
         }
     }
 
-    fn feel(&mut self, kind: Kind) {
-        *self.felt.entry(kind).or_default() += 1;
+    fn record_effect(&mut self, kind: Kind) {
+        *self.triggered.entry(kind).or_default() += 1;
     }
 
-    /// How long an operation will take, and whether it will work.
+    /// Draws the latency of an operation and whether it succeeds.
     fn draw(&mut self, operation: &Operation) -> (Duration, bool) {
         let ((least, typical), errors_ppm) = match operation {
-            Operation::Read { .. } => (self.weather.read, self.weather.read_errors_ppm),
+            Operation::Read { .. } => (self.faults.read, self.faults.read_errors_ppm),
             Operation::Write { .. } | Operation::Commit { .. } => {
-                (self.weather.write, self.weather.write_errors_ppm)
+                (self.faults.write, self.faults.write_errors_ppm)
             }
-            Operation::Flush { .. } => (self.weather.flush, self.weather.flush_errors_ppm),
+            Operation::Flush { .. } => (self.faults.flush, self.faults.flush_errors_ppm),
             Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. } => {
-                (self.weather.flush, 0)
+                (self.faults.flush, 0)
             }
         };
-        let times = self.times.at(clock::monotonic_us());
-        let time = times.latency(least, typical) * self.weather.slowness;
+        let latency_random = self.latency_random.at(clock::monotonic_us());
+        let time = latency_random.latency(least, typical) * self.faults.slowness;
         let time = time + self.wait_for_writes(operation);
-        if self.weather.stall > Duration::ZERO {
-            self.feel(if self.weather.stall < HUNG { Kind::DiskStall } else { Kind::DiskHung });
+        if self.faults.stall > Duration::ZERO {
+            self.record_effect(if self.faults.stall < HUNG {
+                Kind::DiskStall
+            } else {
+                Kind::DiskHung
+            });
         }
-        (time + self.weather.stall, !self.faults.chance_ppm(errors_ppm))
+        (time + self.faults.stall, !self.fault_random.chance_ppm(errors_ppm))
     }
 
-    /// Until what was to be written before is written, and this too.
+    /// Returns the time until this write and all earlier ones have been transferred.
     fn wait_for_writes(&mut self, operation: &Operation) -> Duration {
-        let bytes_per_second = self.weather.bytes_per_second;
+        let bytes_per_second = self.faults.bytes_per_second;
         let (Operation::Write { buffer, .. } | Operation::Commit { buffer, .. }) = operation else {
             return Duration::ZERO;
         };
@@ -279,7 +286,7 @@ impl State {
             return Duration::ZERO;
         }
         let now_ns = clock::monotonic_us() * 1_000;
-        let size = buffer.len() as u64 * u64::from(self.weather.slowness);
+        let size = buffer.len() as u64 * u64::from(self.faults.slowness);
         let takes_ns = size * 1_000_000_000 / bytes_per_second;
         self.busy_until_ns = self.busy_until_ns.max(now_ns) + takes_ns;
         Duration::from_nanos(self.busy_until_ns - now_ns)
@@ -288,8 +295,8 @@ impl State {
     fn begin(&mut self, operation: &Operation) -> io::Result<Option<ChangeId>> {
         let change = match operation {
             Operation::Create { area, size } => {
-                if self.platter.size() + size > self.weather.size_max {
-                    self.feel(Kind::DiskFull);
+                if self.image.size() + size > self.faults.size_max {
+                    self.record_effect(Kind::DiskFull);
                     return Err(io::ErrorKind::StorageFull.into());
                 }
                 Change::Create { area: *area, size: *size }
@@ -298,40 +305,41 @@ impl State {
             Operation::Remove { area } => Change::Remove { area: *area },
             Operation::Write { area, offset, buffer }
             | Operation::Commit { area, offset, buffer } => {
-                let sheets = Sheet::of(buffer);
-                self.note_write(*area, *offset, buffer, &sheets);
-                Change::Write { area: *area, offset: *offset, sheets }
+                let data = Block::of(buffer);
+                self.check_overwrite(*area, *offset, buffer, &data);
+                Change::Write { area: *area, offset: *offset, sheets: data }
             }
             Operation::Flush { area } => Change::Flush { area: *area },
             Operation::Read { .. } => return Ok(None),
         };
-        self.platter.begin(change).map(Some)
+        self.image.begin(change).map(Some)
     }
 
-    /// Whatever became of an earlier write, this is another place, or the same bytes.
-    fn note_write(&mut self, area: Area, offset: u64, bytes: &[u8], sheets: &[Sheet]) {
-        if area == Area::Super || self.is_free {
+    /// Asserts that this write does not replace different bytes written by the same incarnation,
+    /// whatever the outcome of the earlier write.
+    fn check_overwrite(&mut self, area: Area, offset: u64, bytes: &[u8], data: &[Block]) {
+        if area == Area::Super || self.allows_overwrite {
             return;
         }
         let Some(author) = bytes[INCARNATION_AT..].first_chunk() else { return };
         let author = u64::from_le_bytes(*author);
         let written = self.written.entry(area).or_default();
-        for (block, sheet) in (offset / BLOCK_SIZE as u64..).zip(sheets) {
-            let now = (author, sheet.digest());
+        for (block, contents) in (offset / BLOCK_SIZE as u64..).zip(data) {
+            let now = (author, contents.digest());
             let before = written.insert(block, now).filter(|before| before.0 == author);
             assert!(
                 before.is_none_or(|before| before == now),
-                "incarnation {author} writes other bytes over block {block} of {area:?}"
+                "incarnation {author} overwrites block {block} of {area:?} with different bytes"
             );
         }
     }
 
-    /// The operation's time has come.
+    /// Completes an operation whose latency has elapsed.
     fn finish(&mut self, flight: InFlight) -> Completion {
-        let InFlight { ticket, mut operation, change, works, takes, written, .. } = flight;
+        let InFlight { ticket, mut operation, change, succeeds, latency, written, .. } = flight;
         let (what, area) = describe(&operation);
-        if change.is_ok() && !works {
-            self.feel(match operation {
+        if change.is_ok() && !succeeds {
+            self.record_effect(match operation {
                 Operation::Read { .. } => Kind::ReadError,
                 Operation::Write { .. } | Operation::Commit { .. } => Kind::WriteError,
                 Operation::Flush { .. }
@@ -340,25 +348,27 @@ impl State {
                 | Operation::Remove { .. } => Kind::FlushError,
             });
         }
-        let result = match (change, works) {
+        let result = match (change, succeeds) {
             (Err(error), _) => Err(error),
-            (Ok(Some(id)), true) if self.lies && matches!(operation, Operation::Flush { .. }) => {
-                self.platter.abandon(id);
+            (Ok(Some(id)), true)
+                if self.ignores_flushes && matches!(operation, Operation::Flush { .. }) =>
+            {
+                self.image.abandon(id);
                 Ok(())
             }
             (Ok(Some(id)), true) => {
-                self.platter.end(id);
+                self.image.end(id);
                 Ok(())
             }
             (Ok(Some(id)), false) => {
-                self.own_up();
-                self.platter.fail(id);
-                Err(broken())
+                self.resume_flushes();
+                self.image.fail(id);
+                Err(eio())
             }
             (Ok(None), true) => self.read(&mut operation),
-            (Ok(None), false) => Err(broken()),
+            (Ok(None), false) => Err(eio()),
         };
-        self.count(what, Some(area), result.is_ok(), takes);
+        self.count(what, Some(area), result.is_ok(), latency);
         if result.is_err() {
             self.count("error", None, false, Duration::ZERO);
         }
@@ -376,34 +386,36 @@ impl State {
 
     fn read(&mut self, operation: &mut Operation) -> io::Result<()> {
         let Operation::Read { area, offset, buffer } = operation else {
-            unreachable!("only reads change nothing");
+            unreachable!("only a read has no change id");
         };
-        self.platter.read(*area, *offset, buffer)?;
-        let bad: Vec<Rot> = self.platter.bad(*area, *offset, buffer.len()).collect();
-        bad.into_iter().for_each(|rot| self.feel(rot.kind()));
-        if !self.serves || buffer.is_empty() {
+        self.image.read(*area, *offset, buffer)?;
+        let bad: Vec<Rot> = self.image.bad(*area, *offset, buffer.len()).collect();
+        bad.into_iter().for_each(|rot| self.record_effect(rot.kind()));
+        if !self.is_serving || buffer.is_empty() {
             return Ok(());
         }
-        if self.faults.chance_ppm(self.weather.read_flips_ppm) {
-            let at = self.faults.below(buffer.len() as u64) as usize;
-            buffer[at] ^= 1 << self.faults.below(8);
-            self.feel(Kind::ReadFlip);
+        if self.fault_random.chance_ppm(self.faults.read_flips_ppm) {
+            let at = self.fault_random.below(buffer.len() as u64) as usize;
+            buffer[at] ^= 1 << self.fault_random.below(8);
+            self.record_effect(Kind::ReadFlip);
             self.count("flipped read", None, true, Duration::ZERO);
         }
-        if self.faults.chance_ppm(self.weather.reads_astray_ppm) {
-            let (kind, stray) = match self.platter.earlier_block(*area, *offset) {
-                // Of a place that is written again and again, no reader could tell (seed 11000920).
-                Some(earlier) if !self.is_free && self.faults.coin() => {
+        if self.fault_random.chance_ppm(self.faults.reads_astray_ppm) {
+            let (kind, wrong_block) = match self.image.earlier_block(*area, *offset) {
+                // No reader could detect a stale block at a position that is overwritten in place.
+                Some(earlier) if !self.allows_overwrite && self.fault_random.coin() => {
                     (Kind::ReadStale, Some(earlier))
                 }
                 _ => (
                     Kind::ReadMisdirected,
-                    self.platter.another_block(*area, *offset, &mut self.faults),
+                    self.image.another_block(*area, *offset, &mut self.fault_random),
                 ),
             };
-            if let Some(stray) = stray.filter(|stray| buffer[..BLOCK_SIZE] != stray[..]) {
-                buffer[..BLOCK_SIZE].copy_from_slice(&stray);
-                self.feel(kind);
+            if let Some(wrong_block) =
+                wrong_block.filter(|wrong_block| buffer[..BLOCK_SIZE] != wrong_block[..])
+            {
+                buffer[..BLOCK_SIZE].copy_from_slice(&wrong_block);
+                self.record_effect(kind);
                 self.count("stray read", None, true, Duration::ZERO);
             }
         }
@@ -411,11 +423,11 @@ impl State {
     }
 }
 
-/// Who waits this long for a disk waits for ever.
+/// A stall of this length or more counts as a hung disk.
 pub const HUNG: Duration = Duration::from_secs(3_600);
 
 impl Rot {
-    /// As it is counted.
+    /// Returns the coverage kind of this corruption.
     pub fn kind(self) -> Kind {
         match self {
             Rot::Flip => Kind::RotFlip,
@@ -426,8 +438,8 @@ impl Rot {
     }
 }
 
-/// EIO, as Linux numbers it.
-fn broken() -> io::Error {
+/// Returns EIO, with its Linux error number.
+fn eio() -> io::Error {
     io::Error::from_raw_os_error(5)
 }
 
@@ -446,22 +458,22 @@ struct InFlight {
     ticket: Ticket,
     operation: Operation,
     change: io::Result<Option<ChangeId>>,
-    works: bool,
-    takes: Duration,
-    /// Of the write that came before this flush, to be given back with it.
+    succeeds: bool,
+    latency: Duration,
+    /// Buffer of the write that preceded this flush; it is returned with the flush's completion.
     written: Option<Buffer>,
-    /// Holds the buffer until the time has come.
+    /// Fires when the operation's latency has elapsed.
     timer: Pin<Box<dyn Future<Output = ()>>>,
 }
 
 fn start(state: &mut State, ticket: Ticket, operation: Operation) -> InFlight {
-    let (takes, works) = state.draw(&operation);
+    let (latency, succeeds) = state.draw(&operation);
     let change = state.begin(&operation);
-    let timer = Box::pin(evenkeel_runtime::sleep(takes));
-    InFlight { ticket, operation, change, works, takes, written: None, timer }
+    let timer = Box::pin(evenkeel_runtime::sleep(latency));
+    InFlight { ticket, operation, change, succeeds, latency, written: None, timer }
 }
 
-/// A node's access to its drive, from one start to the next power cut.
+/// A node's handle to its drive, valid from one start until the next power loss.
 pub struct SimDisk {
     drive: Drive,
     incarnation: u64,
@@ -477,9 +489,9 @@ impl SimDisk {
 impl Disk for SimDisk {
     fn areas(&mut self) -> io::Result<Vec<(Area, u64)>> {
         if !self.is_current() {
-            return Err(broken());
+            return Err(eio());
         }
-        Ok(self.drive.0.borrow().platter.areas())
+        Ok(self.drive.0.borrow().image.areas())
     }
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
@@ -488,10 +500,10 @@ impl Disk for SimDisk {
         }
         let mut state = self.drive.0.borrow_mut();
         let mut flight = start(&mut state, ticket, operation);
-        // The timer starts when it is polled first.
+        // The timer starts at its first poll.
         let waited = flight.timer.as_mut().poll(&mut Context::from_waker(&state.waker));
         if waited.is_ready() {
-            flight.timer = Box::pin(async {}); // In real time, as tests have it, that may be.
+            flight.timer = Box::pin(async {}); // Possible in tests, which use real time.
             state.waker.wake_by_ref();
         }
         self.in_flight.push(flight);
@@ -505,7 +517,9 @@ impl Disk for SimDisk {
         let mut state = self.drive.0.borrow_mut();
         let mut index = 0;
         while index < self.in_flight.len() {
-            if state.hurries || self.in_flight[index].timer.as_mut().poll(context).is_ready() {
+            if state.completes_at_once
+                || self.in_flight[index].timer.as_mut().poll(context).is_ready()
+            {
                 let flight = self.in_flight.swap_remove(index);
                 let commits = match &flight.operation {
                     Operation::Commit { area, offset, buffer } => {
@@ -518,7 +532,7 @@ impl Disk for SimDisk {
                     Some((area, range)) if completion.result.is_ok() => {
                         let flush = start(&mut state, completion.ticket, Operation::Flush { area });
                         if let Ok(Some(id)) = flush.change {
-                            state.platter.narrow(id, &range);
+                            state.image.narrow(id, &range);
                         }
                         let written = completion.buffer;
                         self.in_flight.push(InFlight { written, ..flush });
@@ -529,7 +543,7 @@ impl Disk for SimDisk {
                 index += 1;
             }
         }
-        state.hurries = false;
+        state.completes_at_once = false;
         state.waker.clone_from(context.waker());
         if completions.len() > before { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -540,8 +554,8 @@ impl Disk for SimDisk {
 }
 
 impl Drop for SimDisk {
-    /// A process that ends leaves its writes to the kernel, which carries them out. A power cut has
-    /// already decided about them, and then there is nothing to do.
+    /// When a process exits, the kernel still carries out its pending writes. After a power loss
+    /// their outcome is already decided, so there is nothing to do.
     fn drop(&mut self) {
         if !self.is_current() {
             return;
@@ -549,8 +563,8 @@ impl Drop for SimDisk {
         let mut state = self.drive.0.borrow_mut();
         for flight in self.in_flight.drain(..) {
             match (flight.change, &flight.operation) {
-                (Ok(Some(id)), Operation::Flush { .. }) => state.platter.abandon(id),
-                (Ok(Some(id)), _) => state.platter.end(id),
+                (Ok(Some(id)), Operation::Flush { .. }) => state.image.abandon(id),
+                (Ok(Some(id)), _) => state.image.end(id),
                 (Ok(None) | Err(_), _) => (),
             }
         }

@@ -1,82 +1,83 @@
-//! What may befall a cluster, in words that a person can read and a run can replay.
-#![expect(missing_docs, reason = "the sentence of a variant explains its fields")]
+//! The faults that can be injected into a cluster. Each can be printed and stored in a repro file.
+#![expect(missing_docs, reason = "each variant's comment explains its fields")]
 
 use std::fmt;
 use std::time::Duration;
 
-use self::script::Series;
+use self::script::FaultScript;
 use super::disk::HUNG;
 use super::disk::image::{Rot, Tearing};
 use crate::reports::coverage::Kind;
 
 pub mod script;
 
-/// A node by its number, from 0; people read "node-1".
+/// Index of a node, from 0. Index 0 is displayed as "node-1".
 pub type NodeIndex = usize;
 
-/// How a node's life ends.
+/// How a node is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Death {
-    /// The process is killed; what it wrote is the kernel's.
+pub enum KillMode {
+    /// The process is killed; the kernel still completes its writes.
     Process,
-    /// The machine loses power, and this is what its disk makes of it.
+    /// The machine loses power, with this effect on unflushed writes.
     Power(Tearing),
 }
 
-/// What is wrong with a name server.
+/// How a DNS server misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Answers {
-    /// They are what was true when the trouble began.
+pub enum DnsFault {
+    /// It returns the addresses that were current when the fault began.
     Stale,
-    /// There is no such name.
+    /// It reports that the name does not exist.
     Unknown,
-    /// There are none.
+    /// It does not respond.
     Silent,
 }
 
-impl Answers {
+impl DnsFault {
     pub fn kind(self) -> Kind {
         match self {
-            Answers::Stale => Kind::NamesStale,
-            Answers::Unknown => Kind::NamesUnknown,
-            Answers::Silent => Kind::NamesSilent,
+            DnsFault::Stale => Kind::NamesStale,
+            DnsFault::Unknown => Kind::NamesUnknown,
+            DnsFault::Silent => Kind::NamesSilent,
         }
     }
 }
 
-/// What a link does, beyond an ordinary local network; chances are per write, out of a million.
+/// The fault profile of a link, relative to a healthy local network. Probabilities are per write,
+/// in parts per million.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
-pub struct LinkWeather {
-    /// Added to each way, in microseconds.
+pub struct LinkFaults {
+    /// Latency in each direction, in microseconds.
     pub latency_us: u64,
-    /// How often it takes much longer.
+    /// Probability of a latency spike.
     pub tail_ppm: u32,
-    /// How much longer, in microseconds.
+    /// Length of a latency spike, in microseconds.
     pub tail_us: u64,
-    /// Packets lost; TCP sends them again.
+    /// Probability of packet loss; TCP retransmits.
     pub loss_ppm: u32,
-    /// Peers' frames that arrive twice.
+    /// Probability that a peer frame is delivered twice.
     pub duplicate_ppm: u32,
-    /// Peers' frames with a bit turned over.
+    /// Probability that a peer frame has a flipped bit.
     pub corrupt_ppm: u32,
-    /// Writes that reset the connection instead.
+    /// Probability that a write resets the connection.
     pub reset_ppm: u32,
-    /// Writes that arrive in pieces.
+    /// Probability that a write arrives in fragments.
     pub fragment_ppm: u32,
-    /// 0 for no limit.
+    /// Bandwidth limit; 0 means unlimited.
     pub bytes_per_second: u64,
-    /// Bytes on their way at which a writer has to wait; 0 for the usual.
+    /// Bytes in flight at which a writer blocks; 0 selects the default.
     pub window_bytes: u64,
 }
 
-impl LinkWeather {
-    /// What it asks for, beside a plain link.
-    pub fn kinds(&self, plain: &LinkWeather) -> Vec<Kind> {
-        let asked = [
-            (Kind::Latency, self.latency_us > plain.latency_us),
+impl LinkFaults {
+    /// Returns the coverage kinds that this profile adds to the `baseline` profile.
+    pub fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
+        let candidates = [
+            (Kind::Latency, self.latency_us > baseline.latency_us),
             (Kind::Tail, self.tail_ppm > 0 && self.tail_us > 0),
             (Kind::Loss, self.loss_ppm > 0),
             (Kind::Duplicate, self.duplicate_ppm > 0),
@@ -87,150 +88,159 @@ impl LinkWeather {
             (Kind::ShortWrite, self.window_bytes > 0),
             (Kind::Bandwidth, self.bytes_per_second > 0),
         ];
-        asked.into_iter().filter(|(_, is_asked)| *is_asked).map(|(kind, _)| kind).collect()
+        candidates
+            .into_iter()
+            .filter(|(_, is_injected)| *is_injected)
+            .map(|(kind, _)| kind)
+            .collect()
     }
 }
 
-/// Who is cut off from whom.
+/// The shape of a network partition.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Cut {
-    /// These on one side, the others on the other.
+pub enum PartitionKind {
+    /// The listed nodes are separated from all others.
     Halves(Vec<NodeIndex>),
-    /// What this node sends is lost, what is sent to it arrives.
+    /// Outbound partition: the node's messages are lost, but it still receives.
     Mute(NodeIndex),
-    /// What is sent to this node is lost, what it sends arrives.
+    /// Inbound partition: messages to the node are lost, but it can still send.
     Deaf(NodeIndex),
-    /// Nobody hears anybody, but all hear this node.
+    /// Only the links to and from this node work.
     Bridge(NodeIndex),
-    /// These two do not hear each other.
+    /// The link between these two nodes is down in both directions.
     Pair(NodeIndex, NodeIndex),
-    /// Each hears its two neighbours only.
+    /// Each node can reach only its two neighbours.
     Ring,
 }
 
-impl Cut {
-    /// The ways, from whom to whom, that it takes away from so many nodes.
-    pub fn severed(&self, count: usize) -> Vec<(NodeIndex, NodeIndex)> {
+impl PartitionKind {
+    /// Returns the directed links that this partition blocks in a cluster of `count` nodes.
+    pub fn blocked_links(&self, count: usize) -> Vec<(NodeIndex, NodeIndex)> {
         let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
-        let is_cut = |&(from, to): &(usize, usize)| match self {
+        let is_blocked = |&(from, to): &(usize, usize)| match self {
             _ if from == to => false,
-            Cut::Halves(side) => side.contains(&from) != side.contains(&to),
-            Cut::Mute(node) => from == *node,
-            Cut::Deaf(node) => to == *node,
-            Cut::Bridge(node) => from != *node && to != *node,
-            Cut::Pair(left, right) => [(*left, *right), (*right, *left)].contains(&(from, to)),
-            Cut::Ring => ![1, count - 1].contains(&((to + count - from) % count)),
+            PartitionKind::Halves(side) => side.contains(&from) != side.contains(&to),
+            PartitionKind::Mute(node) => from == *node,
+            PartitionKind::Deaf(node) => to == *node,
+            PartitionKind::Bridge(node) => from != *node && to != *node,
+            PartitionKind::Pair(left, right) => {
+                [(*left, *right), (*right, *left)].contains(&(from, to))
+            }
+            PartitionKind::Ring => ![1, count - 1].contains(&((to + count - from) % count)),
         };
-        pairs.filter(is_cut).collect()
+        pairs.filter(is_blocked).collect()
     }
 
-    /// As it is counted.
+    /// Returns the coverage kind of this partition.
     pub fn kind(&self) -> Kind {
         match self {
-            Cut::Halves(_) => Kind::Partition,
-            Cut::Mute(_) => Kind::Mute,
-            Cut::Deaf(_) => Kind::Deaf,
-            Cut::Bridge(_) => Kind::Bridge,
-            Cut::Pair(..) => Kind::Pair,
-            Cut::Ring => Kind::Ring,
+            PartitionKind::Halves(_) => Kind::Partition,
+            PartitionKind::Mute(_) => Kind::Mute,
+            PartitionKind::Deaf(_) => Kind::Deaf,
+            PartitionKind::Bridge(_) => Kind::Bridge,
+            PartitionKind::Pair(..) => Kind::Pair,
+            PartitionKind::Ring => Kind::Ring,
         }
     }
 }
 
-/// One thing that goes wrong. Those with a time end by themselves.
+/// One fault. A fault with a duration ends by itself.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
-    /// Ends one life; the next begins after this time, and ends at once if `again` says so: a crash
-    /// during recovery.
-    Kill { node: NodeIndex, death: Death, down: Duration, again: Option<Duration> },
-    /// Whoever leads the first shard.
-    KillLeader { death: Death, down: Duration },
-    /// All at once.
+    /// Kills a node and restarts it after `down`. If `again` is set, the node loses power that long
+    /// after the restart, which tests a crash during recovery.
+    Kill { node: NodeIndex, death: KillMode, down: Duration, again: Option<Duration> },
+    /// Kills the leader of the first shard.
+    KillLeader { death: KillMode, down: Duration },
+    /// All nodes lose power at once.
     KillAll { tearing: Tearing, down: Duration },
-    /// Stands still, as under SIGSTOP; its clocks go on.
+    /// Pauses a node, like SIGSTOP; its clocks keep running.
     Pause { node: NodeIndex, lasts: Duration },
-    /// Whoever leads the first shard stands still.
+    /// Pauses the leader of the first shard.
     PauseLeader { lasts: Duration },
-    /// Is asked to end, politely, and starts again.
+    /// Shuts a node down gracefully and restarts it.
     Terminate { node: NodeIndex, down: Duration },
-    /// Whoever leads the first shard is asked to end.
+    /// Shuts the leader of the first shard down gracefully and restarts it.
     TerminateLeader { down: Duration },
-    /// What takes several steps, in an order that chance alone hardly ever finds.
-    Series { series: Series, step: Duration, lasts: Duration },
-    /// Loses its disk, and comes back with an empty one.
+    /// A fault script: several steps in an order that random faults rarely produce.
+    Series { series: FaultScript, step: Duration, lasts: Duration },
+    /// Restarts a node with an empty disk.
     Wipe { node: NodeIndex, down: Duration },
-    /// The network falls apart.
-    Partition { cut: Cut, lasts: Duration },
-    /// Nodes are cut off from all others one by one, in this order, and come back one by one.
+    /// Partitions the network.
+    Partition { cut: PartitionKind, lasts: Duration },
+    /// Isolates nodes one at a time in this order, then reconnects them one at a time.
     Swizzle { order: Vec<NodeIndex>, lasts: Duration },
-    /// One direction between two nodes takes so much longer.
+    /// Adds latency to one direction between two nodes.
     SlowLink { from: NodeIndex, to: NodeIndex, latency: Duration, lasts: Duration },
-    /// The leader of the first shard is cut off from its peers, not from its clients.
+    /// Isolates the leader of the first shard from its peers, but not from its clients.
     IsolateLeader { lasts: Duration },
-    /// Every link gets worse.
-    Network { weather: LinkWeather, lasts: Duration },
-    /// Every connection between two nodes is reset.
+    /// Applies a fault profile to every link.
+    Network { weather: LinkFaults, lasts: Duration },
+    /// Resets every connection between two nodes.
     Reset { left: NodeIndex, right: NodeIndex },
-    /// The wall clock moves, in milliseconds.
+    /// Steps the wall clock by this many milliseconds.
     ClockJump { node: NodeIndex, by_ms: i64 },
-    /// The oscillator runs fast or slow.
+    /// Makes the node's clocks run fast or slow.
     ClockDrift { node: NodeIndex, ppm: i32 },
-    /// The wall clock stands.
+    /// Stops the wall clock.
     ClockFreeze { node: NodeIndex, lasts: Duration },
-    /// The disk takes so many times as long.
+    /// Multiplies the disk's latencies by `times`.
     DiskSlow { node: NodeIndex, times: u32, lasts: Duration },
-    /// The disk answers after this only.
+    /// Delays every disk operation by `stall`.
     DiskStall { node: NodeIndex, stall: Duration, lasts: Duration },
-    /// Reads, writes, flushes fail, each so many times out of a million; a node then ends itself.
+    /// Fails reads, writes and flushes at these rates, in parts per million. The node may exit as a
+    /// result.
     DiskErrors { node: NodeIndex, read_ppm: u32, write_ppm: u32, flush_ppm: u32, lasts: Duration },
-    /// Reads show a bit turned over, or another block or an earlier one, each so many times out of a million; what is on
-    /// the disk is right.
+    /// Makes reads return a flipped bit (`flips_ppm`) or a misdirected or stale block
+    /// (`astray_ppm`). The stored data stays intact.
     DiskLies { node: NodeIndex, flips_ppm: u32, astray_ppm: u32, lasts: Duration },
-    /// Flushes are reported and not done; after `lasts` the machine loses power. That takes what they should have kept
-    /// if, by the end of `down` or soon after, the others can do without it.
+    /// Lost flushes: flushes are acknowledged but not performed, and after `lasts` the machine
+    /// loses power. The data is lost only if the other nodes no longer depend on it by the end of
+    /// `down` or soon after.
     FlushLies { node: NodeIndex, lasts: Duration, tearing: Tearing, down: Duration },
-    /// No new areas.
+    /// Makes the creation of new areas fail.
     DiskFull { node: NodeIndex, lasts: Duration },
-    /// The operator wants another leader for the first shard: this node, or any.
+    /// The operator transfers leadership of the first shard to this node, or to any node.
     TransferLeader { to: Option<NodeIndex> },
-    /// The operator gives the first shard these voters.
+    /// The operator sets the voters of the first shard.
     MoveShard { voters: Vec<NodeIndex> },
-    /// The operator takes every vote from a node, and later spreads votes evenly again.
+    /// The operator moves all replicas off a node and rebalances after `lasts`.
     Drain { node: NodeIndex, lasts: Duration },
-    /// The operator drains a node, removes it, empties its disk, and lets it in again later.
+    /// The operator drains a node, removes it, wipes its disk, and adds it again after `away`.
     Readmit { node: NodeIndex, away: Duration },
-    /// The operator ends the connections of all clients of a node, whatever they wait for.
+    /// The operator closes all client connections of a node, including those with pending requests.
     CutClients,
-    /// The operator takes a backup, at leisure; what is in it must be what the clients know.
+    /// The operator takes a slow backup, which must be consistent with the client history.
     Backup,
-    /// Sectors go bad at rest.
+    /// Corrupts sectors at rest.
     Rot { node: NodeIndex, rot: Rot, sectors: u32 },
-    /// The node is back after this at another address, of which only its own configuration knows.
+    /// Restarts a node at a new address, which only its own configuration contains.
     NewAddress { node: NodeIndex, down: Duration },
-    /// All are back at others, and every configuration says so; if shuffled, each at that of the next.
+    /// Restarts all nodes at new addresses and updates every configuration. If `shuffled`, each
+    /// node takes the address of the next.
     NewAddresses { down: Duration, shuffled: bool },
-    /// The name server of this node, or everybody's; only those feel it who go by names (`Knobs::names`).
-    Names { node: Option<NodeIndex>, answers: Answers, lasts: Duration },
-    /// Two nodes start with each other's disks, until somebody puts that right.
+    /// A DNS fault for one node or for all. It has an effect only with `Knobs::names`.
+    Names { node: Option<NodeIndex>, answers: DnsFault, lasts: Duration },
+    /// Two nodes start with each other's disks, which are swapped back after `lasts`.
     SwapDisks { left: NodeIndex, right: NodeIndex, lasts: Duration },
-    /// Each turn of one of the node's tasks takes so long: it is late, not dead.
+    /// Each poll of one of the node's tasks takes `turn`, so the node is slow but alive.
     SlowProcessor { node: NodeIndex, turn: Duration, lasts: Duration },
-    /// The machine is suspended, as under a closed lid: its sleeps stand still with it, true time does not.
+    /// Suspends the machine: its timers stop while true time continues.
     Suspend { node: NodeIndex, lasts: Duration },
-    /// That of whoever leads the first shard.
+    /// Suspends the machine of the first shard's leader.
     SuspendLeader { lasts: Duration },
 }
 
 impl Fault {
-    /// The kinds of trouble that it asks for, in a world with such plain links. What is left of a power
-    /// cut is counted where power is cut.
-    pub fn kinds(&self, plain: &LinkWeather) -> Vec<Kind> {
+    /// Returns the coverage kinds that this fault injects, given the `baseline` link profile. The
+    /// effects of a power loss are counted where it is injected.
+    pub fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
         match self {
             Fault::Kill { death, again, .. } => {
                 let recovery = again.map(|_| Kind::CrashInRecovery);
-                let kill = (*death == Death::Process).then_some(Kind::Kill);
+                let kill = (*death == KillMode::Process).then_some(Kind::Kill);
                 kill.into_iter().chain(recovery).collect()
             }
             Fault::KillLeader { .. } => vec![Kind::KillLeader],
@@ -239,13 +249,13 @@ impl Fault {
             Fault::PauseLeader { .. } => vec![Kind::PauseLeader],
             Fault::Terminate { .. } => vec![Kind::Terminate],
             Fault::TerminateLeader { .. } => vec![Kind::TerminateLeader],
-            Fault::Series { series, .. } => vec![series.kind()],
+            Fault::Series { series: script, .. } => vec![script.kind()],
             Fault::Wipe { .. } => vec![Kind::Wipe],
             Fault::Partition { cut, .. } => vec![cut.kind()],
             Fault::Swizzle { .. } => vec![Kind::Swizzle],
             Fault::SlowLink { .. } => vec![Kind::SlowLink],
             Fault::IsolateLeader { .. } => vec![Kind::IsolateLeader],
-            Fault::Network { weather, .. } => weather.kinds(plain),
+            Fault::Network { weather: faults, .. } => faults.kinds(baseline),
             Fault::Reset { .. } => vec![Kind::Reset],
             Fault::TransferLeader { .. } => vec![Kind::TransferLeader],
             Fault::MoveShard { .. } => vec![Kind::MoveVoters],
@@ -264,10 +274,14 @@ impl Fault {
         }
     }
 
-    /// Of clocks and disks.
+    /// Returns the coverage kinds of clock and disk faults.
     fn local_kinds(&self) -> Vec<Kind> {
-        let some = |asked: &[(Kind, bool)]| {
-            asked.iter().filter(|(_, is_asked)| *is_asked).map(|(kind, _)| *kind).collect()
+        let some = |candidates: &[(Kind, bool)]| {
+            candidates
+                .iter()
+                .filter(|(_, is_injected)| *is_injected)
+                .map(|(kind, _)| *kind)
+                .collect()
         };
         match *self {
             Fault::ClockJump { by_ms, .. } => {
@@ -287,11 +301,11 @@ impl Fault {
                 (Kind::FlushError, flush_ppm > 0),
             ]),
             Fault::DiskLies { flips_ppm, astray_ppm, .. } => {
-                let (flips, strays) = (flips_ppm > 0, astray_ppm > 0);
+                let (flips, misdirected) = (flips_ppm > 0, astray_ppm > 0);
                 some(&[
                     (Kind::ReadFlip, flips),
-                    (Kind::ReadMisdirected, strays),
-                    (Kind::ReadStale, strays),
+                    (Kind::ReadMisdirected, misdirected),
+                    (Kind::ReadStale, misdirected),
                 ])
             }
             Fault::FlushLies { .. } => vec![Kind::FlushLies],
@@ -301,11 +315,11 @@ impl Fault {
         }
     }
 
-    /// Which family it belongs to, for counting.
+    /// Returns the name of the fault's family, for statistics.
     pub fn family(&self) -> &'static str {
         match self {
-            Fault::Kill { death: Death::Process, again: None, .. } => "kill",
-            Fault::Kill { death: Death::Power(_), again: None, .. } => "power-cut",
+            Fault::Kill { death: KillMode::Process, again: None, .. } => "kill",
+            Fault::Kill { death: KillMode::Power(_), again: None, .. } => "power-cut",
             Fault::Kill { again: Some(_), .. } => "crash-in-recovery",
             Fault::KillLeader { .. } => "kill-leader",
             Fault::KillAll { .. } => "kill-all",
@@ -313,13 +327,15 @@ impl Fault {
             Fault::PauseLeader { .. } => "pause-leader",
             Fault::Terminate { .. } => "terminate",
             Fault::TerminateLeader { .. } => "terminate-leader",
-            Fault::Series { series, .. } => series.name(),
+            Fault::Series { series: script, .. } => script.name(),
             Fault::Wipe { .. } => "wipe",
-            Fault::Partition { cut: Cut::Halves(_), .. } => "partition",
-            Fault::Partition { cut: Cut::Mute(_) | Cut::Deaf(_), .. } => "one-way",
-            Fault::Partition { cut: Cut::Bridge(_), .. } => "bridge",
-            Fault::Partition { cut: Cut::Pair(..), .. } => "pair",
-            Fault::Partition { cut: Cut::Ring, .. } => "ring",
+            Fault::Partition { cut: PartitionKind::Halves(_), .. } => "partition",
+            Fault::Partition { cut: PartitionKind::Mute(_) | PartitionKind::Deaf(_), .. } => {
+                "one-way"
+            }
+            Fault::Partition { cut: PartitionKind::Bridge(_), .. } => "bridge",
+            Fault::Partition { cut: PartitionKind::Pair(..), .. } => "pair",
+            Fault::Partition { cut: PartitionKind::Ring, .. } => "ring",
             Fault::Swizzle { .. } => "swizzle",
             Fault::SlowLink { .. } => "slow-link",
             Fault::IsolateLeader { .. } => "isolate-leader",
@@ -352,32 +368,36 @@ impl Fault {
     }
 }
 
-/// The name people read.
+/// Returns the display name of a node.
 pub fn node_name(node: NodeIndex) -> String {
     format!("node-{}", node + 1)
 }
 
-impl fmt::Display for Death {
+impl fmt::Display for KillMode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Death::Process => write!(formatter, "kill -9"),
-            Death::Power(tearing) => write!(formatter, "power cut ({tearing:?})"),
+            KillMode::Process => write!(formatter, "kill -9"),
+            KillMode::Power(tearing) => write!(formatter, "power cut ({tearing:?})"),
         }
     }
 }
 
-impl fmt::Display for Cut {
+impl fmt::Display for PartitionKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cut::Halves(side) => {
+            PartitionKind::Halves(side) => {
                 let names: Vec<String> = side.iter().map(|&node| node_name(node)).collect();
                 write!(formatter, "cut {} off", names.join(", "))
             }
-            Cut::Mute(node) => write!(formatter, "lose what {} sends", node_name(*node)),
-            Cut::Deaf(node) => write!(formatter, "lose what is sent to {}", node_name(*node)),
-            Cut::Bridge(node) => write!(formatter, "only {} hears and is heard", node_name(*node)),
-            Cut::Ring => write!(formatter, "each hears its two neighbours only"),
-            Cut::Pair(left, right) => {
+            PartitionKind::Mute(node) => write!(formatter, "lose what {} sends", node_name(*node)),
+            PartitionKind::Deaf(node) => {
+                write!(formatter, "lose what is sent to {}", node_name(*node))
+            }
+            PartitionKind::Bridge(node) => {
+                write!(formatter, "only {} hears and is heard", node_name(*node))
+            }
+            PartitionKind::Ring => write!(formatter, "each hears its two neighbours only"),
+            PartitionKind::Pair(left, right) => {
                 write!(formatter, "cut between {} and {}", node_name(*left), node_name(*right))
             }
         }
@@ -411,7 +431,11 @@ impl fmt::Display for Fault {
             Fault::IsolateLeader { lasts } => {
                 write!(formatter, "cut the leader off from its peers for {lasts:?}")
             }
-            Fault::Network { weather, lasts } => write!(formatter, "{weather:?} for {lasts:?}"),
+            Fault::Network { weather: faults, lasts } => {
+                // The text is part of the event hash.
+                let text = format!("{faults:?}").replacen("LinkFaults", "LinkWeather", 1);
+                write!(formatter, "{text} for {lasts:?}")
+            }
             Fault::Reset { left, right } => {
                 let (left, right) = (node_name(*left), node_name(*right));
                 write!(formatter, "reset all connections between {left} and {right}")
@@ -422,14 +446,14 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
-    /// Those that come in series, and those of clocks and disks.
+    /// Formats scripts and clock, disk and operator faults.
     fn write_local(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fault::TerminateLeader { down } => {
                 write!(formatter, "SIGTERM to the leader, down for {down:?}")
             }
-            Fault::Series { series, step, lasts } => {
-                write!(formatter, "{} with steps of {step:?}, for {lasts:?}", series.name())
+            Fault::Series { series: script, step, lasts } => {
+                write!(formatter, "{} with steps of {step:?}, for {lasts:?}", script.name())
             }
             Fault::ClockJump { node, by_ms } => {
                 write!(formatter, "wall clock of {} jumps by {by_ms} ms", node_name(*node))
@@ -496,7 +520,7 @@ impl Fault {
         }
     }
 
-    /// Those of machines.
+    /// Formats machine-level faults.
     fn write_machine(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fault::NewAddress { node, down } => {
@@ -507,19 +531,19 @@ impl Fault {
                 write!(formatter, "all nodes get {whose} addresses, down for {down:?}")
             }
             Fault::Names { node, answers, lasts } => {
-                let whom = node.map_or("everybody".to_owned(), node_name);
+                let target = node.map_or("everybody".to_owned(), node_name);
                 let what = match answers {
-                    Answers::Stale => "tell old addresses to",
-                    Answers::Unknown => "know no name for",
-                    Answers::Silent => "do not answer",
+                    DnsFault::Stale => "tell old addresses to",
+                    DnsFault::Unknown => "know no name for",
+                    DnsFault::Silent => "do not answer",
                 };
-                write!(formatter, "name servers {what} {whom}, for {lasts:?}")
+                write!(formatter, "name servers {what} {target}, for {lasts:?}")
             }
             Fault::FlushLies { node, lasts, tearing, down } => write!(
                 formatter,
                 "disk of {} flushes nothing for {lasts:?}, then {}, down for {down:?}",
                 node_name(*node),
-                Death::Power(*tearing)
+                KillMode::Power(*tearing)
             ),
             Fault::SwapDisks { left, right, lasts } => {
                 let (left, right) = (node_name(*left), node_name(*right));
@@ -533,7 +557,7 @@ impl Fault {
                 write!(formatter, "suspend {} for {lasts:?}", node_name(*node))
             }
             Fault::SuspendLeader { lasts } => write!(formatter, "suspend the leader for {lasts:?}"),
-            _ => unreachable!("the others are written by their own arms"),
+            _ => unreachable!("the other faults are formatted by the callers"),
         }
     }
 }

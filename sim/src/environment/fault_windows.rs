@@ -1,48 +1,49 @@
-//! Disturbances that last for a while and may overlap: of a disk, of a link, of all links.
+//! Faults that last for some time and may overlap, on a disk, on a link or on all links.
 //!
-//! **Invariant.** What something is like follows from its plain kind and from all that disturbs it now, in the
-//! order in which it began. So none ends another, and when the last one is over nothing of them is left.
+//! **Invariant.** The current behaviour is the baseline with all active faults applied in the order
+//! in which they began. Ending one fault never ends another, and ending the last one restores the
+//! baseline.
 
 use std::cell::{Cell, RefCell};
 
-/// What one of them does to what it finds.
+/// The modification that one fault applies.
 type Change<T> = Box<dyn Fn(&mut T)>;
 
-/// Those of one thing.
-pub struct Episodes<T> {
-    lasting: RefCell<Vec<(u64, Change<T>)>>,
-    begun: Cell<u64>,
+/// The active faults of one disk or link.
+pub struct FaultWindows<T> {
+    active: RefCell<Vec<(u64, Change<T>)>>,
+    next_number: Cell<u64>,
 }
 
-impl<T> Default for Episodes<T> {
-    fn default() -> Episodes<T> {
-        Episodes { lasting: RefCell::default(), begun: Cell::new(0) }
+impl<T> Default for FaultWindows<T> {
+    fn default() -> FaultWindows<T> {
+        FaultWindows { active: RefCell::default(), next_number: Cell::new(0) }
     }
 }
 
-impl<T> Episodes<T> {
-    /// Another one begins; its number is what ends it.
+impl<T> FaultWindows<T> {
+    /// Begins a fault and returns the number to pass to `end`.
     pub fn begin(&self, change: impl Fn(&mut T) + 'static) -> u64 {
-        let number = self.begun.get();
-        self.begun.set(number + 1);
-        self.lasting.borrow_mut().push((number, Box::new(change)));
+        let number = self.next_number.get();
+        self.next_number.set(number + 1);
+        self.active.borrow_mut().push((number, Box::new(change)));
         number
     }
 
-    /// It is over.
+    /// Ends a fault.
     pub fn end(&self, number: u64) {
-        self.lasting.borrow_mut().retain(|(lasting, _)| *lasting != number);
+        self.active.borrow_mut().retain(|(active, _)| *active != number);
     }
 
-    /// Whether there is none.
-    pub fn are_over(&self) -> bool {
-        self.lasting.borrow().is_empty()
+    /// Returns true if no fault is active.
+    pub fn is_empty(&self) -> bool {
+        self.active.borrow().is_empty()
     }
 
-    /// What they make of the plain kind.
-    pub fn disturb(&self, mut plain: T) -> T {
-        self.lasting.borrow().iter().for_each(|(_, change)| change(&mut plain));
-        plain
+    /// Returns `baseline` with all active faults applied.
+    pub fn apply(&self, mut baseline: T) -> T {
+        self.active.borrow().iter().for_each(|(_, change)| change(&mut baseline));
+        baseline
     }
 }
 
@@ -50,21 +51,18 @@ impl<T> Episodes<T> {
 mod tests {
     use super::*;
 
-    /// Goal: whichever ends first, the others go on, and nothing is left of any. Method: one that doubles, one that
-    /// replaces, ended in both orders.
     #[test]
-    fn none_ends_another() {
+    fn ending_one_fault_leaves_the_other_active() {
         for ends_first in [0, 1] {
-            let episodes = Episodes::default();
-            let numbers =
-                [episodes.begin(|value| *value = 10), episodes.begin(|value| *value *= 2)];
-            assert_eq!(episodes.disturb(1), 20);
-            episodes.end(numbers[ends_first]);
-            assert_eq!(episodes.disturb(1), [2, 10][ends_first]);
-            assert_eq!(episodes.disturb(3), [6, 10][ends_first], "it follows the plain kind");
-            episodes.end(numbers[1 - ends_first]);
-            assert!(episodes.are_over());
-            assert_eq!(episodes.disturb(1), 1);
+            let windows = FaultWindows::default();
+            let numbers = [windows.begin(|value| *value = 10), windows.begin(|value| *value *= 2)];
+            assert_eq!(windows.apply(1), 20);
+            windows.end(numbers[ends_first]);
+            assert_eq!(windows.apply(1), [2, 10][ends_first]);
+            assert_eq!(windows.apply(3), [6, 10][ends_first], "faults apply to the given baseline");
+            windows.end(numbers[1 - ends_first]);
+            assert!(windows.is_empty());
+            assert_eq!(windows.apply(1), 1);
         }
     }
 }

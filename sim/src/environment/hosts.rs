@@ -1,4 +1,4 @@
-//! The machines: what runs on each, and who starts it again.
+//! The simulated machines: the node process that runs on each, and the supervisor that restarts it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::record::{Brief, record_brief};
 use evenkeel_runtime::simulated::{self, clocks, network};
 
-use super::disk::Weather;
+use super::disk::DiskFaults;
 use super::disk::image::Tearing;
-use super::fault::script::Series;
-use super::fault::{Death, Fault, LinkWeather, NodeIndex, node_name};
+use super::fault::script::FaultScript;
+use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, node_name};
 use super::{active_faults, injector};
 use crate::random::Random;
 use crate::reports::coverage::Kind;
@@ -30,23 +30,23 @@ use crate::scenarios::plan::{Knobs, Planned};
 use crate::simulation::{CLIENT_PORT, PEER_PORT, World, address, world};
 use crate::workloads::cache;
 
-/// How often the keeper looks after the hosts.
-const KEEPER_INTERVAL: Duration = Duration::from_millis(10);
-/// A process that ended itself is started again after this.
+/// How often the supervisor checks the hosts.
+const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(10);
+/// Delay before a process that exited by itself is restarted.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
-/// A node that was asked to end has this long to hand over.
+/// Time that a node has to hand over leadership during a graceful shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
-const EVICTING: [Eviction; 5] =
+const EVICTION_POLICIES: [Eviction; 5] =
     [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo, Eviction::Auto];
 
-/// Makes all hosts, starts their nodes, and keeps them up.
+/// Creates all hosts, starts their nodes, and restarts them when they are down.
 pub(crate) fn start_all(world: &Rc<World>) {
     network::set_framed(PEER_PORT);
-    network::set_default_link(plain_link(world));
+    network::set_default_link(baseline_link(world));
     for (index, host) in world.hosts.iter().enumerate() {
         let id = simulated::create_node(&node_name(index), address(index), move || process(index));
-        host.id.set(id).expect("each host is made once");
+        host.id.set(id).expect("each host is created once");
         let (offset_ms, drift_ppm) = world.plan.clocks[index];
         if (offset_ms, drift_ppm) != (0, 0) {
             clocks::set_offset_ms(id, offset_ms);
@@ -54,68 +54,70 @@ pub(crate) fn start_all(world: &Rc<World>) {
         }
         active_faults::set_disks(world, index);
         for (drive, kind) in [(&host.drive, "disk"), (&host.cache_drive, "cache disk")] {
-            drive.listen(Box::new(move |what, area, works, took| {
-                record_brief(kind, id, completion(what, area, works, took));
+            drive.listen(Box::new(move |what, area, succeeded, took| {
+                record_brief(kind, id, completion(what, area, succeeded, took));
             }));
         }
     }
-    drop(runtime::spawn(keep(Rc::clone(world))));
-    drop(runtime::spawn(attend_failures(Rc::clone(world))));
+    drop(runtime::spawn(supervise(Rc::clone(world))));
+    drop(runtime::spawn(handle_exits(Rc::clone(world))));
 }
 
-/// A link with the plan's weather.
-pub(crate) fn link(weather: &LinkWeather) -> network::Link {
-    let plain = network::Link::default();
+/// Converts a link fault profile to the runtime's link parameters.
+pub(crate) fn link(faults: &LinkFaults) -> network::Link {
+    let default_link = network::Link::default();
     network::Link {
-        latency_us: weather.latency_us.max(20),
-        jitter_us: weather.latency_us / 2 + 20,
-        tail_ppm: weather.tail_ppm,
-        tail_us: weather.tail_us,
-        loss_ppm: weather.loss_ppm,
-        fragment_ppm: weather.fragment_ppm,
-        reset_ppm: weather.reset_ppm,
-        duplicate_ppm: weather.duplicate_ppm,
-        corrupt_ppm: weather.corrupt_ppm,
-        bytes_per_second: weather.bytes_per_second,
-        window_bytes: match weather.window_bytes {
-            0 => plain.window_bytes,
+        latency_us: faults.latency_us.max(20),
+        jitter_us: faults.latency_us / 2 + 20,
+        tail_ppm: faults.tail_ppm,
+        tail_us: faults.tail_us,
+        loss_ppm: faults.loss_ppm,
+        fragment_ppm: faults.fragment_ppm,
+        reset_ppm: faults.reset_ppm,
+        duplicate_ppm: faults.duplicate_ppm,
+        corrupt_ppm: faults.corrupt_ppm,
+        bytes_per_second: faults.bytes_per_second,
+        window_bytes: match faults.window_bytes {
+            0 => default_link.window_bytes,
             bytes => bytes as usize,
         },
-        ..plain
+        ..default_link
     }
 }
 
-/// What links are like while nothing befalls them: the plan's climate, and none once all is healed.
-pub(crate) fn plain_link(world: &World) -> network::Link {
+/// Returns the link parameters without any active fault: the plan's baseline, or the default once
+/// the cluster is healed.
+pub(crate) fn baseline_link(world: &World) -> network::Link {
     match world.is_healed.get() {
         true => network::Link::default(),
         false => link(&world.plan.knobs.link),
     }
 }
 
-/// What disks are like while nothing befalls them; see [`plain_link`].
-pub(crate) fn plain_disk(world: &World) -> Weather {
+/// Returns the disk profile without any active fault; see [`baseline_link`].
+pub(crate) fn baseline_disk(world: &World) -> DiskFaults {
     if world.is_healed.get() {
-        return Weather::default();
+        return DiskFaults::default();
     }
     let Knobs { disk_slowness, disk_bytes_per_second, .. } = world.plan.knobs;
     let bytes_per_second = disk_bytes_per_second;
-    Weather { slowness: disk_slowness, bytes_per_second, ..Weather::default() }
+    DiskFaults { slowness: disk_slowness, bytes_per_second, ..DiskFaults::default() }
 }
 
-/// One life of a node, as a process would live it.
+/// The main function of one process run of a node.
 async fn process(index: NodeIndex) {
     let world = world();
     let host = &world.hosts[index];
     let disk = Box::new(world.disks_in(index).drive.open());
-    // A start that could not read and came no further may have left a gap, for the next one to find.
+    // A start that failed on a read error may have left a gap for the next start to find, so keep
+    // the count from before that start.
     if !host.is_starting.replace(true) {
         host.read_errors_at_start.set(host.drive.read_errors());
     }
     let cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
     let node = match Node::start_with(reconfigured(&world, index), disk, cache_disk).await {
         Ok(node) => node,
-        Err(error) => return refuse(&world, index, &error),
+        Err(error) => return handle_start_error(&world, index, &error),
     };
     if host.disks_of.get() != index {
         let (name, other) = (node_name(index), node_name(host.disks_of.get()));
@@ -123,12 +125,12 @@ async fn process(index: NodeIndex) {
         return;
     }
     host.is_starting.set(false);
-    host.drive.serve();
-    host.cache_drive.serve();
+    host.drive.mark_serving();
+    host.cache_drive.mark_serving();
     host.starts.set(host.starts.get() + 1);
     host.starts_on_this_disk.set(host.starts_on_this_disk.get() + 1);
     *host.node.borrow_mut() = Rc::downgrade(&node);
-    found_shards(&world, &node);
+    report_initial_voters(&world, &node);
     let listen = World::client_address(index);
     let gateway = match Gateway::start(Rc::clone(&node), GatewayConfig::new(listen)).await {
         Ok(gateway) => gateway,
@@ -144,28 +146,28 @@ async fn process(index: NodeIndex) {
     world.note(&format!("{} has ended as asked", node_name(index)));
 }
 
-/// Tells the invariants who the first voters are: later ones are reported as they change. Only the map
-/// of a founder says so; whoever comes up later has another.
-fn found_shards(world: &World, node: &Node) {
-    const FOUNDING_EPOCH: u64 = 1;
+/// Reports the initial voters to the invariant checker; later voters are observed as they change.
+/// Only the bootstrap placement map contains the initial voters.
+fn report_initial_voters(world: &World, node: &Node) {
+    const BOOTSTRAP_EPOCH: u64 = 1;
     let (epoch, voters) = node.placement();
-    if epoch == FOUNDING_EPOCH {
+    if epoch == BOOTSTRAP_EPOCH {
         let mut invariants = world.invariants.borrow_mut();
-        (0..).zip(voters).for_each(|(group, voters)| invariants.found(group, voters));
+        (0..).zip(voters).for_each(|(group, voters)| invariants.set_initial_voters(group, voters));
     }
 }
 
-/// What this start of a node is told: see `Knobs::reconfigured`. Limits are never less than the plan's, which the
-/// workload was made to fit.
+/// Returns the configuration for this start of the node; see `Knobs::reconfigured`. Limits are
+/// never lower than the plan's, which the workload is sized for.
 fn reconfigured(world: &World, index: NodeIndex) -> NodeConfig {
     let mut config = config(world, index);
     if world.plan.knobs.reconfigured {
-        let life =
+        let stream =
             format!("settings of {} in life {}", node_name(index), world.hosts[index].starts.get());
-        let mut random = Random::new(world.plan.seed, &life);
+        let mut random = Random::new(world.plan.seed, &stream);
         config.default_memory_bytes *= random.pick(&[1, 1, 4, 256]);
         (config.default_eviction, config.cache_eviction) =
-            (*random.pick(&EVICTING), *random.pick(&EVICTING));
+            (*random.pick(&EVICTION_POLICIES), *random.pick(&EVICTION_POLICIES));
         config.default_ordered |= random.coin();
         config.engine.compress |= random.coin();
         config.engine.log_size_max *= random.pick(&[1, 1, 2, 0]);
@@ -186,8 +188,8 @@ fn config(world: &World, index: NodeIndex) -> NodeConfig {
         Member { name: node_name(member), peer: at(PEER_PORT), client: at(CLIENT_PORT) }
     });
     let heartbeat = knobs.heartbeat_us;
-    // From the seed itself: another draw would change the weather of every seed that is kept.
-    let eviction = EVICTING[(world.plan.seed % EVICTING.len() as u64) as usize];
+    // Derived from the seed directly: an extra random draw would change the regression seeds.
+    let eviction = EVICTION_POLICIES[(world.plan.seed % EVICTION_POLICIES.len() as u64) as usize];
     NodeConfig {
         name: node_name(index),
         cluster: ClusterConfig {
@@ -229,8 +231,9 @@ fn config(world: &World, index: NodeIndex) -> NodeConfig {
     }
 }
 
-/// The operator's key, and what this process draws. From streams of their own and the time, which no two
-/// lives of a node have in common: nobody else's draws depend on whether a world encrypts.
+/// Returns the root key and this process run's random seed. They use their own streams, so enabling
+/// encryption changes no other draws. The seed depends on the time, which differs for every process
+/// run of a node.
 pub(crate) fn encryption(world: &World, index: NodeIndex) -> Encryption {
     let bytes = |mut random: Random| {
         let mut bytes = [0; KEY_SIZE];
@@ -239,13 +242,14 @@ pub(crate) fn encryption(world: &World, index: NodeIndex) -> Encryption {
         bytes
     };
     let operator = Random::new(world.plan.seed, "root key");
-    let life = format!("process of {} at {}", node_name(index), simulated::now_ns());
-    let process = operator.child(&life);
+    let stream = format!("process of {} at {}", node_name(index), simulated::now_ns());
+    let process = operator.child(&stream);
     Encryption { root: RootKey::new(bytes(operator)), seed: Seed::new(bytes(process)) }
 }
 
-/// A node did not start. Which reasons are fair depends on what its disk went through.
-fn refuse(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
+/// Handles a failed node start. Which errors are acceptable depends on the faults that its disk has
+/// had.
+fn handle_start_error(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
     let host = &world.hosts[index];
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);
@@ -255,7 +259,7 @@ fn refuse(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
     }
     world.note(&format!("{} does not start: {text}", node_name(index)));
     if matches!(error, NodeError::Identity { .. }) && host.disks_of.get() != index {
-        world.feel(Kind::SwapDisks, 1);
+        world.record_effect(Kind::SwapDisks, 1);
         return;
     }
     let is_damage = matches!(
@@ -263,18 +267,19 @@ fn refuse(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
         NodeError::Engine(EngineError::Damaged { .. } | EngineError::Superblock { .. })
             | NodeError::Foreign { .. }
     );
-    // Its operator would do as the message says: empty the folder, let it join as a new node.
-    let has_lost_birth = host.has_lied.get() && text.contains("was abandoned");
-    let was_never_born = host.starts_on_this_disk.get() == 0 || has_lost_birth;
-    if was_never_born || (is_damage && host.is_damaged.get()) {
+    // Do what the error message tells the operator: wipe the data directory and join as a new node.
+    let has_lost_bootstrap = host.has_lost_flush.get() && text.contains("was abandoned");
+    let never_bootstrapped = host.starts_on_this_disk.get() == 0 || has_lost_bootstrap;
+    if never_bootstrapped || (is_damage && host.is_damaged.get()) {
         replace_disk(world, index);
     } else if is_damage {
-        judge_damage(world, index, &text);
+        verify_damage_report(world, index, &text);
     }
 }
 
-/// A node that starts calls its disk damaged, and says this.
-pub(crate) fn judge_damage(world: &World, index: NodeIndex, text: &str) {
+/// Fails the run if a starting node reports corruption although its disk has had no corruption and
+/// no read error.
+pub(crate) fn verify_damage_report(world: &World, index: NodeIndex, text: &str) {
     let host = &world.hosts[index];
     if !host.is_damaged.get() && host.drive.read_errors() == host.read_errors_at_start.get() {
         let claim =
@@ -283,39 +288,39 @@ pub(crate) fn judge_damage(world: &World, index: NodeIndex, text: &str) {
     }
 }
 
-/// A new, empty drive; the node will join as a new one.
+/// Replaces the node's drives with empty ones; it will join as a new node.
 pub(crate) fn replace_disk(world: &World, index: NodeIndex) {
     let host = &world.hosts[index];
     host.drive.wipe();
     host.cache_drive.wipe();
     host.is_damaged.set(false);
     host.starts_on_this_disk.set(0);
-    host.is_outcast.set(false);
-    host.has_lied.set(false);
-    host.emptied_at_ns.set(None);
+    host.was_removed.set(false);
+    host.has_lost_flush.set(false);
+    host.wipe_at_ns.set(None);
     world.configure(index);
     world.invariants.borrow_mut().wiped(index);
     world.note(&format!("{} gets a new, empty disk", node_name(index)));
 }
 
-/// As an operator does whom a node's log tells to: it is stopped, and started on an empty folder.
-pub(crate) fn take_disk(world: &World, index: NodeIndex) {
-    injector::kill(world, index, Death::Power(Tearing::LoseAll), Duration::from_millis(100));
+/// Stops the node and wipes its disks, as an operator would when a log message says so.
+pub(crate) fn kill_and_replace_disk(world: &World, index: NodeIndex) {
+    injector::kill(world, index, KillMode::Power(Tearing::LoseAll), Duration::from_millis(100));
     replace_disk(world, index);
 }
 
-/// Starts whatever is down and not meant to be; whom others refuse, on an empty disk.
-async fn keep(world: Rc<World>) {
+/// Restarts nodes that are down and due, and wipes the disks of fenced nodes.
+async fn supervise(world: Rc<World>) {
     loop {
-        simulated::sleep_true(KEEPER_INTERVAL).await;
+        simulated::sleep_true(SUPERVISOR_INTERVAL).await;
         for (index, host) in world.hosts.iter().enumerate() {
             let id = world.id(index);
-            if host.emptied_at_ns.get().is_some_and(|at_ns| at_ns <= simulated::now_ns()) {
-                take_disk(&world, index);
+            if host.wipe_at_ns.get().is_some_and(|at_ns| at_ns <= simulated::now_ns()) {
+                kill_and_replace_disk(&world, index);
             }
             if !simulated::is_running(id) && host.down_until_ns.get() <= simulated::now_ns() {
-                // Should it fail at once, it is not started again at once.
-                hold(&world, index, RESTART_AFTER);
+                // Delay the next restart in case this one fails immediately.
+                keep_down(&world, index, RESTART_AFTER);
                 world.note(&format!("{} starts", node_name(index)));
                 simulated::restart(id);
             }
@@ -323,16 +328,16 @@ async fn keep(world: Rc<World>) {
     }
 }
 
-/// It stays down at least this long from now on.
-pub(crate) fn hold(world: &World, index: NodeIndex, down: Duration) {
+/// Keeps the node down for at least `down` from now.
+pub(crate) fn keep_down(world: &World, index: NodeIndex, down: Duration) {
     let until_ns = simulated::now_ns() + down.as_nanos() as u64;
     let host = &world.hosts[index];
     host.down_until_ns.set(host.down_until_ns.get().max(until_ns));
 }
 
-/// A node that ended itself did so because of its disk: the machine is power-cycled, so that nobody
-/// takes what the drive's cache still shows for what is on the drive.
-async fn attend_failures(world: Rc<World>) {
+/// Handles nodes that exit by themselves, usually after a disk error. The machine is power-cycled
+/// so that the next start does not mistake cached data for durable data.
+async fn handle_exits(world: Rc<World>) {
     loop {
         let failure = simulated::next_failure().await;
         let index = world.hosts.iter().position(|host| host.id.get() == Some(&failure.node));
@@ -342,50 +347,51 @@ async fn attend_failures(world: Rc<World>) {
             let fault = &planned.fault;
             matches!(
                 fault,
-                Fault::DiskFull { .. } | Fault::Series { series: Series::StaleWitness, .. }
+                Fault::DiskFull { .. } | Fault::Series { series: FaultScript::StaleWitness, .. }
             )
         };
-        // Drawn weather may leave a device without room for even a promise; no scenario file does.
-        let has_room = world.plan.written.is_some() || !world.plan.faults.iter().any(fills_up);
-        if has_room && failure.reason.contains("the log is full") {
-            // Of a log with a limit: clients are refused long before, and so is what other nodes send.
+        // Generated faults can leave a device too full even for a promise; scenario files never do.
+        let has_free_space =
+            world.plan.written.is_some() || !world.plan.faults.iter().any(fills_up);
+        if has_free_space && failure.reason.contains("the log is full") {
+            // With a log size limit, client writes and replicated data are refused long before.
             let claim = format!("{} ends itself: {}", node_name(index), failure.reason);
             world.fail("room", claim, Vec::new());
         }
         let host = &world.hosts[index];
-        let spoils_reads = |planned: &Planned| {
+        let breaks_reads = |planned: &Planned| {
             matches!(planned.fault, Fault::DiskErrors { .. } | Fault::DiskLies { .. })
         };
-        let is_sound = !host.is_damaged.get() && !world.plan.faults.iter().any(spoils_reads);
-        if is_sound && failure.reason.contains("cannot be read") {
+        let is_intact = !host.is_damaged.get() && !world.plan.faults.iter().any(breaks_reads);
+        if is_intact && failure.reason.contains("cannot be read") {
             let claim =
                 format!("{} has a sound disk, and ends: {}", node_name(index), failure.reason);
             world.fail("names", claim, Vec::new());
         }
-        host.is_outcast.set(failure.reason.contains("was removed from the cluster"));
+        host.was_removed.set(failure.reason.contains("was removed from the cluster"));
         world.cut_power(index, Tearing::Shuffled);
         if simulated::is_running(failure.node) {
-            // The keeper was quicker, and that life has just lost its disk.
+            // The supervisor has already restarted the node, and that process just lost its disk.
             simulated::kill(failure.node, simulated::Kill::Process);
         }
-        hold(&world, index, RESTART_AFTER);
+        keep_down(&world, index, RESTART_AFTER);
     }
 }
 
-/// What a drive did, as the record has it; the time it took comes last.
-fn completion(what: &'static str, area: Option<Area>, works: bool, took: Duration) -> Brief {
+/// Builds the event for a disk completion. The latency is printed last.
+fn completion(what: &'static str, area: Option<Area>, succeeded: bool, took: Duration) -> Brief {
     let (place, number) = match area {
         None => (0, 0),
         Some(Area::Super) => (1, 0),
         Some(Area::Segment(number)) => (2, number),
         Some(Area::Notes(number)) => (3, number),
     };
-    let numbers = [place, number.into(), works.into(), took.as_nanos() as u64, 0, 0];
-    Brief { word: what, numbers, tell: tell_completion }
+    let numbers = [place, number.into(), succeeded.into(), took.as_nanos() as u64, 0, 0];
+    Brief { word: what, numbers, tell: format_completion }
 }
 
-fn tell_completion(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let [place, number, works, took_ns, ..] = brief.numbers;
+fn format_completion(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let [place, number, succeeded, took_ns, ..] = brief.numbers;
     formatter.write_str(brief.word)?;
     match place {
         0 => (),
@@ -393,6 +399,6 @@ fn tell_completion(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Re
         2 => write!(formatter, " segment {number}")?,
         _ => write!(formatter, " notes {number}")?,
     }
-    let fails = if works == 0 { " fails" } else { "" };
+    let fails = if succeeded == 0 { " fails" } else { "" };
     write!(formatter, "{fails} after {took_ns}ns")
 }

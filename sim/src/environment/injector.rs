@@ -1,4 +1,4 @@
-//! Makes the plan's faults happen, each at its time, and ends those that end.
+//! Injects the plan's faults at their scheduled times, and ends those that have a duration.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::{self, Kill, NodeId, clocks, network};
 
-use super::active_faults::{self, DiskEpisode, LinkEpisode};
-use super::disk::Weather;
+use super::active_faults::{self, DiskFaultGuard, LinkFaultGuard};
+use super::disk::DiskFaults;
 use super::disk::image::{self, Tearing};
-use super::fault::{Cut, Death, Fault, LinkWeather, NodeIndex};
-use super::hosts::{hold, link, replace_disk};
+use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
+use super::hosts::{keep_down, link, replace_disk};
 use super::{lost_flush, machine_faults, operator, readmission, scripts};
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
@@ -18,11 +18,11 @@ use crate::scenarios::plan::Planned;
 use crate::simulation::{World, host_name};
 use crate::workloads::backup;
 
-/// However many slow episodes meet, a disk takes at most so many times as long as it should.
+/// Upper limit of the combined slowdown factor of overlapping disk faults.
 const SLOWNESS_MAX: u32 = 1_000;
 
-/// Starts a task that starts one for each fault when its time has come: nothing before that depends on
-/// whether there is one.
+/// Spawns the scheduler, which spawns one task per fault when it is due. A fault therefore has no
+/// influence on the run before its time.
 pub(crate) fn start(world: &Rc<World>) {
     let world = Rc::clone(world);
     drop(runtime::spawn(async move {
@@ -34,37 +34,37 @@ pub(crate) fn start(world: &Rc<World>) {
             let world = Rc::clone(&world);
             drop(runtime::spawn(async move {
                 if !world.is_healed.get() {
-                    world.lasting.set(world.lasting.get() + 1);
-                    strike(&world, fault).await;
-                    world.lasting.set(world.lasting.get() - 1);
+                    world.active.set(world.active.get() + 1);
+                    inject(&world, fault).await;
+                    world.active.set(world.active.get() - 1);
                 }
             }));
         }
     }));
 }
 
-async fn strike(world: &Rc<World>, fault: Fault) {
+async fn inject(world: &Rc<World>, fault: Fault) {
     world.note_fault(&fault.to_string());
-    world.reach(&fault.kinds(&world.plan.knobs.link));
+    world.record_injected(&fault.kinds(&world.plan.knobs.link));
     match fault {
         Fault::Kill { node, death, down, again } => {
-            let lived = kill(world, node, death, down);
-            if death == Death::Process {
-                world.feel(Kind::Kill, u64::from(lived));
+            let was_running = kill(world, node, death, down);
+            if death == KillMode::Process {
+                world.record_effect(Kind::Kill, u64::from(was_running));
             }
             if let Some(after) = again {
                 crash_in_recovery(world, node, after).await;
             }
         }
         Fault::KillLeader { death, down } => {
-            let lived = kill(world, world.leader(), death, down);
-            world.feel(Kind::KillLeader, u64::from(lived));
+            let was_running = kill(world, world.leader(), death, down);
+            world.record_effect(Kind::KillLeader, u64::from(was_running));
         }
         Fault::KillAll { tearing, down } => {
-            let death = Death::Power(tearing);
+            let death = KillMode::Power(tearing);
             let nodes = 0..world.hosts.len();
-            let lived = nodes.filter(|&node| kill(world, node, death, down)).count();
-            world.feel(Kind::KillAll, u64::from(lived > 1));
+            let was_running = nodes.filter(|&node| kill(world, node, death, down)).count();
+            world.record_effect(Kind::KillAll, u64::from(was_running > 1));
         }
         Fault::Pause { node, lasts } => pause(world, node, lasts, Kind::Pause).await,
         Fault::PauseLeader { lasts } => {
@@ -75,53 +75,54 @@ async fn strike(world: &Rc<World>, fault: Fault) {
             terminate(world, world.leader(), down, Kind::TerminateLeader).await;
         }
         Fault::Wipe { node, down } => {
-            kill(world, node, Death::Power(Tearing::LoseAll), down);
-            let size = world.hosts[node].drive.platter().size();
-            world.feel(Kind::Wipe, u64::from(size > 0));
+            kill(world, node, KillMode::Power(Tearing::LoseAll), down);
+            let size = world.hosts[node].drive.image().size();
+            world.record_effect(Kind::Wipe, u64::from(size > 0));
             replace_disk(world, node);
         }
-        Fault::Series { series, step, lasts } => {
-            let came_off = scripts::play(world, series, step, lasts).await;
-            world.feel(series.kind(), u64::from(came_off));
+        Fault::Series { series: script, step, lasts } => {
+            let took_effect = scripts::run(world, script, step, lasts).await;
+            world.record_effect(script.kind(), u64::from(took_effect));
         }
-        other => strike_links(world, other).await,
+        other => inject_network(world, other).await,
     }
 }
 
-/// The network.
-async fn strike_links(world: &Rc<World>, fault: Fault) {
+/// Injects network faults.
+async fn inject_network(world: &Rc<World>, fault: Fault) {
     match fault {
         Fault::Partition { cut, lasts } => {
-            let held_up = block_for(world, blocked(world, &cut), lasts).await;
-            world.feel(cut.kind(), held_up);
+            let blocked_count = block_for(world, blocked(world, &cut), lasts).await;
+            world.record_effect(cut.kind(), blocked_count);
         }
         Fault::IsolateLeader { lasts } => {
-            let blocked = blocked(world, &Cut::Halves(vec![world.leader()]));
-            let held_up = block_for(world, blocked, lasts).await;
-            world.feel(Kind::IsolateLeader, held_up);
+            let blocked = blocked(world, &PartitionKind::Halves(vec![world.leader()]));
+            let blocked_count = block_for(world, blocked, lasts).await;
+            world.record_effect(Kind::IsolateLeader, blocked_count);
         }
         Fault::Swizzle { order, lasts } => swizzle(world, order, lasts).await,
         Fault::SlowLink { from, to, latency, lasts } => {
             let (from, to) = (world.id(from), world.id(to));
             let more_us = latency.as_micros() as u64;
             let before = network::sent(from, to);
-            let slow =
-                LinkEpisode::begin(world, Some((from, to)), move |link| link.latency_us += more_us);
+            let slow = LinkFaultGuard::begin(world, Some((from, to)), move |link| {
+                link.latency_us += more_us
+            });
             wait(world, lasts).await;
             drop(slow);
-            world.feel(Kind::SlowLink, network::sent(from, to) - before);
+            world.record_effect(Kind::SlowLink, network::sent(from, to) - before);
         }
-        Fault::Network { weather, lasts } => bad_network(world, &weather, lasts).await,
+        Fault::Network { weather: faults, lasts } => bad_network(world, &faults, lasts).await,
         Fault::Reset { left, right } => {
             let count = network::reset(world.id(left), world.id(right));
-            world.feel(Kind::Reset, count as u64);
+            world.record_effect(Kind::Reset, count as u64);
         }
-        other => strike_locally(world, other).await,
+        other => inject_local(world, other).await,
     }
 }
 
-/// Clocks and disks, and what an operator does.
-async fn strike_locally(world: &Rc<World>, fault: Fault) {
+/// Injects clock faults and admin commands.
+async fn inject_local(world: &Rc<World>, fault: Fault) {
     match fault {
         Fault::ClockJump { node, by_ms } => {
             clocks::jump_ms(world.id(node), by_ms);
@@ -138,7 +139,7 @@ async fn strike_locally(world: &Rc<World>, fault: Fault) {
             clocks::freeze(world.id(node));
             let before = clocks::reads(world.id(node)).wall;
             wait(world, lasts).await;
-            world.feel(Kind::ClockFreeze, clocks::reads(world.id(node)).wall - before);
+            world.record_effect(Kind::ClockFreeze, clocks::reads(world.id(node)).wall - before);
             freezes.set(freezes.get() - 1);
             if freezes.get() == 0 {
                 clocks::thaw(world.id(node));
@@ -154,44 +155,44 @@ async fn strike_locally(world: &Rc<World>, fault: Fault) {
             wait(world, lasts).await;
             operator::balance(world).await;
         }
-        other => strike_disk(world, other).await,
+        other => inject_disk(world, other).await,
     }
 }
 
-async fn strike_disk(world: &Rc<World>, fault: Fault) {
+async fn inject_disk(world: &Rc<World>, fault: Fault) {
     match fault {
         Fault::DiskSlow { node, times, lasts } => {
             let ended = || world.hosts[node].drive.operation_count();
             let before = ended();
-            with_disk(world, node, lasts, move |weather| {
-                weather.slowness = (weather.slowness * times).min(SLOWNESS_MAX);
+            with_disk(world, node, lasts, move |faults| {
+                faults.slowness = (faults.slowness * times).min(SLOWNESS_MAX);
             })
             .await;
-            world.feel(Kind::DiskSlow, ended() - before);
+            world.record_effect(Kind::DiskSlow, ended() - before);
         }
         Fault::DiskLies { node, flips_ppm, astray_ppm, lasts } => {
-            with_disk(world, node, lasts, move |weather| {
-                weather.read_flips_ppm = flips_ppm;
-                weather.reads_astray_ppm = astray_ppm;
+            with_disk(world, node, lasts, move |faults| {
+                faults.read_flips_ppm = flips_ppm;
+                faults.reads_astray_ppm = astray_ppm;
             })
             .await;
         }
         Fault::DiskStall { node, stall, lasts } => {
-            with_disk(world, node, lasts, move |weather| weather.stall = stall).await;
+            with_disk(world, node, lasts, move |faults| faults.stall = stall).await;
         }
         Fault::DiskErrors { node, read_ppm, write_ppm, flush_ppm, lasts } => {
-            with_disk(world, node, lasts, move |weather| {
-                weather.read_errors_ppm = read_ppm;
-                weather.write_errors_ppm = write_ppm;
-                weather.flush_errors_ppm = flush_ppm;
+            with_disk(world, node, lasts, move |faults| {
+                faults.read_errors_ppm = read_ppm;
+                faults.write_errors_ppm = write_ppm;
+                faults.flush_errors_ppm = flush_ppm;
             })
             .await;
         }
         Fault::FlushLies { node, lasts, tearing, down } => {
-            lost_flush::strike(world, node, lasts, tearing, down).await;
+            lost_flush::inject(world, node, lasts, tearing, down).await;
         }
         Fault::DiskFull { node, lasts } => {
-            with_disk(world, node, lasts, |weather| weather.size_max = 0).await;
+            with_disk(world, node, lasts, |faults| faults.size_max = 0).await;
         }
         Fault::Rot { node, rot, sectors } => {
             let host = &world.hosts[node];
@@ -202,41 +203,41 @@ async fn strike_disk(world: &Rc<World>, fault: Fault) {
                 }
             }
         }
-        other => machine_faults::strike(world, other).await,
+        other => machine_faults::inject(world, other).await,
     }
 }
 
-/// The order matters: the drive decides what is left before the node's destructors run.
-/// Tells whether there was a life to end.
-pub(crate) fn kill(world: &World, node: NodeIndex, death: Death, down: Duration) -> bool {
-    let lived = simulated::is_running(world.id(node));
-    world.reach(&[Kind::HalfOpen, Kind::ConnectHangs]);
+/// Kills a node and returns whether it was running. The drive must decide which writes survive
+/// before the node's destructors run.
+pub(crate) fn kill(world: &World, node: NodeIndex, death: KillMode, down: Duration) -> bool {
+    let was_running = simulated::is_running(world.id(node));
+    world.record_injected(&[Kind::HalfOpen, Kind::ConnectHangs]);
     let how = match death {
-        Death::Process => Kill::Process,
-        Death::Power(tearing) => {
-            let cut = world.cut_power(node, tearing);
-            note_cut(world, tearing, cut);
+        KillMode::Process => Kill::Process,
+        KillMode::Power(tearing) => {
+            let stats = world.cut_power(node, tearing);
+            record_power_loss(world, tearing, stats);
             Kill::Power
         }
     };
     simulated::kill(world.id(node), how);
-    hold(world, node, down);
-    lived
+    keep_down(world, node, down);
+    was_running
 }
 
-/// What a power cut was to leave, and what it left.
-fn note_cut(world: &World, tearing: Tearing, cut: image::Cut) {
+/// Records the coverage of a power loss.
+fn record_power_loss(world: &World, tearing: Tearing, stats: image::PowerLossStats) {
     let (kind, writes) = match tearing {
-        Tearing::LoseAll => (Kind::PowerLoseAll, cut.lost),
-        Tearing::KeepAll => (Kind::PowerKeepAll, cut.kept),
-        Tearing::Prefix => (Kind::PowerPrefix, cut.torn),
-        Tearing::Shuffled => (Kind::PowerShuffled, cut.torn + cut.reordered),
+        Tearing::LoseAll => (Kind::PowerLoseAll, stats.lost),
+        Tearing::KeepAll => (Kind::PowerKeepAll, stats.kept),
+        Tearing::Prefix => (Kind::PowerPrefix, stats.torn),
+        Tearing::Shuffled => (Kind::PowerShuffled, stats.torn + stats.reordered),
     };
-    world.reach(&[kind]);
-    world.feel(kind, u64::from(writes));
+    world.record_injected(&[kind]);
+    world.record_effect(kind, u64::from(writes));
 }
 
-/// Waits for the next life to begin, and ends it a little later.
+/// Waits for the node to restart, then cuts its power after `after`.
 async fn crash_in_recovery(world: &Rc<World>, node: NodeIndex, after: Duration) {
     let id = world.id(node);
     while !simulated::is_running(id) {
@@ -246,25 +247,26 @@ async fn crash_in_recovery(world: &Rc<World>, node: NodeIndex, after: Duration) 
     simulated::sleep_true(after).await;
     if !world.is_healed.get() {
         world.note_fault(&format!("power cut of {} during recovery", host_name(node)));
-        let lived = kill(world, node, Death::Power(Tearing::Shuffled), Duration::from_millis(20));
-        let was_recovering = lived && world.hosts[node].starts.get() == starts;
-        world.feel(Kind::CrashInRecovery, u64::from(was_recovering));
+        let was_running =
+            kill(world, node, KillMode::Power(Tearing::Shuffled), Duration::from_millis(20));
+        let was_recovering = was_running && world.hosts[node].starts.get() == starts;
+        world.record_effect(Kind::CrashInRecovery, u64::from(was_recovering));
     }
 }
 
 async fn pause(world: &Rc<World>, node: NodeIndex, lasts: Duration, kind: Kind) {
-    hold_still(world, node, lasts, kind, simulated::pause).await;
+    stop_for(world, node, lasts, kind, simulated::pause).await;
 }
 
-/// Stops a node in a certain way, until neither this nor another fault wants it stopped.
-pub(crate) async fn hold_still(
+/// Stops a node with `stop`, and resumes it when no fault wants it stopped any longer.
+pub(crate) async fn stop_for(
     world: &Rc<World>,
     node: NodeIndex,
     lasts: Duration,
     kind: Kind,
     stop: fn(NodeId),
 ) {
-    world.feel(kind, u64::from(simulated::is_running(world.id(node))));
+    world.record_effect(kind, u64::from(simulated::is_running(world.id(node))));
     let pauses = &world.hosts[node].pauses;
     pauses.set(pauses.get() + 1);
     stop(world.id(node));
@@ -275,31 +277,31 @@ pub(crate) async fn hold_still(
     }
 }
 
-/// Waits for the process to end in good order; should it hang, it is killed.
+/// Shuts a node down gracefully, and kills it if that times out.
 async fn terminate(world: &Rc<World>, node: NodeIndex, down: Duration, kind: Kind) {
-    const PATIENCE: Duration = Duration::from_secs(15);
+    const TIMEOUT: Duration = Duration::from_secs(15);
     let id = world.id(node);
     if !simulated::is_running(id) {
         return;
     }
-    world.feel(kind, 1);
-    let life = simulated::incarnation(id);
-    hold(world, node, down);
+    world.record_effect(kind, 1);
+    let process_run = simulated::incarnation(id);
+    keep_down(world, node, down);
     simulated::terminate(id);
-    wait(world, PATIENCE).await;
-    if simulated::is_running(id) && simulated::incarnation(id) == life {
+    wait(world, TIMEOUT).await;
+    if simulated::is_running(id) && simulated::incarnation(id) == process_run {
         world.note(&format!("{} did not end as asked", host_name(node)));
-        kill(world, node, Death::Process, down);
+        kill(world, node, KillMode::Process, down);
     }
 }
 
-/// Tells how often something was held up.
+/// Blocks the links for `lasts` and returns how often that delayed traffic.
 pub(crate) async fn block_for(
     world: &Rc<World>,
     blocked: Vec<(NodeId, NodeId)>,
     lasts: Duration,
 ) -> u64 {
-    let before = fault_effects::held_up(&blocked);
+    let before = fault_effects::blocked_count(&blocked);
     for &(from, to) in &blocked {
         network::block(from, to);
     }
@@ -307,14 +309,14 @@ pub(crate) async fn block_for(
     for &(from, to) in &blocked {
         network::unblock(from, to);
     }
-    fault_effects::held_up(&blocked) - before
+    fault_effects::blocked_count(&blocked) - before
 }
 
-/// Nodes go one by one, in this order, and come back one by one, in the order of their numbers.
+/// Isolates the nodes one at a time in the given order, then reconnects them in index order.
 async fn swizzle(world: &Rc<World>, mut order: Vec<NodeIndex>, lasts: Duration) {
-    let links = |node: NodeIndex| blocked(world, &Cut::Halves(vec![node]));
+    let links = |node: NodeIndex| blocked(world, &PartitionKind::Halves(vec![node]));
     let all: Vec<(NodeId, NodeId)> = order.iter().flat_map(|&node| links(node)).collect();
-    let before = fault_effects::held_up(&all);
+    let before = fault_effects::blocked_count(&all);
     let step = lasts / (2 * order.len().max(1) as u32);
     for &node in &order {
         links(node).iter().for_each(|&(from, to)| network::block(from, to));
@@ -325,54 +327,54 @@ async fn swizzle(world: &Rc<World>, mut order: Vec<NodeIndex>, lasts: Duration) 
         wait(world, step).await;
         links(node).iter().for_each(|&(from, to)| network::unblock(from, to));
     }
-    world.feel(Kind::Swizzle, fault_effects::held_up(&all) - before);
+    world.record_effect(Kind::Swizzle, fault_effects::blocked_count(&all) - before);
 }
 
-/// Every link gets worse. What it does to each write is counted where it is done.
-async fn bad_network(world: &Rc<World>, weather: &LinkWeather, lasts: Duration) {
-    let (before, bad) = (network::tally(), link(weather));
-    let episode = LinkEpisode::begin(world, None, move |link| *link = bad);
+/// Applies a fault profile to every link. The runtime counts the per-write effects.
+async fn bad_network(world: &Rc<World>, faults: &LinkFaults, lasts: Duration) {
+    let (before, bad) = (network::tally(), link(faults));
+    let guard = LinkFaultGuard::begin(world, None, move |link| *link = bad);
     wait(world, lasts).await;
-    drop(episode);
+    drop(guard);
     let after = network::tally();
-    if weather.latency_us > world.plan.knobs.link.latency_us {
-        world.feel(Kind::Latency, after.sent - before.sent);
+    if faults.latency_us > world.plan.knobs.link.latency_us {
+        world.record_effect(Kind::Latency, after.sent - before.sent);
     }
-    if weather.window_bytes > 0 {
-        world.feel(Kind::ShortWrite, after.short_writes - before.short_writes);
+    if faults.window_bytes > 0 {
+        world.record_effect(Kind::ShortWrite, after.short_writes - before.short_writes);
     }
 }
 
-/// Cuts a node off from its peers in a world that is healed otherwise.
-pub(crate) async fn cut_off(world: &Rc<World>, node: NodeIndex, lasts: Duration) {
-    let cut = blocked(world, &Cut::Halves(vec![node]));
-    cut.iter().for_each(|&(from, to)| network::block(from, to));
+/// Isolates a node from its peers after the cluster has been healed.
+pub(crate) async fn isolate(world: &Rc<World>, node: NodeIndex, lasts: Duration) {
+    let links = blocked(world, &PartitionKind::Halves(vec![node]));
+    links.iter().for_each(|&(from, to)| network::block(from, to));
     simulated::sleep_true(lasts).await;
-    cut.iter().for_each(|&(from, to)| network::unblock(from, to));
+    links.iter().for_each(|&(from, to)| network::unblock(from, to));
 }
 
-/// The directed links that a cut takes away, between members of the cluster only.
-pub(crate) fn blocked(world: &World, cut: &Cut) -> Vec<(NodeId, NodeId)> {
-    let severed = cut.severed(world.hosts.len());
-    severed.into_iter().map(|(from, to)| (world.id(from), world.id(to))).collect()
+/// Returns the directed links between cluster members that a partition blocks.
+pub(crate) fn blocked(world: &World, cut: &PartitionKind) -> Vec<(NodeId, NodeId)> {
+    let blocked_links = cut.blocked_links(world.hosts.len());
+    blocked_links.into_iter().map(|(from, to)| (world.id(from), world.id(to))).collect()
 }
 
 async fn with_disk(
     world: &Rc<World>,
     node: NodeIndex,
     lasts: Duration,
-    change: impl Fn(&mut Weather) + 'static,
+    change: impl Fn(&mut DiskFaults) + 'static,
 ) {
-    let _episode = DiskEpisode::begin(world, node, change);
+    let _guard = DiskFaultGuard::begin(world, node, change);
     wait(world, lasts).await;
 }
 
-/// Until the time is over, or the weather is.
+/// Waits for `lasts`, or until the cluster is healed.
 pub(crate) async fn wait(world: &Rc<World>, lasts: Duration) {
     runtime::either(world.is_healed.wait(), simulated::sleep_true(lasts)).await;
 }
 
-/// The end of all weather: what is cut is joined, what stands goes on, what is down may start.
+/// Ends all faults: unblocks links, resumes nodes and clocks, and lets killed nodes restart.
 pub(crate) fn heal(world: &Rc<World>) {
     world.is_healed.set();
     active_faults::set_links(world);

@@ -1,11 +1,13 @@
-//! A disk that reports flushes which it has not done, and a power cut that shows it.
+//! Injects lost flushes: a disk acknowledges flushes without performing them, then loses power.
 //!
-//! No consensus is safe on such a disk: its node comes back without promises and entries that a quorum was counted by,
-//! and may not know. So the loss is placed where the others have all of that. What is judged is what the node makes of
-//! the remains, in which any write may be missing under a later one: it repairs its log, or catches up, or refuses to
-//! start, or is refused; and never has a wrong value.
+//! No consensus protocol is safe on such a disk, because the node loses promises and entries that
+//! counted towards a quorum, possibly without noticing. The data is therefore dropped only once the
+//! other nodes have all of it. What is checked is how the node handles a log in which any write may
+//! be missing before a later one: it must repair its log, catch up, refuse to start or be fenced,
+//! and it must never have a wrong value.
 //!
-//! **Invariant.** Only a node whose disk has broken its word is refused for having less than it had.
+//! **Invariant.** Only a node that has lost flushed data is fenced for having a shorter log than
+//! before.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,20 +17,21 @@ use evenkeel_runtime::simulated::{self, Kill};
 
 use super::disk::image::Tearing;
 use super::fault::NodeIndex;
-use super::hosts::hold;
+use super::hosts::keep_down;
 use super::injector::wait;
-use crate::simulation::check_phase::CONNECTS_WITHIN;
+use crate::simulation::check_phase::CONNECT_TIMEOUT;
 use crate::simulation::{World, host_name};
 
-/// How often it is looked whether the others can do without the node.
-const LOOK: Duration = Duration::from_millis(10);
-/// If they cannot within so many looks, its disk had written everything after all.
-const LOOK_COUNT_MAX: u32 = 300;
-/// Until the operator has read the log. Meanwhile some peers may listen to the node, and others not.
-const OPERATOR_TAKES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+/// How often to check whether the other nodes still depend on the node's data.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// If they still do after this many checks, the disk keeps all its data.
+const POLL_COUNT_MAX: u32 = 300;
+/// How long the operator takes to react to the log message. Meanwhile some peers may accept the
+/// node while others fence it.
+const OPERATOR_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// See `Fault::FlushLies`.
-pub(crate) async fn strike(
+/// Injects `Fault::FlushLies`.
+pub(crate) async fn inject(
     world: &Rc<World>,
     node: NodeIndex,
     lasts: Duration,
@@ -36,49 +39,50 @@ pub(crate) async fn strike(
     down: Duration,
 ) {
     let host = &world.hosts[node];
-    if !host.drive.begin_to_lie() {
+    if !host.drive.start_ignoring_flushes() {
         return;
     }
-    let since = world.invariants.borrow().chosen_of_all();
+    let since = world.invariants.borrow().committed_by_shard();
     wait(world, lasts).await;
-    let goes_on = || host.drive.lies() && !world.is_healed.get();
-    if goes_on() {
-        // For everybody else the power is gone now; what that leaves on the disk is decided later.
+    let is_active = || host.drive.ignores_flushes() && !world.is_healed.get();
+    if is_active() {
+        // The other nodes see the power loss now; its effect on the disk is decided later.
         world.note(&format!("{} loses power", host_name(node)));
         simulated::kill(world.id(node), Kill::Power);
-        hold(world, node, down + LOOK);
+        keep_down(world, node, down + POLL_INTERVAL);
         wait(world, down).await;
     }
-    for _ in (0..LOOK_COUNT_MAX).take_while(|_| goes_on()) {
-        if world.invariants.borrow().can_do_without(node, &since) {
-            return break_word(world, node, tearing);
+    for _ in (0..POLL_COUNT_MAX).take_while(|_| is_active()) {
+        if world.invariants.borrow().is_safe_to_lose(node, &since) {
+            return lose_ignored_flushes(world, node, tearing);
         }
-        hold(world, node, 2 * LOOK);
-        wait(world, LOOK).await;
+        keep_down(world, node, 2 * POLL_INTERVAL);
+        wait(world, POLL_INTERVAL).await;
     }
-    host.drive.own_up();
+    host.drive.resume_flushes();
 }
 
-fn break_word(world: &World, node: NodeIndex, tearing: Tearing) {
+fn lose_ignored_flushes(world: &World, node: NodeIndex, tearing: Tearing) {
     let host = &world.hosts[node];
-    if host.drive.break_word(tearing) {
+    if host.drive.lose_ignored_flushes(tearing) {
         world.note(&format!("the disk of {} has lost what it called flushed", host_name(node)));
-        host.has_lied.set(true);
+        host.has_lost_flush.set(true);
         host.is_damaged.set(true);
         world.invariants.borrow_mut().release(node);
     }
     world.cut_power(node, tearing);
 }
 
-/// A node says that another one has less than it had. If that is so, the operator does as the log tells him.
-pub(crate) fn judge_refusal(world: &World, by: NodeIndex, life: ReplicaId) {
-    let Some(node) = world.invariants.borrow().home_of(life) else { return };
+/// Called when node `by` fences an incarnation whose log has shrunk. If that incarnation did lose
+/// data, schedules a wipe of its disk; otherwise fails the run.
+pub(crate) fn verify_fencing(world: &World, by: NodeIndex, incarnation: ReplicaId) {
+    let Some(node) = world.invariants.borrow().node_of(incarnation) else { return };
     let host = &world.hosts[node];
-    if host.has_lied.get() {
-        if host.emptied_at_ns.get().is_none() {
+    if host.has_lost_flush.get() {
+        if host.wipe_at_ns.get().is_none() {
             world.note(&format!("{} refuses {}, which has less", host_name(by), host_name(node)));
-            let takes = OPERATOR_TAKES[world.plan.seed as usize % OPERATOR_TAKES.len()];
-            host.emptied_at_ns.set(Some(simulated::now_ns() + takes.as_nanos() as u64));
+            let delay = OPERATOR_DELAYS[world.plan.seed as usize % OPERATOR_DELAYS.len()];
+            host.wipe_at_ns.set(Some(simulated::now_ns() + delay.as_nanos() as u64));
         }
         return;
     }
@@ -86,9 +90,9 @@ pub(crate) fn judge_refusal(world: &World, by: NodeIndex, life: ReplicaId) {
     world.fail("refusal", claim, Vec::new());
 }
 
-/// To be called when the weather is over: whoever is going to refuse a node has done so afterwards.
+/// Call after healing. Waits until every node that will fence a peer has done so.
 pub(crate) async fn finish(world: &World) {
-    if world.hosts.iter().any(|host| host.has_lied.get()) {
-        simulated::sleep_true(2 * CONNECTS_WITHIN).await;
+    if world.hosts.iter().any(|host| host.has_lost_flush.get()) {
+        simulated::sleep_true(2 * CONNECT_TIMEOUT).await;
     }
 }

@@ -1,4 +1,5 @@
-//! What becomes of machines: other addresses, names that do not follow, disks in the wrong place, slow processors, closed lids.
+//! Injects machine-level faults: address changes, DNS faults, swapped disks, slow CPUs and
+//! suspension.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -9,17 +10,17 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_runtime::simulated::names::{self, Trouble};
 
-use super::fault::{Answers, Death, Fault, NodeIndex, node_name};
-use super::injector::{hold_still, kill, wait};
+use super::fault::{DnsFault, Fault, KillMode, NodeIndex, node_name};
+use super::injector::{kill, stop_for, wait};
 use crate::reports::coverage::Kind;
 use crate::simulation::{World, host_name};
 
-/// Disks are carried from one machine to another within this.
-const CARRIED_WITHIN: Duration = Duration::from_millis(100);
-/// How often is looked whether the news has spread.
-const LOOKS_EVERY: Duration = Duration::from_millis(5);
+/// Downtime while disks are moved between machines.
+const SWAP_DOWNTIME: Duration = Duration::from_millis(100);
+/// How often to check whether all nodes know the new addresses.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(crate) async fn strike(world: &Rc<World>, fault: Fault) {
+pub(crate) async fn inject(world: &Rc<World>, fault: Fault) {
     match fault {
         Fault::NewAddress { node, down } => {
             readdress(world, &[(node, world.unused_address(node))], down, Kind::NewAddress).await;
@@ -35,13 +36,13 @@ pub(crate) async fn strike(world: &Rc<World>, fault: Fault) {
         }
         Fault::Names { node, answers, lasts } => {
             let trouble = match answers {
-                Answers::Stale => Trouble::Stale,
-                Answers::Unknown => Trouble::Unknown,
-                Answers::Silent => Trouble::Silent,
+                DnsFault::Stale => Trouble::Stale,
+                DnsFault::Unknown => Trouble::Unknown,
+                DnsFault::Silent => Trouble::Silent,
             };
-            let episode = names::begin(trouble, node.map(|node| world.id(node)));
+            let window = names::begin(trouble, node.map(|node| world.id(node)));
             wait(world, lasts).await;
-            world.feel(answers.kind(), names::end(episode));
+            world.record_effect(answers.kind(), names::end(window));
         }
         Fault::SwapDisks { left, right, lasts } => swap_disks(world, left, right, lasts).await,
         Fault::SlowProcessor { node, turn, lasts } => {
@@ -49,30 +50,31 @@ pub(crate) async fn strike(world: &Rc<World>, fault: Fault) {
             let before = simulated::delays(id);
             simulated::slow_down(id, turn);
             wait(world, lasts).await;
-            // A new life counts anew.
-            world.feel(Kind::SlowProcessor, simulated::delays(id).saturating_sub(before));
+            // The count restarts with each process run.
+            world.record_effect(Kind::SlowProcessor, simulated::delays(id).saturating_sub(before));
             simulated::slow_down(id, Duration::ZERO);
         }
         Fault::Suspend { node, lasts } => {
-            hold_still(world, node, lasts, Kind::Suspend, simulated::suspend).await
+            stop_for(world, node, lasts, Kind::Suspend, simulated::suspend).await
         }
         Fault::SuspendLeader { lasts } => {
             let leader = world.leader();
-            hold_still(world, leader, lasts, Kind::SuspendLeader, simulated::suspend).await;
+            stop_for(world, leader, lasts, Kind::SuspendLeader, simulated::suspend).await;
         }
-        _ => unreachable!("`injector` has arms for the others"),
+        _ => unreachable!("`injector` handles the other faults"),
     }
 }
 
-/// Machines are moved when the cluster is whole: who begins with an empty disk asks the others where its
-/// configuration says that they are, and waits for them there.
+/// Moves nodes to new addresses, but only if every node has started on its current disk. A node
+/// with an empty disk contacts the others at their configured addresses and would wait there
+/// forever.
 async fn readdress(world: &Rc<World>, moves: &[(NodeIndex, IpAddr)], down: Duration, kind: Kind) {
     if !world.hosts.iter().all(|host| 0 < host.starts_on_this_disk.get()) {
         return;
     }
     for &(node, _) in moves {
-        kill(world, node, Death::Process, down);
-        // Until all have left, the next one's address may still be taken.
+        kill(world, node, KillMode::Process, down);
+        // Use a temporary address first, because the target address may still be in use.
         simulated::set_address(world.id(node), world.unused_address(node));
     }
     for &(node, address) in moves {
@@ -82,18 +84,18 @@ async fn readdress(world: &Rc<World>, moves: &[(NodeIndex, IpAddr)], down: Durat
     moves.iter().for_each(|&(node, _)| world.configure(node));
     let known = async {
         while !world.hosts.iter().all(|host| {
-            host.node.borrow().upgrade().is_some_and(|node| misplaced(world, &node).is_none())
+            host.node.borrow().upgrade().is_some_and(|node| stale_address(world, &node).is_none())
         }) {
-            simulated::sleep_true(LOOKS_EVERY).await;
+            simulated::sleep_true(POLL_INTERVAL).await;
         }
     };
     if let runtime::Either::Left(()) = runtime::either(known, world.is_healed.wait()).await {
-        world.feel(kind, moves.len() as u64);
+        world.record_effect(kind, moves.len() as u64);
     }
 }
 
-/// A node that is elsewhere than this one's map has it.
-pub(crate) fn misplaced(world: &World, seen_by: &Node) -> Option<String> {
+/// Describes a node whose address in `seen_by`'s placement map is out of date, if there is one.
+pub(crate) fn stale_address(world: &World, seen_by: &Node) -> Option<String> {
     let states = seen_by.node_states().into_iter();
     let mut places = states.filter_map(|state| Some((state.name, state.place?.peer_address)));
     let is_elsewhere = |(name, address): &(String, _)| {
@@ -104,7 +106,7 @@ pub(crate) fn misplaced(world: &World, seen_by: &Node) -> Option<String> {
     places.find(is_elsewhere).map(|(name, address)| format!("{name} at {address}"))
 }
 
-/// Only disks that hold something: an empty one would make a new node.
+/// Swaps the disks of two nodes, unless one is empty: an empty disk would create a new node.
 async fn swap_disks(world: &Rc<World>, left: NodeIndex, right: NodeIndex, lasts: Duration) {
     let has_its_own = |node: NodeIndex| {
         let host = &world.hosts[node];
@@ -113,18 +115,18 @@ async fn swap_disks(world: &Rc<World>, left: NodeIndex, right: NodeIndex, lasts:
     if left == right || !has_its_own(left) || !has_its_own(right) {
         return;
     }
-    let carry = |to_left: NodeIndex, to_right: NodeIndex| {
+    let move_disks = |to_left: NodeIndex, to_right: NodeIndex| {
         for (node, disks) in [(left, to_left), (right, to_right)] {
-            kill(world, node, Death::Process, CARRIED_WITHIN);
+            kill(world, node, KillMode::Process, SWAP_DOWNTIME);
             let host = &world.hosts[node];
             host.disks_of.set(disks);
-            // Nobody pulls a disk out of a machine that runs: what another one's power cut has taken would pass for
-            // what this one's memory still has.
+            // Moving disks requires a reboot. Otherwise data lost in the other machine's power loss
+            // would be assumed to be still in this machine's memory.
             host.boots.set(host.boots.get().wrapping_add(1));
         }
     };
     let writes = || [left, right].map(|node| world.hosts[node].drive.write_count());
-    carry(right, left);
+    move_disks(right, left);
     let before = writes();
     wait(world, lasts).await;
     if writes() != before {
@@ -132,5 +134,5 @@ async fn swap_disks(world: &Rc<World>, left: NodeIndex, right: NodeIndex, lasts:
         let claim = format!("{left} or {right} has written to the other one's disk");
         world.fail("identity", claim, Vec::new());
     }
-    carry(left, right);
+    move_disks(left, right);
 }

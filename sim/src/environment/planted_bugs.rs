@@ -1,13 +1,13 @@
-//! The bugs planted on purpose, of all crates, by name.
+//! The planted bugs of all crates, by name.
 
 use evenkeel_core::bugs::{self as core_bugs, Bug as CoreBug};
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
-/// Bugs that take one kind of trouble, and the weather that has it. Each was somebody's story once; a hunt goes
-/// there every other time.
-const AT_HOME: &[(&str, &str)] = &[
+/// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
+/// that scenario for every other seed.
+const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("core/hung-leader-beats-on", "hung-disk"),
     ("core/pre-vote-deadlock", "constrained-election"),
     ("core/read-before-own-commit", "deposed"),
@@ -75,12 +75,12 @@ const AT_HOME: &[(&str, &str)] = &[
     ("runtime/sleep-not-counted", "closed-lid"),
 ];
 
-/// Where this bug is at home, if it is anywhere.
+/// Returns the scenario that is most likely to expose this bug, if one is listed.
 pub fn home(name: &str) -> Option<&'static str> {
-    AT_HOME.iter().find(|(bug, _)| *bug == name).map(|(_, weather)| *weather)
+    PREFERRED_SCENARIOS.iter().find(|(bug, _)| *bug == name).map(|(_, scenario)| *scenario)
 }
 
-/// The names of all that a cluster can show, "room/name".
+/// Returns the names, as `crate/name`, of all bugs that a cluster simulation can expose.
 pub fn names() -> Vec<String> {
     let core = CoreBug::ALL.iter().filter(|bug| bug.shows_in_a_cluster());
     let core = core.map(|bug| format!("core/{}", bug.name()));
@@ -91,7 +91,7 @@ pub fn names() -> Vec<String> {
     core.chain(engine).chain(node).chain(runtime).collect()
 }
 
-/// Plants the bug of this name in this process; whether there is one.
+/// Enables the named bug in this process. Returns false if the name is unknown.
 pub fn plant(name: &str) -> bool {
     let core = CoreBug::ALL.iter().find(|bug| name == format!("core/{}", bug.name()));
     let engine = EngineBug::ALL.iter().find(|bug| name == format!("engine/{}", bug.name()));
@@ -104,7 +104,8 @@ pub fn plant(name: &str) -> bool {
     core.is_some() || engine.is_some() || node.is_some() || runtime.is_some()
 }
 
-/// The names of those whose sites this process has passed: no other could have changed anything.
+/// Returns the bugs whose code sites this process has reached. No other bug could have changed the
+/// run.
 pub fn passed() -> Vec<String> {
     let core = CoreBug::ALL.iter().filter(|bug| core_bugs::was_passed(**bug));
     let engine = EngineBug::ALL.iter().filter(|bug| engine_bugs::was_passed(**bug));

@@ -1,7 +1,7 @@
-//! A node goes for good and comes back as another: drained, removed, its disk emptied, let in again.
+//! Node replacement: a node is drained, removed, wiped, and added again as a new incarnation.
 //!
-//! The operator does as the manual says: he takes the disk away when the cluster has said that the node
-//! is gone, or when the node itself has ended because of it.
+//! The operator follows the documented procedure and wipes the disk only after the cluster has
+//! confirmed the removal or the node has exited because of it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::simulated;
 
 use super::fault::{Fault, NodeIndex};
-use super::hosts::take_disk;
+use super::hosts::kill_and_replace_disk;
 use super::{injector, operator};
 use crate::reports::coverage::Kind;
 use crate::simulation::{World, host_name};
 
-/// How often the operator tries to remove a node that still votes, and how long he waits in between.
+/// How often the operator tries to remove a node that is still a voter.
 const REMOVAL_ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -33,16 +33,16 @@ pub(crate) async fn readmit(world: &Rc<World>, node: NodeIndex, away: Duration) 
         injector::wait(world, PAUSE).await;
     }
     if is_removed {
-        // Every other time it goes on for a while, and has to notice by itself that it is none of them.
+        // In half of the cases the node keeps running and must detect its removal by itself.
         if away.as_millis().is_multiple_of(2) {
-            take_disk(world, node);
+            kill_and_replace_disk(world, node);
         }
         injector::wait(world, away).await;
-        if !world.is_healed.get() && world.hosts[node].is_outcast.get() {
-            take_disk(world, node);
+        if !world.is_healed.get() && world.hosts[node].was_removed.get() {
+            kill_and_replace_disk(world, node);
         }
         if operator::join(world, node).await {
-            world.feel(Kind::Readmit, 1);
+            world.record_effect(Kind::Readmit, 1);
         }
     }
     if !world.is_healed.get() {
@@ -50,31 +50,31 @@ pub(crate) async fn readmit(world: &Rc<World>, node: NodeIndex, away: Duration) 
     }
 }
 
-/// To be called when the weather is over: whatever came of it, the node is let in.
+/// Call after healing. Adds the node again, however far the replacement got.
 pub(crate) async fn finish(world: &Rc<World>) {
     let mut planned = world.plan.faults.iter().map(|planned| &planned.fault);
     if !planned.any(|fault| matches!(fault, Fault::Readmit { .. })) {
         return;
     }
-    operator::are_done(world).await;
+    operator::wait_until_idle(world).await;
     let node = world.plan.victim;
-    while !is_in(world, node) {
+    while !is_member(world, node) {
         if !operator::join(world, node).await {
             world.note("the operator asks again");
         }
-        // One that was removed ends itself, and says why.
-        if world.hosts[node].is_outcast.get() {
-            take_disk(world, node);
+        // A removed node exits and reports the reason.
+        if world.hosts[node].was_removed.get() {
+            kill_and_replace_disk(world, node);
         }
         simulated::sleep_true(PAUSE).await;
     }
     world.note("everybody is in the cluster");
 }
 
-/// Whether the newest map has the node that runs there.
-fn is_in(world: &World, node: NodeIndex) -> bool {
+/// Returns true if the newest placement map contains the incarnation that runs on this host.
+fn is_member(world: &World, node: NodeIndex) -> bool {
     let name = host_name(node);
-    let life_of = |seen_by: &Node| {
+    let incarnation_of = |seen_by: &Node| {
         let states = seen_by.node_states().into_iter();
         let place = states.filter(|state| state.name == name).find_map(|state| state.place);
         place.map(|place| place.replica)
@@ -83,6 +83,8 @@ fn is_in(world: &World, node: NodeIndex) -> bool {
     let newest = running.max_by_key(|running| running.placement().0);
     let this = world.hosts[node].node.borrow().upgrade();
     newest.zip(this).is_some_and(|(newest, this)| {
-        !this.is_removed() && life_of(&this).is_some() && life_of(&this) == life_of(&newest)
+        !this.is_removed()
+            && incarnation_of(&this).is_some()
+            && incarnation_of(&this) == incarnation_of(&newest)
     })
 }

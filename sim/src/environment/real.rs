@@ -1,15 +1,15 @@
-//! The real world: the finished binary, each node a process in a network namespace of its own, on a real
-//! disk. What drives it, and what is promised, is the same as in the simulated one: scenario files,
-//! clients, ledger.
+//! Runs a scenario against the real server binary. Each node is a process in its own network
+//! namespace, on a real disk. Scenario files, clients and history checks are the same as in
+//! simulation.
 //!
 //! ```text
 //! hub: the namespace of this process, with the clients     node-1, node-2, ..: a namespace each
 //!      bridge 10.97.0.254 ─────────────── veth ─────────── 10.97.0.1, 10.97.0.2, ..
 //! ```
 //!
-//! Faults that only a simulator can make (power cuts, clocks, disks that lie) are left out, and named.
-//! A run here does not replay: times are the kernel's. What it shows is that the simulator's network,
-//! processes and disks are not a world that only our code believes in.
+//! Faults that only the simulator can inject (power loss, clock faults, disk faults) are skipped
+//! and listed. A run cannot be replayed, because the kernel controls timing. Its purpose is to
+//! check that the simulated network, processes and disks behave like real ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ use evenkeel_runtime as runtime;
 
 use self::machine::Machine;
 use super::fault::{Fault, NodeIndex, node_name};
-use crate::checkers::history::{Ledger, Outcome};
+use crate::checkers::history::{History, Outcome};
 use crate::checkers::model::Step;
 use crate::reports::failure::{self, Failure};
 use crate::scenarios::plan::Plan;
-use crate::workloads::clients::{self, Decision, Surroundings};
+use crate::workloads::clients::{self, ClientContext, Decision};
 use crate::workloads::requests::KEY_COUNT;
 
 mod injector;
@@ -34,120 +34,120 @@ mod machine;
 mod network;
 mod operator;
 
-pub use injector::can_make;
+pub use injector::is_supported;
 
-/// A healed cluster serves every object through every node within this, and agrees within as much.
-const HEALS_WITHIN: Duration = Duration::from_secs(30);
-/// The first start: until every node answers.
-const STARTS_WITHIN: Duration = Duration::from_secs(30);
-/// A flush of a disk that is shared with others takes so long at times, and everybody waits: measured, on
-/// virtual machines, with nothing else going on in the cluster. Silence is not held against it for that.
+/// Time that a healed cluster has to serve every object through every node, and again to converge.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time allowed at the first start until every node responds.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// A flush on a shared disk can stall this long and block the whole cluster (measured on virtual
+/// machines with an otherwise idle cluster). It is added to the allowed time without replies.
 const STALL_MAX: Duration = Duration::from_secs(1);
-/// How often is looked after processes.
-const KEEPER_INTERVAL: Duration = Duration::from_millis(10);
+/// How often the processes are checked.
+const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Where things are.
+/// The paths that a run uses.
 #[derive(Debug, Clone)]
-pub struct Place {
-    /// The product.
+pub struct RunPaths {
+    /// The server binary.
     pub binary: PathBuf,
-    /// What nodes begin with, if not with that: whoever starts again is upgraded.
+    /// A binary for each node's first start. A restart then upgrades the node to `binary`.
     pub older: Option<PathBuf>,
-    /// For data and logs; empty.
+    /// An empty directory for data and log files.
     pub folder: PathBuf,
 }
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// What broke, if something did.
+    /// The failure, if any.
     pub failure: Option<Failure>,
-    /// What this world cannot make.
+    /// The faults and knobs that are not supported with real processes.
     pub left_out: Vec<String>,
-    /// What happened, with times.
+    /// Timestamped notes on what happened.
     pub notes: Vec<String>,
-    /// Operations answered, and those that nobody knows the end of.
+    /// Number of answered operations, and of operations with unknown outcome.
     pub operations: (u64, u64),
-    /// The longest time without any answer while faults lasted.
+    /// The longest time without any reply during the fault phase.
     pub silence: Option<Duration>,
 }
 
-/// Everything there is in a run.
-struct Real {
+/// The shared state of a run.
+struct RealRun {
     plan: Plan,
-    ledger: RefCell<Ledger>,
+    history: RefCell<History>,
     machines: Vec<RefCell<Machine>>,
-    /// Ways that are cut, and how many faults want each of them so.
-    cuts: RefCell<BTreeMap<(NodeIndex, NodeIndex), u32>>,
+    /// Blocked directed links, each with the number of faults that block it.
+    blocked: RefCell<BTreeMap<(NodeIndex, NodeIndex), u32>>,
     asks: Cell<bool>,
-    /// The faults are over.
+    /// True once all faults have ended.
     healed: Cell<bool>,
-    /// Clients that still wait for something.
+    /// Number of clients that are still running.
     clients: Cell<usize>,
     notes: RefCell<Vec<String>>,
-    breach: RefCell<Option<(String, String, Vec<String>)>>,
+    violation: RefCell<Option<(String, String, Vec<String>)>>,
     begun_us: u64,
-    /// What nodes began with.
+    /// The binary used for each node's first start, if different.
     older: Option<PathBuf>,
 }
 
-/// Lives through a plan. To be called in a network namespace made for it, where nothing else is.
+/// Runs a plan. Must be called in an empty network namespace created for the purpose.
 ///
 /// # Errors
-/// The machine does not allow what this needs, or a node does not start.
-pub async fn live(plan: Plan, place: &Place) -> Result<Report, String> {
+/// The machine does not permit the network setup, or a node does not start.
+pub async fn run(plan: Plan, paths: &RunPaths) -> Result<Report, String> {
     network::make(plan.node_count)?;
-    let machines = (0..plan.node_count).map(|index| Machine::new(index, &plan, place));
+    let machines = (0..plan.node_count).map(|index| Machine::new(index, &plan, paths));
     let machines = machines.map(RefCell::new).collect();
-    let world = Rc::new(Real {
+    let world = Rc::new(RealRun {
         plan,
-        ledger: RefCell::default(),
+        history: RefCell::default(),
         machines,
-        cuts: RefCell::default(),
+        blocked: RefCell::default(),
         asks: Cell::new(true),
         healed: Cell::new(false),
         clients: Cell::new(0),
         notes: RefCell::default(),
-        breach: RefCell::default(),
+        violation: RefCell::default(),
         begun_us: runtime::clock::monotonic_us(),
-        older: place.older.clone(),
+        older: paths.older.clone(),
     });
     world.machines.iter().try_for_each(|machine| machine.borrow_mut().start())?;
-    drop(runtime::spawn(keep(Rc::clone(&world))));
-    if runtime::timeout(STARTS_WITHIN, operator::are_whole(&world)).await.is_err() {
-        return Err(format!("the cluster does not form within {STARTS_WITHIN:?}"));
+    drop(runtime::spawn(supervise(Rc::clone(&world))));
+    if runtime::timeout(START_TIMEOUT, operator::wait_until_healthy(&world)).await.is_err() {
+        return Err(format!("the cluster does not form within {START_TIMEOUT:?}"));
     }
     world.note("the cluster has formed");
-    let (report, _) = (course(&world).await, world.end().await);
+    let (report, _) = (run_phases(&world).await, world.end().await);
     Ok(report)
 }
 
-async fn course(world: &Rc<Real>) -> Report {
+async fn run_phases(world: &Rc<RealRun>) -> Report {
     for client in 0..world.plan.client_count as u32 {
         world.clients.set(world.clients.get() + 1);
         let world = Rc::clone(world);
         drop(runtime::spawn(async move {
-            clients::live(&*world, client).await;
+            clients::run(&*world, client).await;
             world.clients.set(world.clients.get() - 1);
         }));
     }
     let mut left_out = injector::start(world);
     left_out.extend(machine::knobs_left_out(&world.plan));
     runtime::sleep(world.plan.duration).await;
-    let silence = world.ledger.borrow().longest_silence(world.now_ns());
+    let silence = world.history.borrow().longest_silence(world.now_ns());
     if let Some(written) = &world.plan.written
         && let Err(claim) = written.promises.with_stalls(STALL_MAX).check(silence)
     {
         world.fail("promises", claim, Vec::new());
     }
     finish(world).await;
-    let ledger = world.ledger.borrow();
-    let breach = world.breach.borrow_mut().take();
-    let failure = breach.map(|(oracle, claim, lines)| Failure {
+    let history = world.history.borrow();
+    let violation = world.violation.borrow_mut().take();
+    let failure = violation.map(|(oracle, claim, lines)| Failure {
         oracle,
         claim,
         at_s: world.now_ns() as f64 / 1e9,
-        ledger: if lines.is_empty() { ledger.tail(6) } else { lines },
+        ledger: if lines.is_empty() { history.tail(6) } else { lines },
         faults: world.notes.borrow().clone(),
         seed: world.plan.seed,
         commit: failure::commit(),
@@ -166,55 +166,56 @@ async fn course(world: &Rc<Real>) -> Report {
         failure,
         left_out,
         notes: world.notes.borrow().clone(),
-        operations: (ledger.answered(), ledger.unknown()),
+        operations: (history.answered(), history.unknown()),
         silence: silence.map(|(silence, _)| silence),
     }
 }
 
-/// The faults are over: the cluster serves and agrees, and the ledger is judged.
-async fn finish(world: &Rc<Real>) {
+/// The check phase: ends all faults, waits for the cluster to serve and converge, and checks the
+/// history.
+async fn finish(world: &Rc<RealRun>) {
     injector::heal(world);
-    world.ledger.borrow_mut().begin_final_reads();
+    world.history.borrow_mut().begin_final_reads();
     let objects: Vec<usize> = (0..world.plan.objects.len()).collect();
     for node in 0..world.plan.node_count {
-        let visit = clients::visit(&**world, node, 100 + node as u32, &objects);
-        if runtime::timeout(HEALS_WITHIN, visit).await.is_err() {
+        let probe = clients::probe(&**world, node, 100 + node as u32, &objects);
+        if runtime::timeout(HEAL_TIMEOUT, probe).await.is_err() {
             let name = node_name(node);
             let claim =
-                format!("the healed cluster does not serve through {name} in {HEALS_WITHIN:?}");
+                format!("the healed cluster does not serve through {name} in {HEAL_TIMEOUT:?}");
             return world.fail("service", claim, Vec::new());
         }
     }
     world.note("the cluster serves");
     world.asks.set(false);
-    let are_gone = async {
+    let all_exited = async {
         while world.clients.get() > 0 {
-            runtime::sleep(KEEPER_INTERVAL).await;
+            runtime::sleep(SUPERVISOR_INTERVAL).await;
         }
     };
-    if runtime::timeout(HEALS_WITHIN, are_gone).await.is_err() {
-        let claim = format!("{} clients do not end in {HEALS_WITHIN:?}", world.clients.get());
+    if runtime::timeout(HEAL_TIMEOUT, all_exited).await.is_err() {
+        let claim = format!("{} clients do not end in {HEAL_TIMEOUT:?}", world.clients.get());
         return world.fail("service", claim, Vec::new());
     }
-    if runtime::timeout(HEALS_WITHIN, operator::are_whole(world)).await.is_err() {
-        let claim = format!("the healed cluster does not agree within {HEALS_WITHIN:?}");
+    if runtime::timeout(HEAL_TIMEOUT, operator::wait_until_healthy(world)).await.is_err() {
+        let claim = format!("the healed cluster does not agree within {HEAL_TIMEOUT:?}");
         return world.fail("convergence", claim, Vec::new());
     }
     world.note("the cluster has converged");
-    let verdict = world.ledger.borrow().judge(world.plan.objects.len(), KEY_COUNT, false);
-    if let Err(breach) = verdict {
-        world.fail(breach.oracle, breach.claim, breach.lines);
+    let verdict = world.history.borrow().verify(world.plan.objects.len(), KEY_COUNT, false);
+    if let Err(violation) = verdict {
+        world.fail(violation.oracle, violation.claim, violation.lines);
     }
 }
 
-/// Starts what is down and not meant to be, and notices what ends by itself.
-async fn keep(world: Rc<Real>) {
+/// Restarts nodes that are down and due, and detects unexpected exits.
+async fn supervise(world: Rc<RealRun>) {
     loop {
         for machine in &world.machines {
             let mut machine = machine.borrow_mut();
-            if let Some(end) = machine.ended_by_itself() {
+            if let Some(end) = machine.unexpected_exit() {
                 let claim = format!("{} ended by itself: {end}", machine.name());
-                world.fail("process", claim, machine.last_words());
+                world.fail("process", claim, machine.log_tail());
             }
             match machine.start_if_due() {
                 Ok(true) => world.note(&format!("{} starts", machine.name())),
@@ -222,44 +223,44 @@ async fn keep(world: Rc<Real>) {
                 Err(error) => world.fail("process", error, Vec::new()),
             }
         }
-        runtime::sleep(KEEPER_INTERVAL).await;
+        runtime::sleep(SUPERVISOR_INTERVAL).await;
     }
 }
 
-impl Real {
+impl RealRun {
     fn note(&self, what: &str) {
         self.notes.borrow_mut().push(format!("{:>9.3}s  {what}", self.now_ns() as f64 / 1e9));
     }
 
-    /// The first claim that breaks is kept.
+    /// Records a failure. Only the first one is reported.
     fn fail(&self, oracle: &str, claim: String, lines: Vec<String>) {
         self.note(&claim);
-        self.breach.borrow_mut().get_or_insert((oracle.to_owned(), claim, lines));
+        self.violation.borrow_mut().get_or_insert((oracle.to_owned(), claim, lines));
     }
 
-    /// Ends all processes, politely.
+    /// Shuts all processes down gracefully, and kills them after a timeout.
     async fn end(&self) {
         for machine in &self.machines {
             machine.borrow_mut().terminate(Duration::MAX);
         }
-        let are_gone = async {
+        let all_exited = async {
             while self.machines.iter().any(|machine| machine.borrow_mut().is_running()) {
-                runtime::sleep(KEEPER_INTERVAL).await;
+                runtime::sleep(SUPERVISOR_INTERVAL).await;
             }
         };
-        if runtime::timeout(HEALS_WITHIN, are_gone).await.is_err() {
+        if runtime::timeout(HEAL_TIMEOUT, all_exited).await.is_err() {
             self.machines.iter().for_each(|machine| machine.borrow_mut().kill(Duration::MAX));
         }
     }
 }
 
-impl Surroundings for Real {
+impl ClientContext for RealRun {
     fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    fn ledger(&self) -> &RefCell<Ledger> {
-        &self.ledger
+    fn ledger(&self) -> &RefCell<History> {
+        &self.history
     }
 
     fn now_ns(&self) -> u64 {
@@ -289,8 +290,8 @@ impl Surroundings for Real {
     }
 }
 
-/// Whether anything would befall this plan here.
-pub fn is_worth_it(plan: &Plan) -> bool {
+/// Returns true if the plan has no faults or at least one supported fault.
+pub fn has_supported_faults(plan: &Plan) -> bool {
     let mut faults = plan.faults.iter().map(|planned| &planned.fault);
-    plan.faults.is_empty() || faults.any(|fault: &Fault| can_make(fault))
+    plan.faults.is_empty() || faults.any(|fault: &Fault| is_supported(fault))
 }

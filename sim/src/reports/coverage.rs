@@ -1,8 +1,8 @@
-//! Which kinds of trouble a run asked for, and which of them anybody felt.
+//! Fault coverage: which kinds of fault a run injected, and which of them took effect.
 //!
-//! **Invariant.** A kind counts as activated only where it changed something that the system under test
-//! could see: a write that was held up, a read that returned other bytes, a process that had lived. That
-//! the weather asked for it is counted apart.
+//! **Invariant.** A kind counts as activated only if it changed something that the system under
+//! test could observe, such as delaying a write, returning wrong bytes or killing a running
+//! process. Injections are counted separately.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,27 +10,27 @@ use std::fmt;
 #[cfg(test)]
 mod tests;
 
-/// Each kind once: its name in Rust, its name for people, and what makes it count as activated.
+/// Defines each kind with its variant, its display name and its activation condition.
 macro_rules! kinds {
     ($($variant:ident $name:literal $activated:literal)*) => {
-        /// A kind of trouble.
+        /// A kind of fault.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind {
             $(#[doc = $activated] $variant,)*
         }
 
         impl Kind {
-            /// All there are.
+            /// All kinds.
             pub const ALL: &[Kind] = &[$(Kind::$variant,)*];
 
-            /// For people.
+            /// Returns the display name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Kind::$variant => $name,)*
                 }
             }
 
-            /// What makes it count as activated.
+            /// Returns the condition under which this kind counts as activated.
             pub fn activated(self) -> &'static str {
                 match self {
                     $(Kind::$variant => $activated,)*
@@ -58,7 +58,7 @@ kinds! {
     SlowProcessor "slow-processor" "a task had to wait for the end of another one's turn"
     Suspend "suspend" "a living machine was suspended"
     SuspendLeader "suspend-leader" "a living leader's machine was suspended"
-    // What is left of a power cut.
+    // Effects of a power loss.
     PowerLoseAll "power-lose-all" "a write that no flush had covered was lost"
     PowerKeepAll "power-keep-all" "a write survived that no flush had covered"
     PowerPrefix "power-prefix" "the beginning of a write survived"
@@ -113,7 +113,7 @@ kinds! {
     WriteLost "write-lost" "a block was read as before a write that was reported as done"
     FlushLies "flush-lies" "a power cut took what a flush had reported as done"
     LogRepair "log-repair" "a node started on a damaged log, to have from the others what it lacks"
-    // Operators.
+    // Admin commands.
     TransferLeader "transfer-leader" "the cluster did as asked"
     MoveVoters "move-voters" "the cluster did as asked"
     Drain "drain" "the cluster did as asked"
@@ -129,8 +129,8 @@ kinds! {
     LateAnswers "late-answers" "something between the leader and the others was held up"
     Grace "grace" "the followers that granted the lease were restarted"
     DeafHandOver "deaf-hand-over" "the deaf leader was asked to end"
-    StaleVouch "stale-vouch" "the others were restarted while vouches were on their way"
-    Laggard "laggard" "the leader died while one node lacked a part"
+    StaleAck "stale-vouch" "the others were restarted while vouches were on their way"
+    LaggingFollower "laggard" "the leader died while one node lacked a part"
     SnapshotCut "snapshot-cut" "a node lost power right after it had installed a snapshot"
     VotersOnTheMove "move-shard" "voters were asked to change, and something was held up meanwhile"
     LearnerTrap "learner-trap" "a newcomer was asked to learn, and something was held up meanwhile"
@@ -138,39 +138,40 @@ kinds! {
     AbsentVoter "absent-voter" "the absent one installed a snapshot"
 }
 
-/// How often, of one kind.
+/// The counts for one kind of fault.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// The weather asked for it.
+    /// How often it was injected.
     pub reached: u64,
-    /// It changed something.
+    /// How often it took effect.
     pub activated: u64,
 }
 
-/// Of one run.
+/// The fault coverage of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coverage {
     counts: BTreeMap<Kind, Count>,
 }
 
 impl Coverage {
-    /// The weather asks for this.
+    /// Records an injection.
     pub fn reach(&mut self, kind: Kind) {
         self.counts.entry(kind).or_default().reached += 1;
     }
 
-    /// So many effects of this were felt.
+    /// Records that a fault took effect `effects` times.
     pub fn activate(&mut self, kind: Kind, effects: u64) {
         self.counts.entry(kind).or_default().activated += effects;
     }
 
-    /// Of one kind.
+    /// Returns the counts for one kind.
     pub fn count(&self, kind: Kind) -> Count {
         self.counts.get(&kind).copied().unwrap_or_default()
     }
 }
 
-/// `kill=3/2 ..`: reached and activated, of every kind that was either; what campaigns add up.
+/// Formats `kill=3/2 ..`: the injections and effects of every kind that has either. `cargo sim`
+/// sums these lines over its runs.
 impl fmt::Display for Coverage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("coverage:")?;

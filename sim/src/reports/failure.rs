@@ -1,27 +1,28 @@
-//! How a failing run explains itself, in the order in which a reader needs it: the claim; what the
-//! clients saw; what befell the nodes; what they did last; how they stand; how to see it again.
+//! The failure report and the summary line of a run. A report shows, in order: the violation, the
+//! client operations, the faults, the nodes' last events, the replica states, and the command that
+//! reproduces it.
 
 use std::fmt;
 use std::process::Command;
 use std::time::Duration;
 
-/// The last lines of each part are enough.
+/// Each section shows only its last this many lines.
 const LINE_COUNT_MAX: usize = 64;
-/// And as much of each line.
+/// Each line is truncated to this many characters.
 const CHARACTER_COUNT_MAX: usize = 200;
 
-/// A run that broke a promise.
+/// The report of a failed run.
 #[derive(Debug, Clone, Default)]
 pub struct Failure {
-    /// Which oracle noticed.
+    /// The checker that detected the failure.
     pub oracle: String,
-    /// What does not hold.
+    /// A description of the violation.
     pub claim: String,
-    /// When, in seconds of virtual time.
+    /// The time of detection, in seconds of virtual time.
     pub at_s: f64,
-    /// The client's ledger lines involved.
+    /// The client operations involved, formatted with their times.
     pub ledger: Vec<String>,
-    /// The same in the corpus' format.
+    /// The same operations in the `history_text` format.
     pub history: Vec<String>,
     /// The faults so far, with virtual time.
     pub faults: Vec<String>,
@@ -31,9 +32,9 @@ pub struct Failure {
     pub replicas: Vec<String>,
     /// The seed.
     pub seed: u64,
-    /// What the simulator was built from.
+    /// The commit that the simulator was built from.
     pub commit: String,
-    /// What shows it again.
+    /// The command that reproduces the failure.
     pub command: String,
 }
 
@@ -63,7 +64,7 @@ fn section(formatter: &mut fmt::Formatter<'_>, name: &str, lines: &[String]) -> 
     lines[skipped..].iter().try_for_each(|line| writeln!(formatter, "    {}", shortened(line)))
 }
 
-/// Long values are padding: what matters of them is how they begin and end.
+/// Collapses the padding in values and truncates the line.
 fn shortened(line: &str) -> String {
     let squeezed = |mut text: String, character: char| {
         if !(character == '_' && text.ends_with('_')) {
@@ -74,12 +75,12 @@ fn shortened(line: &str) -> String {
     line.chars().fold(String::new(), squeezed).chars().take(CHARACTER_COUNT_MAX).collect()
 }
 
-/// What a run did, for its one line.
+/// The statistics of a run, printed as its summary line.
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
     /// The seed.
     pub seed: u64,
-    /// The kind of weather.
+    /// The scenario's name.
     pub scenario: String,
     /// Nodes of the cluster.
     pub nodes: usize,
@@ -87,27 +88,27 @@ pub struct Summary {
     pub simulated_s: f64,
     /// Operations answered.
     pub operations: u64,
-    /// Operations whose outcome nobody learned.
+    /// Operations with unknown outcome.
     pub unknown: u64,
-    /// Faults that happened.
+    /// Faults injected.
     pub faults: usize,
     /// Elections won.
     pub elections: u64,
-    /// Facts held against the invariants.
+    /// Observations checked against the invariants.
     pub facts: u64,
     /// Events recorded.
     pub events: u64,
-    /// Of every event.
+    /// The hash of all events.
     pub hash: String,
-    /// Which oracle noticed something, if one did.
+    /// The checker that detected a failure, if any.
     pub oracle: Option<String>,
-    /// When clients had been told enough to notice, if it was seen in their ledger at the end.
+    /// For a violation found in the history at the end: when it first became visible to clients.
     pub known: Option<Duration>,
-    /// In a scenario from a file: the longest time in which no client was answered, while faults lasted.
+    /// For a scenario file: the longest time without any reply during the fault phase.
     pub silence: Option<Duration>,
-    /// The longest time for which a node that ran lagged, if there is a promise about that.
+    /// The longest time for which a running node lagged, if the scenario limits that.
     pub lag: Option<Duration>,
-    /// How often nodes have said that their clocks run at speeds that leases do not allow for.
+    /// Number of alarms that nodes raised for clock drift beyond the lease bound.
     pub clock_alarms: u64,
 }
 
@@ -145,11 +146,11 @@ impl fmt::Display for Summary {
     }
 }
 
-/// What the sources are, as far as git knows.
+/// Returns the `git describe` output for the source tree.
 pub fn commit() -> String {
-    let folder = env!("CARGO_MANIFEST_DIR");
+    let directory = env!("CARGO_MANIFEST_DIR");
     let output =
-        Command::new("git").args(["-C", folder, "describe", "--always", "--dirty"]).output();
+        Command::new("git").args(["-C", directory, "describe", "--always", "--dirty"]).output();
     match output {
         Ok(output) if output.status.success() => {
             String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -162,9 +163,8 @@ pub fn commit() -> String {
 mod tests {
     use super::*;
 
-    /// Goal: a failure prints in the order of the house's style. Method: find the parts in the text.
     #[test]
-    fn a_failure_explains_itself_in_order() {
+    fn a_report_prints_its_sections_in_order() {
         let one = |text: &str| vec![text.to_owned()];
         let failure = Failure {
             oracle: "durability".to_owned(),

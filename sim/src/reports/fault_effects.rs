@@ -1,6 +1,7 @@
-//! What of the weather was felt: tallies of links, clocks and disks, before and after.
+//! Measures which faults took effect, by comparing link, clock and disk counters before and after.
 //!
-//! **Invariant.** Looking changes nothing: no draw, no timer that the nodes could notice.
+//! **Invariant.** Measuring has no effect on the run: it draws no random numbers and sets no timer
+//! that the nodes could observe.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,19 +10,19 @@ use std::time::Duration;
 use evenkeel_runtime::simulated::{NodeId, clocks, network};
 
 use super::coverage::Kind;
-use crate::environment::fault::{LinkWeather, NodeIndex};
+use crate::environment::fault::{LinkFaults, NodeIndex};
 use crate::environment::injector::wait;
 use crate::simulation::World;
 
-/// A node looks at its clocks all the time; if not within this, nobody noticed.
-const LOOKS_WITHIN: Duration = Duration::from_secs(1);
+/// Nodes read their clocks constantly. A clock fault without a read within this time had no effect.
+const READ_WINDOW: Duration = Duration::from_secs(1);
 
-/// What the plan asks for from the very beginning.
+/// Records the faults that the plan has from the start.
 pub(crate) fn begin(world: &World) {
-    let plain = LinkWeather { latency_us: u64::MAX, ..LinkWeather::default() };
-    world.reach(&world.plan.knobs.link.kinds(&plain));
+    let baseline = LinkFaults { latency_us: u64::MAX, ..LinkFaults::default() };
+    world.record_injected(&world.plan.knobs.link.kinds(&baseline));
     for &(offset_ms, drift_ppm) in &world.plan.clocks {
-        world.reach(&offset_and_drift(offset_ms, drift_ppm));
+        world.record_injected(&offset_and_drift(offset_ms, drift_ppm));
     }
 }
 
@@ -38,7 +39,8 @@ fn drift(ppm: i32) -> Option<Kind> {
     }
 }
 
-/// At the end of a run: what links and disks have counted, and the clocks that were off from the start.
+/// At the end of a run, records the link and disk counters and the effects of the initial clock
+/// offsets and drifts.
 pub(crate) fn sum_up(world: &World) {
     let tally = network::tally();
     for (kind, count) in [
@@ -53,41 +55,41 @@ pub(crate) fn sum_up(world: &World) {
         (Kind::HalfOpen, tally.half_open),
         (Kind::ConnectHangs, tally.unanswered),
     ] {
-        world.feel(kind, count);
+        world.record_effect(kind, count);
     }
     for (host, &(offset_ms, drift_ppm)) in world.hosts.iter().zip(&world.plan.clocks) {
-        let felt: BTreeMap<Kind, u64> = host.drive.felt();
-        felt.into_iter().for_each(|(kind, count)| world.feel(kind, count));
+        let triggered: BTreeMap<Kind, u64> = host.drive.triggered();
+        triggered.into_iter().for_each(|(kind, count)| world.record_effect(kind, count));
         let Some(&id) = host.id.get() else { continue };
         let reads = clocks::reads(id);
         if offset_ms != 0 {
-            world.feel(Kind::ClockOffset, reads.wall);
+            world.record_effect(Kind::ClockOffset, reads.wall);
         }
         if let Some(kind) = drift(drift_ppm) {
-            world.feel(kind, reads.monotonic);
+            world.record_effect(kind, reads.monotonic);
         }
     }
 }
 
-/// How often something met a block on one of these links.
-pub(crate) fn held_up(links: &[(NodeId, NodeId)]) -> u64 {
+/// Returns how often traffic was blocked on these links.
+pub(crate) fn blocked_count(links: &[(NodeId, NodeId)]) -> u64 {
     links.iter().map(|&(from, to)| network::held_up(from, to)).sum()
 }
 
-/// Notes a change of a wall clock that a node then looks at.
+/// Records the reads of a node's wall clock after it has jumped.
 pub(crate) async fn wall_clock(world: &Rc<World>, node: NodeIndex, kind: Kind) {
     let reads = || clocks::reads(world.id(node)).wall;
     let before = reads();
-    wait(world, LOOKS_WITHIN).await;
-    world.feel(kind, reads() - before);
+    wait(world, READ_WINDOW).await;
+    world.record_effect(kind, reads() - before);
 }
 
-/// Notes another speed of a clock that a node then looks at.
+/// Records the reads of a node's clock after its drift has changed.
 pub(crate) async fn speed(world: &Rc<World>, node: NodeIndex, ppm: i32) {
     let reads = || clocks::reads(world.id(node)).monotonic;
     let before = reads();
-    wait(world, LOOKS_WITHIN).await;
+    wait(world, READ_WINDOW).await;
     if let Some(kind) = drift(ppm) {
-        world.feel(kind, reads() - before);
+        world.record_effect(kind, reads() - before);
     }
 }

@@ -1,30 +1,31 @@
-//! Making a list small while something stays true of it: delta debugging (Zeller and Hildebrandt,
-//! "Simplifying and isolating failure-inducing input", 2002), by sweeps of ever smaller pieces.
+//! Minimizes a list while it keeps a property, by removing ever smaller pieces: delta debugging
+//! (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002).
 //!
-//! **Invariant.** What is returned was either tried and found good, or is what was given.
+//! **Invariant.** The result is either a candidate that was tested and has the property, or the
+//! original input.
 
-/// Tries candidates, in order of preference; the index of the first that is good, if one is. It may
-/// try several at a time, and may refuse to try any when its time is up.
+/// Tests candidate lists for the property. An implementation may test several in parallel, and may
+/// refuse to test any after its deadline.
 pub trait Try<T> {
-    /// See the trait.
+    /// Returns the index of the first candidate that has the property.
     fn first_good(&mut self, candidates: &[Vec<T>]) -> Option<usize>;
 
-    /// How many candidates it takes at a time; none when its time is up.
+    /// Returns how many candidates to pass at a time; 0 after the deadline.
     fn width(&self) -> usize;
 }
 
-/// The shortest good one of `endings`, or all of it. Cheap when what
-/// matters came last, as it does when a run stops at its failure.
-pub fn ending<T: Clone>(items: Vec<T>, attempt: &mut impl Try<T>) -> Vec<T> {
-    let candidates = endings(&items);
+/// Returns the shortest of `suffixes` that has the property, or all items. This is cheap when the
+/// relevant items come last, as when a run stops at its failure.
+pub fn shortest_suffix<T: Clone>(items: Vec<T>, attempt: &mut impl Try<T>) -> Vec<T> {
+    let candidates = suffixes(&items);
     match attempt.first_good(&candidates) {
         Some(index) => candidates.into_iter().nth(index).unwrap_or(items),
         None => items,
     }
 }
 
-/// Endings whose lengths grow by half each time, from nothing at all.
-pub fn endings<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
+/// Returns the empty list, then suffixes whose lengths grow by half each time.
+pub fn suffixes<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
     let mut lengths = vec![0];
     let mut length = 4;
     while length < items.len() {
@@ -34,7 +35,7 @@ pub fn endings<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
     lengths.into_iter().map(|length| items[items.len() - length..].to_vec()).collect()
 }
 
-/// A list from which no single item can be spared, unless the attempts ran out of time.
+/// Returns a list from which no single item can be removed, unless time runs out first.
 pub fn minimise<T: Clone>(mut items: Vec<T>, attempt: &mut impl Try<T>) -> Vec<T> {
     let mut size = items.len().div_ceil(2).max(1);
     while !items.is_empty() {
@@ -48,7 +49,7 @@ pub fn minimise<T: Clone>(mut items: Vec<T>, attempt: &mut impl Try<T>) -> Vec<T
     items
 }
 
-/// Tries to spare each piece of so many items, once.
+/// Tries once to remove each piece of `size` items.
 pub fn sweep<T: Clone>(mut items: Vec<T>, size: usize, attempt: &mut impl Try<T>) -> Vec<T> {
     let mut at = 0;
     while at < items.len()
@@ -61,7 +62,7 @@ pub fn sweep<T: Clone>(mut items: Vec<T>, size: usize, attempt: &mut impl Try<T>
         };
         let mut candidates: Vec<Vec<T>> = begins.iter().map(|&begin| without(begin)).collect();
         match attempt.first_good(&candidates) {
-            // Those before it are needed; what follows has moved up to its place.
+            // The earlier pieces are needed; the following items have moved to this position.
             Some(index) => (items, at) = (candidates.swap_remove(index), begins[index]),
             None => at += begins.len() * size,
         }
@@ -95,28 +96,26 @@ mod tests {
         }
     }
 
-    /// Goal: exactly what is needed is left, and not many attempts are. Method: a few random items of
-    /// a thousand.
+    /// Finds a few random items among a thousand, within a bounded number of attempts.
     #[test]
-    fn what_is_left_is_what_is_needed() {
+    fn exactly_the_needed_items_remain() {
         let mut random = Random::new(5, "shrink");
         for count in [0, 1, 2, 5, 9] {
             let mut all_of: Vec<u32> = (0..count).map(|_| random.below(1_000) as u32).collect();
             all_of.sort_unstable();
             all_of.dedup();
             let mut needs = Needs { all_of: all_of.clone(), tried: 0, tries_max: 10_000 };
-            let items = ending((0..1_000).collect(), &mut needs);
+            let items = shortest_suffix((0..1_000).collect(), &mut needs);
             assert_eq!(minimise(items, &mut needs), all_of);
             assert!(needs.tried < 40 + 60 * count, "{} attempts for {count}", needs.tried);
         }
     }
 
-    /// Goal: no time, no change. Method: an attempt that refuses.
     #[test]
-    fn out_of_time_what_was_given_comes_back() {
+    fn the_input_is_returned_when_time_is_up() {
         let mut needs = Needs { all_of: vec![3], tried: 0, tries_max: 0 };
         let items: Vec<u32> = (0..10).collect();
-        assert_eq!(ending(items.clone(), &mut needs), items);
+        assert_eq!(shortest_suffix(items.clone(), &mut needs), items);
         assert_eq!(minimise(items.clone(), &mut needs), items);
     }
 }

@@ -1,19 +1,20 @@
-//! A failing run in a file: everything that a simulator elsewhere needs to see it again, and everything
-//! that shrinking may edit. The plan is written out, faults and all, so that a capsule outlives changes
-//! to how plans are drawn.
+//! Repro files. A repro file holds everything needed to reproduce a failing run elsewhere, and
+//! everything that shrinking may edit. It contains the full plan, so it stays valid when plan
+//! generation changes.
 //!
 //! ```text
 //! {
 //!  "format": 2, "oracle": "durability", "says": "...", "seed": ..., "commit": "...", "hash": "...",
 //!  "plan": { topology, knobs, clocks, duration },
-//!  "faults": [ one line each: when, what, and the same in words ],
-//!  "requests": null, or one line each: when, who asked whom for what
+//!  "faults": [ one per line: time, fault and description ],
+//!  "requests": null, or one per line: time, client, node and request
 //! }
 //! ```
 //!
-//! **Invariant.** Reading what was written gives the same capsule. Without `requests` the clients draw
-//! theirs from the seed, and the replay is the run, event by event. With all of them it is, too; with some
-//! they ask for just these, at these times, and taking one away moves no other.
+//! **Invariant.** Parsing a printed file gives the same `Repro`. Without `requests`, clients draw
+//! theirs from the seed; with all of them, clients replay them. In both cases the run repeats event
+//! by event. With a subset, clients send only those at their recorded times, so removing one
+//! request does not move the others.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -26,104 +27,108 @@ use crate::checkers::model::Step;
 use crate::environment::fault::{Fault, node_name};
 use crate::scenarios::plan::{Plan, Planned};
 use crate::workloads::clients::{Choice, Decision};
-use crate::workloads::operation::{Deed, Role};
+use crate::workloads::operation::{Role, WorkloadOp};
 use crate::workloads::requests::{Request, Shape};
 
 #[cfg(test)]
 mod tests;
 
-/// Grows when older simulators could misread a capsule.
+/// The format version. Increment it when older simulators could misread a file.
 const FORMAT: u64 = 2;
 
-/// See the module's text.
+/// The contents of a repro file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Capsule {
-    /// The oracle that noticed, and must notice again; `None` for a run that was well.
+pub struct Repro {
+    /// The checker that detected the failure and must detect it again; `None` for a passing run.
     pub oracle: Option<String>,
-    /// Its words.
+    /// The checker's failure message.
     pub says: String,
-    /// What the simulator was built from.
+    /// The commit that the simulator was built from.
     pub commit: String,
-    /// The bug that was planted.
+    /// The planted bug, if any.
     pub planted: Option<String>,
-    /// Of all events, at that commit.
+    /// The event hash at that commit.
     pub hash: Option<String>,
-    /// The world.
+    /// The plan of the run.
     pub plan: Plan,
-    /// What clients ask; `None`: what they draw from the seed.
-    pub requests: Option<Vec<Asked>>,
-    /// The run ends here, in true time, if nothing has broken before; `None`: after its finale.
+    /// The decision log to replay; `None` if clients draw their requests from the seed.
+    pub requests: Option<Vec<DecisionRecord>>,
+    /// The true time at which the run ends unless it fails earlier; `None` to run the check phase
+    /// to its end.
     pub until: Option<Duration>,
 }
 
-/// An entry of the decision log: a client's request, or that it turned to another node.
+/// An entry of the decision log: a client's request, or its connection to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
-    /// When it was due, in nanoseconds of true time.
+pub struct DecisionRecord {
+    /// The scheduled time, in nanoseconds of true time.
     pub at_ns: u64,
-    /// Who asked, among those of its role.
+    /// The client's number within its role.
     pub client: u32,
-    /// Which node was asked.
+    /// The node that the client used.
     pub node: usize,
-    /// About which object.
+    /// The object of the request.
     pub object: usize,
-    /// How the steps were put into commands.
+    /// How the steps map to commands.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shape: Shape,
-    /// The steps, as `history` writes them; without these and a deed, the client left the session that it had and
-    /// connected to the node.
+    /// The steps in the `history_text` format. An entry with neither steps nor an auxiliary
+    /// operation means that the client closed its session and connected to the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub steps: String,
-    /// What one of the company did instead.
+    /// The operation, if the client belongs to an auxiliary workload.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub deed: Option<Deed>,
+    pub deed: Option<WorkloadOp>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-impl Asked {
-    /// Notes a decision.
-    pub fn new(decision: &Decision) -> Asked {
+impl DecisionRecord {
+    /// Creates the entry for a decision.
+    pub fn new(decision: &Decision) -> DecisionRecord {
         let Decision { due_ns: at_ns, client, node, .. } = *decision;
-        let (shape, steps) = Default::default();
-        let turn = Asked { at_ns, client, node, object: 0, shape, steps, deed: None };
+        let connect = DecisionRecord::connect(at_ns, client, node);
         match &decision.choice {
-            Choice::Connect => turn,
+            Choice::Connect => connect,
             Choice::Ask(object, request) => {
                 let steps: Vec<String> = request.steps.iter().map(print_step).collect();
                 let (shape, steps) = (request.shape, squeezed(&steps.join("; ")));
-                Asked { object: *object, shape, steps, ..turn }
+                DecisionRecord { object: *object, shape, steps, ..connect }
             }
-            Choice::Do(deed) => {
-                Asked { object: deed.object(client), deed: Some(deed.clone()), ..turn }
+            Choice::Do(op) => {
+                let mut record = DecisionRecord { object: op.object(client), ..connect };
+                record.set_op(Some(op.clone()));
+                record
             }
         }
     }
 
-    /// Whether it asks for nothing.
-    pub fn is_turn(&self) -> bool {
+    /// Returns true if the entry only connects and sends no request.
+    pub fn is_connect(&self) -> bool {
         self.request_count() == 0
     }
 
-    /// See `Deed::request_count`.
+    /// See `WorkloadOp::request_count`.
     pub fn request_count(&self) -> usize {
-        self.deed.as_ref().map_or(usize::from(!self.steps.is_empty()), Deed::request_count)
+        self.op().map_or(usize::from(!self.steps.is_empty()), WorkloadOp::request_count)
     }
 
-    /// Which of the company asked; `None`: a client.
+    /// Returns the auxiliary client's role; `None` for a main client.
     pub fn role(&self) -> Option<Role> {
-        self.deed.as_ref().map(Deed::role)
+        self.op().map(WorkloadOp::role)
     }
 
-    /// Entries of different topics have no key in common: the company's oracle, and the object.
-    pub fn topic(&self) -> (Option<&'static str>, usize) {
+    /// Returns the auxiliary workload's checker and the object. Entries in different groups share
+    /// no keys.
+    pub fn key_group(&self) -> (Option<&'static str>, usize) {
         (self.role().map(Role::oracle), self.object)
     }
 
-    /// The same with values of so many bytes; what appends does as before, since texts grow.
-    pub fn with_values_of(mut self, size: usize) -> Asked {
+    /// Returns the entry with its values padded by `size` bytes. Appends are left unchanged,
+    /// because texts grow.
+    pub fn with_values_of(mut self, size: usize) -> DecisionRecord {
         let step = |step: &str| {
             let word = |word| padded(word, size).unwrap_or_else(|| String::from(word));
             match step.trim_start().starts_with("append") {
@@ -135,10 +140,10 @@ impl Asked {
         self
     }
 
-    /// The request again.
+    /// Parses the entry's request.
     ///
     /// # Errors
-    /// A step that is none.
+    /// A step is invalid.
     pub fn request(&self) -> Result<Request, String> {
         let steps = unsqueezed(&self.steps);
         let steps: Vec<Step> =
@@ -147,19 +152,20 @@ impl Asked {
     }
 }
 
-impl fmt::Display for Asked {
+impl fmt::Display for DecisionRecord {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = self.role().map_or("client".to_owned(), |role| role.to_string());
         let (client, node) = (self.client, node_name(self.node));
-        match &self.deed {
-            _ if self.is_turn() => write!(formatter, "{role} {client} turns to {node}"),
+        match self.op() {
+            _ if self.is_connect() => write!(formatter, "{role} {client} turns to {node}"),
             None => write!(formatter, "{role} {client} asks {node}: {}", self.steps),
-            Some(deed) => write!(formatter, "{role} {client} asks {node}: {deed}"),
+            Some(op) => write!(formatter, "{role} {client} asks {node}: {op}"),
         }
     }
 }
 
-/// A value that clients write, as it is or after a bracket: `c1n4.`, `c1n4_{4}.`.
+/// Sets the padding of a client value such as `c1n4.` or `c1n4_{4}.`. Returns `None` for other
+/// words.
 fn padded(word: &str, size: usize) -> Option<String> {
     let (value, rest) = word.split_once('.')?;
     let name = value.split('_').next()?;
@@ -168,7 +174,7 @@ fn padded(word: &str, size: usize) -> Option<String> {
     is_name.then(|| format!("{name}{padding}.{rest}"))
 }
 
-/// Padding is long, and all the same: `c1n4____.` for `c1n4_{4}.`.
+/// Run-length encodes padding: `c1n4____.` becomes `c1n4_{4}.`.
 fn squeezed(text: &str) -> String {
     let mut squeezed = String::new();
     let mut rest = text;
@@ -191,8 +197,8 @@ fn unsqueezed(text: &str) -> String {
     whole
 }
 
-impl Capsule {
-    /// As a file; see the module's text.
+impl Repro {
+    /// Formats the repro file; see the module documentation.
     pub fn print(&self) -> String {
         let mut plan = serde_json::to_value(&self.plan).expect("a plan is plain data");
         if let Value::Object(fields) = &mut plan {
@@ -219,22 +225,22 @@ impl Capsule {
         }
         let _ = writeln!(text, " \"plan\": {},", in_seconds(plan));
         let _ = writeln!(text, " \"faults\": {},", lines(faults));
-        let line = |asked| serde_json::to_string(asked).expect("a request is plain data");
+        let line = |record| serde_json::to_string(record).expect("a request is plain data");
         let requests = self.requests.as_ref().map(|requests| lines(requests.iter().map(line)));
         let requests = requests.as_deref().unwrap_or("null");
         let _ = write!(text, " \"requests\": {requests}\n}}\n");
         text
     }
 
-    /// From a file.
+    /// Parses a repro file.
     ///
     /// # Errors
-    /// What is wrong with it.
-    pub fn parse(text: &str) -> Result<Capsule, String> {
-        /// Requests may be very many, and are read as they come.
+    /// The text is invalid or has another format version.
+    pub fn parse(text: &str) -> Result<Repro, String> {
+        /// The requests can be numerous, so they are deserialized directly.
         #[derive(Deserialize)]
         struct File {
-            requests: Option<Vec<Asked>>,
+            requests: Option<Vec<DecisionRecord>>,
             #[serde(flatten)]
             rest: Value,
         }
@@ -254,7 +260,7 @@ impl Capsule {
             let fault: Fault = read("faults", line["fault"].clone())?;
             plan.faults.push(Planned { at: read("faults", line["at"].clone())?, fault });
         }
-        Ok(Capsule {
+        Ok(Repro {
             oracle: read("oracle", file["oracle"].clone())?,
             says: read("says", file["says"].clone())?,
             commit: read("commit", file["commit"].clone())?,
@@ -276,7 +282,7 @@ fn lines(values: impl Iterator<Item: fmt::Display>) -> String {
     if lines.is_empty() { "[]".to_owned() } else { format!("[{}\n ]", lines.join(",")) }
 }
 
-/// Times for people: `"1.25s"` for `{"secs":1,"nanos":250000000}`.
+/// Makes durations readable: `{"secs":1,"nanos":250000000}` becomes `"1.250000000s"`.
 fn in_seconds(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -302,21 +308,21 @@ fn from_seconds(value: Value) -> Value {
     }
 }
 
-/// Digits, a point, nine digits, an `s`: nothing else is a time.
+/// Parses a duration: digits, a point, exactly nine digits and an `s`.
 fn seconds(text: &str) -> Option<Value> {
     let (secs, nanos) = text.strip_suffix('s')?.split_once('.')?;
     let nanos = Some(nanos).filter(|nanos| nanos.len() == 9)?.parse::<u32>().ok()?;
     Some(json!({ "secs": secs.parse::<u64>().ok()?, "nanos": nanos }))
 }
 
-/// Whether an oracle says that clients were not answered. That shows only with clients that go on asking as they like:
-/// such a failure does not replay by its decision log.
-pub fn is_of_silence(oracle: &str) -> bool {
+/// Returns true if this checker reports that clients were not served. Such a failure needs clients
+/// that keep generating requests, so it cannot be replayed from its decision log.
+pub fn is_liveness_oracle(oracle: &str) -> bool {
     matches!(oracle, "promises" | "silence" | "work")
 }
 
-/// Whether a fault is about a node that a smaller cluster does not have.
-pub fn is_beyond(fault: &Fault, node_count: usize) -> bool {
+/// Returns true if a fault names a node that a cluster of `node_count` nodes does not have.
+pub fn refers_to_missing_node(fault: &Fault, node_count: usize) -> bool {
     let names_node = |name: &str| {
         ["node", "left", "right", "mute", "deaf", "bridge", "from", "to"].contains(&name)
     };

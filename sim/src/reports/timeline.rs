@@ -1,14 +1,15 @@
-//! A run as one self-contained page: `timeline/page.html` with the run's events in it.
+//! Renders a run as one self-contained HTML page: `timeline/page.html` with the run's events
+//! embedded.
 //!
 //! ```text
-//! marks      at a moment, in a lane: a fault, a kill, an election, a commit, a client's request
-//! spans      from one moment to another: a node leads, is down, is paused; a disk is busy; a cut
-//! messages   from a lane to a lane
-//! clocks     how far a node's wall clock is off, as a line
+//! marks      instants in a lane: a fault, a kill, an election, a commit, a client request
+//! spans      intervals: a node leads, is down or is paused; a disk is busy; a link is blocked
+//! messages   from one lane to another
+//! clocks     the offset of a node's wall clock, as a line
 //! ```
 //!
-//! **Invariant.** The page shows what was recorded and nothing else; what is left out because there is
-//! too much of it is counted, and the page says so.
+//! **Invariant.** The page shows only recorded events. If there are too many, it says how many were
+//! omitted.
 
 use std::collections::BTreeMap;
 
@@ -23,40 +24,40 @@ mod lanes;
 mod messages;
 mod spans;
 
-/// Marks of one kind that a page holds; the last ones before the end matter most.
+/// Maximum number of marks per kind. The last ones are kept, because they matter most.
 const MARK_COUNT_MAX: usize = 40_000;
-/// Messages that a page holds.
+/// Maximum number of messages.
 const MESSAGE_COUNT_MAX: usize = 60_000;
-/// Disk operations that a page holds.
+/// Maximum number of disk operations.
 const SPAN_COUNT_MAX: usize = 60_000;
 
 const PAGE: &str = include_str!("timeline/page.html");
 
-/// What stands in `PAGE` for the data.
-const PLACE: &str = "/*DATA*/null";
+/// The placeholder for the data in `PAGE`.
+const PLACEHOLDER: &str = "/*DATA*/null";
 
-/// What there is to show.
+/// The input to the timeline.
 pub struct Run<'a> {
-    /// The run's one line.
+    /// The run's summary.
     pub summary: &'a Summary,
-    /// What broke.
+    /// The failure, if any.
     pub failure: Option<&'a Failure>,
-    /// Everything that happened, in order.
+    /// All events, in order.
     pub events: &'a [Event],
-    /// Nodes by their number: their names.
+    /// The number and name of each simulated host.
     pub names: &'a [(String, String)],
-    /// What a person types to see it again.
+    /// The command that reproduces the run.
     pub command: &'a str,
 }
 
-/// The page.
+/// Returns the HTML page.
 pub fn page(run: &Run<'_>) -> String {
-    // A text must not end the script that it stands in.
+    // Escape `</` so that no text can close the enclosing script element.
     let data = data(run).to_string().replace("</", "<\\/");
-    PAGE.replacen(PLACE, &data, 1)
+    PAGE.replacen(PLACEHOLDER, &data, 1)
 }
 
-/// What the page shows, as it is embedded.
+/// Returns the data that is embedded in the page.
 pub fn data(run: &Run<'_>) -> Value {
     let lanes = Lanes::new(run.names);
     let end_ns = run.events.last().map_or(0, |event| event.at_ns);
@@ -105,12 +106,12 @@ pub fn data(run: &Run<'_>) -> Value {
     })
 }
 
-/// What is not drawn in another way.
+/// Returns true for events that are drawn as marks and not in another form.
 fn is_mark(kind: &str) -> bool {
     !["send", "deliver", "disk", "framed", "listen"].contains(&kind)
 }
 
-/// Microseconds, with what is below them.
+/// Converts nanoseconds to fractional microseconds.
 fn micros(ns: u64) -> f64 {
     ns as f64 / 1_000.0
 }

@@ -1,27 +1,28 @@
-//! Scenarios in files: a cluster, what its clients do, what goes wrong and when, and what is promised
-//! nevertheless. The same file drives the simulated world and the real one.
+//! Scenario files. Each describes a cluster, its workload, its faults and the guarantees that must
+//! hold despite them. The same file drives simulated runs and runs with real processes.
 //!
 //! ```yaml
 //! about: One sentence for `cargo sim scenarios`.
 //! nodes: 3                 # 1 to 7
-//! lasts: 12s               # the clients' time, and the faults'
+//! lasts: 12s               # duration of the workload and the faults
 //! clients: 5
-//! think: 5ms               # a client waits up to so long between two requests
+//! think: 5ms               # maximum pause between two requests of a client
 //! objects: [register, register, counter, text]
-//! objects_times: 10        # if there are to be many
+//! objects_times: 10        # repeats the list of objects
 //! knobs: { heartbeat_us: 50000 }        # see `plan::Knobs`
-//! promises: { silence_max: 3s }         # see `Promises`
+//! promises: { silence_max: 3s }         # see `Guarantees`
 //! faults:
 //!   - at: 2s..3s           # drawn from the seed
-//!     times: 3             # three such faults,
-//!     every: 3s            # one after the other
+//!     times: 3             # number of repetitions
+//!     every: 3s            # interval between repetitions
 //!     fault: { kill: { node: any, death: process, down: 500ms } }      # see `fault::Fault`
 //! ```
 //!
-//! A time is a number with `us`, `ms`, `s` or `min`; a node is `node-1` or `any`.
+//! A duration is a number followed by `us`, `ms`, `s` or `min`. A node is a name such as `node-1`,
+//! or `any`.
 //!
-//! **Invariant.** A file and a seed are one plan: whatever a file leaves open is drawn from the seed, each
-//! thing from a stream of its own, so that an edit moves nothing else.
+//! **Invariant.** A file and a seed determine one plan. Each value that the file leaves open is
+//! drawn from its own random stream, so editing one value does not change the others.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,55 +36,55 @@ use super::plan::{Knobs, ObjectKind, Plan, Planned, Scenario};
 use crate::environment::buggify;
 use crate::environment::fault::{Fault, NodeIndex, node_name};
 use crate::random::Random;
-use crate::reports::repro::is_beyond;
+use crate::reports::repro::refers_to_missing_node;
 
 #[cfg(test)]
 mod tests;
 
-/// The largest cluster that a world has room for.
+/// The largest supported cluster.
 const NODE_COUNT_MAX: usize = 7;
-/// Clients beyond this take addresses of others.
+/// More clients than this would get conflicting addresses.
 const CLIENT_COUNT_MAX: usize = 64;
-/// A file with more faults than this, repetitions included, is a mistake.
+/// Maximum number of faults in a file, including repetitions.
 const FAULT_COUNT_MAX: usize = 1_000;
 
-/// What holds in a scenario beside what always does: that clients' answers have an order, that nothing
-/// acknowledged is lost, that the healed cluster serves and agrees.
+/// Guarantees that a scenario adds to those of every run (linearizability, durability, and service
+/// and convergence after healing). They apply until the end of the fault phase.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Promises {
-    /// From the first answer to the end of the faults, some client is answered at least so often.
+pub struct Guarantees {
+    /// Maximum time without a reply to any client, measured from the first reply.
     pub silence_max: Option<Duration>,
-    /// Until then no node that runs lags behind what is chosen for longer at a stretch, however much clients
-    /// write. Only the simulated world looks.
+    /// Maximum time for which a running node may continuously lag behind the committed entries, at
+    /// any write rate. Checked only in simulation.
     pub lag_max: Option<Duration>,
-    /// Until then no shard that was led once is for longer without a leader whose lease holds and whose disk answers,
-    /// whether clients ask or not. Only the simulated world looks.
+    /// Maximum time for which a shard that has had a leader may lack one with a valid lease and a
+    /// responsive disk, with or without client traffic. Checked only in simulation.
     pub unled_max: Option<Duration>,
-    /// Until then every write finds room in the logs. Only the simulated world looks.
-    pub room: Option<RoomComes>,
+    /// Requires that every write finds free space in the log. Checked only in simulation.
+    pub room: Option<FreeSpaceGuarantee>,
 }
 
-/// When a write finds room.
+/// How soon a write must find free space in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum RoomComes {
-    /// Compaction is always ahead.
+pub enum FreeSpaceGuarantee {
+    /// No write waits: compaction is always ahead.
     AtOnce,
-    /// It may have to wait, and is not refused.
+    /// A write may wait, but is not refused.
     InTime,
 }
 
-impl Promises {
-    /// The same where the machines themselves may stall for so long.
-    pub fn with_stalls(&self, stall: Duration) -> Promises {
-        Promises { silence_max: self.silence_max.map(|max| max + stall), ..self.clone() }
+impl Guarantees {
+    /// Returns the guarantees adjusted for machines that may stall for `stall`.
+    pub fn with_stalls(&self, stall: Duration) -> Guarantees {
+        Guarantees { silence_max: self.silence_max.map(|max| max + stall), ..self.clone() }
     }
 
-    /// Holds them against the longest time for which a node lagged, and which one it was.
+    /// Checks the longest observed lag, given with the node that lagged.
     ///
     /// # Errors
-    /// That it was too long.
+    /// The lag exceeds `lag_max`.
     pub fn check_lag(&self, lag: Option<(Duration, NodeIndex)>) -> Result<(), String> {
         let max = self.lag_max.unwrap_or(Duration::MAX);
         match lag {
@@ -95,10 +96,11 @@ impl Promises {
         }
     }
 
-    /// Holds them against the longest silence and when it began; `None`: there was nothing else.
+    /// Checks the longest time without a reply, given with its start. `None` means that no request
+    /// was ever answered.
     ///
     /// # Errors
-    /// Which one is broken.
+    /// The time exceeds `silence_max`.
     pub fn check(&self, silence: Option<(Duration, Duration)>) -> Result<(), String> {
         let Some(max) = self.silence_max else { return Ok(()) };
         let Some((silence, from)) = silence else {
@@ -115,16 +117,16 @@ impl Promises {
     }
 }
 
-/// What a plan has from its file, beside itself.
+/// The additional data of a plan that comes from a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, serde::Serialize)]
-pub struct Written {
-    /// The file's name, without its ending.
+pub struct ScenarioFileInfo {
+    /// The file name without its extension.
     pub name: String,
-    /// See `Promises`.
-    pub promises: Promises,
+    /// The guarantees that the file specifies.
+    pub promises: Guarantees,
 }
 
-/// A file, read and not yet drawn.
+/// A parsed scenario file whose open values have not been drawn yet.
 #[derive(Debug, Clone)]
 pub struct ScenarioFile {
     name: String,
@@ -140,12 +142,12 @@ struct Content {
     clients: usize,
     think: Duration,
     objects: Vec<ObjectKind>,
-    /// All of them so many times.
+    /// Number of repetitions of `objects`.
     objects_times: Option<usize>,
     #[serde(default)]
     knobs: Knobs,
     #[serde(default)]
-    promises: Promises,
+    promises: Guarantees,
 }
 
 #[derive(Debug, Deserialize)]
@@ -158,10 +160,10 @@ struct Entry {
 }
 
 impl ScenarioFile {
-    /// Reads one, and makes sure that it can be drawn.
+    /// Parses a scenario and checks that it yields a valid plan.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// The text is not a valid scenario.
     pub fn parse(name: &str, text: &str) -> Result<ScenarioFile, String> {
         let content = serde_yaml_ng::from_str(text).map_err(|error| error.to_string())?;
         let file = ScenarioFile { name: name.to_owned(), content };
@@ -169,41 +171,41 @@ impl ScenarioFile {
         Ok(file)
     }
 
-    /// By its name, out of a folder.
+    /// Loads the scenario with this name from a directory.
     ///
     /// # Errors
-    /// There is none, or what is wrong with it.
-    pub fn load(folder: &Path, name: &str) -> Result<ScenarioFile, String> {
-        let path = folder.join(format!("{name}.yaml"));
+    /// The file cannot be read or is not a valid scenario.
+    pub fn load(directory: &Path, name: &str) -> Result<ScenarioFile, String> {
+        let path = directory.join(format!("{name}.yaml"));
         let text = fs::read_to_string(&path)
             .map_err(|error| format!("no scenario is `{name}` ({}: {error})", path.display()))?;
         ScenarioFile::parse(name, &text).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// The sentence about it.
+    /// Returns the one-sentence description.
     pub fn about(&self) -> &str {
         self.content["about"].as_str().unwrap_or_default()
     }
 
-    /// Its name.
+    /// Returns the scenario's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What it is with this seed.
+    /// Returns the plan for this seed.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The file is not a valid scenario.
     pub fn plan(&self, seed: u64) -> Result<Plan, String> {
         let random = Random::new(seed, &format!("written {}", self.name));
         let mut rest = self.content.clone();
         let fields = rest.as_object_mut().ok_or("a scenario has fields: `about`, `nodes`, ...")?;
-        // Repetitions are drawn one by one.
+        // Faults are drawn separately for each repetition.
         let entries = fields.remove("faults").unwrap_or_default();
         let rest = draw(rest, 1, &random);
         let content: Content =
             serde_json::from_value(rest.clone()).map_err(|error| error.to_string())?;
-        known(&rest["knobs"], &serde_json::to_value(&content.knobs).expect("plain data"))
+        check_keys(&rest["knobs"], &serde_json::to_value(&content.knobs).expect("plain data"))
             .map_err(|name| format!("no knob is `{name}`: see `Knobs` in sim/src/plan.rs"))?;
         check(&content)?;
         let faults = faults(&entries, &content, &random)?;
@@ -220,28 +222,29 @@ impl ScenarioFile {
             knobs: content.knobs,
             clocks: vec![(0, 0); content.nodes],
             faults,
-            written: Some(Written { name: self.name.clone(), promises: content.promises }),
+            written: Some(ScenarioFileInfo { name: self.name.clone(), promises: content.promises }),
         })
     }
 }
 
-/// Where this repository has its own.
-pub fn library() -> PathBuf {
+/// Returns the directory of this repository's scenario files.
+pub fn default_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios")
 }
 
-/// One line for each file of a folder, in order: its name, and what it is about or what is wrong with it.
-pub fn list(folder: &Path) -> Vec<Result<String, String>> {
-    let names = names(folder).into_iter();
+/// Returns one line per scenario file in name order: its name and description, or its error.
+pub fn list(directory: &Path) -> Vec<Result<String, String>> {
+    let names = names(directory).into_iter();
     let line = |file: ScenarioFile| format!("{:<24} {}", file.name(), file.about());
-    names.map(|name| ScenarioFile::load(folder, &name).map(line)).collect()
+    names.map(|name| ScenarioFile::load(directory, &name).map(line)).collect()
 }
 
-/// The names of the files of a folder, in order.
-pub fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// Returns the sorted names of the scenario files in a directory.
+pub fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let paths = entries.map(|entry| entry.path());
-    let is_scenario = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "yaml");
+    let is_scenario =
+        |path: &PathBuf| path.extension().is_some_and(|extension| extension == "yaml");
     let stem = |path: PathBuf| Some(path.file_stem()?.to_str()?.to_owned());
     let mut names: Vec<String> = paths.filter(is_scenario).filter_map(stem).collect();
     names.sort_unstable();
@@ -257,7 +260,9 @@ fn check(content: &Content) -> Result<(), String> {
     within("clients", content.clients, CLIENT_COUNT_MAX)?;
     let times = content.objects_times.unwrap_or(1);
     within("objects", content.objects.len().saturating_mul(times), 1_000)?;
-    if let Some(name) = content.knobs.whims.iter().find(|name| !buggify::names().contains(name)) {
+    if let Some(name) =
+        content.knobs.buggify_points().iter().find(|name| !buggify::names().contains(name))
+    {
         return Err(format!("no whim is `{name}`: there are {}", buggify::names().join(", ")));
     }
     if content.about.is_empty() || content.lasts.is_zero() {
@@ -266,20 +271,22 @@ fn check(content: &Content) -> Result<(), String> {
     Ok(())
 }
 
-/// What nobody knows would be left as it is, without a word: the name in `written` that `understood` lacks.
-fn known<'a>(written: &'a Value, understood: &Value) -> Result<(), &'a str> {
+/// Returns the first key in `written` that is missing from `understood`. Without this check, a
+/// misspelled key would be ignored silently.
+fn check_keys<'a>(written: &'a Value, understood: &Value) -> Result<(), &'a str> {
     match (written, understood) {
-        (Value::Object(fields), Value::Object(_)) => fields
-            .iter()
-            .try_for_each(|(name, value)| known(value, understood.get(name).ok_or(name.as_str())?)),
+        (Value::Object(fields), Value::Object(_)) => fields.iter().try_for_each(|(name, value)| {
+            check_keys(value, understood.get(name).ok_or(name.as_str())?)
+        }),
         (Value::Array(values), Value::Array(others)) => {
-            values.iter().zip(others).try_for_each(|(value, other)| known(value, other))
+            values.iter().zip(others).try_for_each(|(value, other)| check_keys(value, other))
         }
         _ => Ok(()),
     }
 }
 
-/// Clocks that run beyond what leases allow for make answers wrong, rightly.
+/// Rejects faults beyond the supported bounds. For example, a clock drift above the lease bound
+/// legitimately causes wrong replies.
 fn check_bounds(fault: &Fault, content: &Content) -> Result<(), String> {
     let bound = content.knobs.drift_ppm;
     match fault {
@@ -311,13 +318,13 @@ fn faults(entries: &Value, content: &Content, random: &Random) -> Result<Vec<Pla
             let drawn = draw(once.clone(), content.nodes as u64, &random);
             let drawn: Entry =
                 serde_json::from_value(drawn).map_err(|error| wrong(error.to_string()))?;
-            let says = drawn.fault.to_string();
+            let source = drawn.fault.to_string();
             let fault: Fault = serde_json::from_value(drawn.fault.clone())
-                .map_err(|error| wrong(format!("{error}, in {says}")))?;
-            known(&drawn.fault, &serde_json::to_value(&fault).expect("a fault is plain data"))
-                .map_err(|name| wrong(format!("no field is `{name}`, in {says}")))?;
+                .map_err(|error| wrong(format!("{error}, in {source}")))?;
+            check_keys(&drawn.fault, &serde_json::to_value(&fault).expect("a fault is plain data"))
+                .map_err(|name| wrong(format!("no field is `{name}`, in {source}")))?;
             check_bounds(&fault, content).map_err(wrong)?;
-            if is_beyond(&fault, content.nodes) {
+            if refers_to_missing_node(&fault, content.nodes) {
                 return Err(wrong(format!("there are {} nodes: {fault}", content.nodes)));
             }
             let later = drawn.every.checked_mul(repetition as u32);
@@ -335,7 +342,8 @@ fn faults(entries: &Value, content: &Content, random: &Random) -> Result<Vec<Pla
     Ok(faults)
 }
 
-/// Only one node of a world may lose what it had flushed: all alarms are real then.
+/// Returns the only node that may lose flushed data. With a single such node, every reported loss
+/// is a real bug.
 fn victim(faults: &[Planned], content: &Content, random: &Random) -> Result<NodeIndex, String> {
     let loses = |planned: &Planned| match planned.fault {
         Fault::Wipe { node, .. } | Fault::Rot { node, .. } | Fault::DiskLies { node, .. } => {
@@ -347,11 +355,11 @@ fn victim(faults: &[Planned], content: &Content, random: &Random) -> Result<Node
     };
     let victims: BTreeSet<NodeIndex> = faults.iter().filter_map(loses).collect();
     let names: Vec<String> = victims.iter().copied().map(node_name).collect();
-    let is_carried = |planned: &Planned| match planned.fault {
+    let is_swapped = |planned: &Planned| match planned.fault {
         Fault::SwapDisks { left, right, .. } => victims.contains(&left) || victims.contains(&right),
         _ => false,
     };
-    if faults.iter().any(is_carried) {
+    if faults.iter().any(is_swapped) {
         return Err(format!(
             "{} loses what it had flushed, so its disk must stay where it is",
             names[0]
@@ -371,7 +379,7 @@ fn victim(faults: &[Planned], content: &Content, random: &Random) -> Result<Node
     }
 }
 
-/// Puts numbers where a file has words: times, nodes, ranges.
+/// Replaces durations, node names and ranges with concrete values.
 fn draw(value: Value, nodes: u64, random: &Random) -> Value {
     match value {
         Value::Object(fields) => fields
@@ -385,12 +393,12 @@ fn draw(value: Value, nodes: u64, random: &Random) -> Value {
             let draws = (0..).zip(values);
             draws.map(|(at, value)| draw(value, nodes, &random.child(&format!("{at}")))).collect()
         }
-        Value::String(text) => word(&text, nodes, random).unwrap_or(Value::String(text)),
+        Value::String(text) => resolve(&text, nodes, random).unwrap_or(Value::String(text)),
         other => other,
     }
 }
 
-fn word(text: &str, nodes: u64, random: &Random) -> Option<Value> {
+fn resolve(text: &str, nodes: u64, random: &Random) -> Option<Value> {
     let mut random = random.child("draw");
     if text == "any" {
         return Some(json!(random.below(nodes)));
@@ -410,7 +418,7 @@ fn word(text: &str, nodes: u64, random: &Random) -> Option<Value> {
     Some(json!(duration))
 }
 
-/// `250ms`, `1.5s`.
+/// Parses a duration such as `250ms` or `1.5s`.
 fn time(text: &str) -> Option<Duration> {
     let at = text.find(|character: char| character.is_ascii_alphabetic())?;
     let (number, unit) = text.split_at(at);
@@ -422,7 +430,7 @@ fn time(text: &str) -> Option<Duration> {
         _ => return None,
     };
     let number: f64 = number.parse().ok()?;
-    // To a whole microsecond: what a file says is what a plan has.
+    // Round to whole microseconds, so that the plan has exactly the value in the file.
     let micros = (number * seconds * 1e6).round();
     (0.0..1e15).contains(&micros).then(|| Duration::from_micros(micros as u64))
 }

@@ -1,73 +1,73 @@
-//! What a person wants to look at: `--faults` and `--mode` narrow the world of a seed.
+//! Implements `--faults` and `--mode`, which reduce the plan of a seed.
 //!
-//! **Invariant.** Nothing is drawn anew: what stays happens to the same nodes at the same time, so that a seed
-//! that still fails has shown what its failure needs.
+//! **Invariant.** Nothing is redrawn. The remaining faults hit the same nodes at the same times, so
+//! a seed that still fails shows which faults its failure needs.
 
 use std::time::Duration;
 
 use super::plan::Plan;
-use crate::environment::fault::{Fault, LinkWeather};
+use crate::environment::fault::{Fault, LinkFaults};
 
-/// Faults of one origin.
+/// A category of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
-    /// Processes and machines that end, stand still or are late.
+pub enum FaultCategory {
+    /// Processes and machines that are killed, paused or slow.
     Crash,
     /// Links and addresses.
     Network,
-    /// Clocks that jump, drift or stand.
+    /// Clocks that jump, drift or stop.
     Clock,
-    /// Disks that are slow, full, wrong, or another's.
+    /// Disks that are slow, full, faulty or swapped.
     Disk,
-    /// What operators do.
+    /// Admin commands.
     Operator,
-    /// Scripts of several steps, of whatever kind.
+    /// Fault scripts of any kind.
     Series,
 }
 
-/// What clients rely on. Worlds mix these.
+/// The feature that clients exercise. An unfiltered run mixes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Multi-Paxos, and every request goes by its leader.
+    /// Multi-Paxos, with every request served by the leader.
     Paxos,
-    /// The same, and whichever node is asked answers reads itself, as old as it may.
+    /// Multi-Paxos, with reads served by any replica within the staleness bound.
     Replica,
-    /// Values that memory has no room for go to a disk that may forget them.
+    /// The `cache` keyspace with its disk tier.
     Cache,
 }
 
-/// For command lines; names of the same one stand together.
-pub const ORIGINS: &[(&str, Origin)] = &[
-    ("crash", Origin::Crash),
-    ("network", Origin::Network),
-    ("partition", Origin::Network),
-    ("clock", Origin::Clock),
-    ("skew", Origin::Clock),
-    ("disk", Origin::Disk),
-    ("operator", Origin::Operator),
-    ("series", Origin::Series),
+/// Command-line names of the categories. Names of the same category are adjacent.
+pub const FAULT_CATEGORIES: &[(&str, FaultCategory)] = &[
+    ("crash", FaultCategory::Crash),
+    ("network", FaultCategory::Network),
+    ("partition", FaultCategory::Network),
+    ("clock", FaultCategory::Clock),
+    ("skew", FaultCategory::Clock),
+    ("disk", FaultCategory::Disk),
+    ("operator", FaultCategory::Operator),
+    ("series", FaultCategory::Series),
 ];
 
-/// For command lines.
+/// Command-line names of the modes.
 pub const MODES: &[(&str, Mode)] =
     &[("paxos", Mode::Paxos), ("replica", Mode::Replica), ("cache", Mode::Cache)];
 
-/// What clients are told as replicas may be so old, in a world that has not drawn anything about it.
+/// Staleness bound for replica reads if the plan has no replica readers of its own.
 const STALENESS: Duration = Duration::from_millis(300);
 
-/// What was asked for; nothing changes nothing.
+/// A filter on a plan. The default changes nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Focus {
-    /// Only these.
-    pub faults: Option<Vec<Origin>>,
-    /// Only this.
+pub struct PlanFilter {
+    /// Keep only the faults of these categories.
+    pub faults: Option<Vec<FaultCategory>>,
+    /// Exercise only this feature.
     pub mode: Option<Mode>,
 }
 
-/// One of these by its name.
+/// Looks up a value by its command-line name.
 ///
 /// # Errors
-/// The names there are.
+/// The name is unknown; the error lists the valid names.
 pub fn named<T: Copy>(all: &[(&str, T)], name: &str) -> Result<T, String> {
     let found = all.iter().find(|(other, _)| *other == name).map(|(_, one)| *one);
     found.ok_or_else(|| {
@@ -76,18 +76,18 @@ pub fn named<T: Copy>(all: &[(&str, T)], name: &str) -> Result<T, String> {
     })
 }
 
-impl Focus {
-    /// Takes from a plan what nobody wants to look at.
+impl PlanFilter {
+    /// Removes everything from `plan` that the filter excludes.
     pub fn narrow(&self, plan: &mut Plan) {
         if let Some(wanted) = &self.faults {
-            plan.faults.retain(|planned| wanted.contains(&origin(&planned.fault)));
-            if !wanted.contains(&Origin::Network) {
-                plan.knobs.link = LinkWeather::default();
+            plan.faults.retain(|planned| wanted.contains(&category(&planned.fault)));
+            if !wanted.contains(&FaultCategory::Network) {
+                plan.knobs.link = LinkFaults::default();
             }
-            if !wanted.contains(&Origin::Clock) {
+            if !wanted.contains(&FaultCategory::Clock) {
                 plan.clocks.fill((0, 0));
             }
-            if !wanted.contains(&Origin::Disk) {
+            if !wanted.contains(&FaultCategory::Disk) {
                 plan.knobs.disk_slowness = 1;
             }
         }
@@ -109,7 +109,7 @@ impl Focus {
     }
 }
 
-fn origin(fault: &Fault) -> Origin {
+fn category(fault: &Fault) -> FaultCategory {
     match fault {
         Fault::Kill { .. }
         | Fault::KillLeader { .. }
@@ -120,7 +120,7 @@ fn origin(fault: &Fault) -> Origin {
         | Fault::TerminateLeader { .. }
         | Fault::SlowProcessor { .. }
         | Fault::Suspend { .. }
-        | Fault::SuspendLeader { .. } => Origin::Crash,
+        | Fault::SuspendLeader { .. } => FaultCategory::Crash,
         Fault::Partition { .. }
         | Fault::Swizzle { .. }
         | Fault::SlowLink { .. }
@@ -129,9 +129,9 @@ fn origin(fault: &Fault) -> Origin {
         | Fault::Reset { .. }
         | Fault::Names { .. }
         | Fault::NewAddress { .. }
-        | Fault::NewAddresses { .. } => Origin::Network,
+        | Fault::NewAddresses { .. } => FaultCategory::Network,
         Fault::ClockJump { .. } | Fault::ClockDrift { .. } | Fault::ClockFreeze { .. } => {
-            Origin::Clock
+            FaultCategory::Clock
         }
         Fault::Wipe { .. }
         | Fault::DiskSlow { .. }
@@ -141,14 +141,14 @@ fn origin(fault: &Fault) -> Origin {
         | Fault::FlushLies { .. }
         | Fault::DiskFull { .. }
         | Fault::Rot { .. }
-        | Fault::SwapDisks { .. } => Origin::Disk,
+        | Fault::SwapDisks { .. } => FaultCategory::Disk,
         Fault::TransferLeader { .. }
         | Fault::MoveShard { .. }
         | Fault::Drain { .. }
         | Fault::Readmit { .. }
         | Fault::CutClients
-        | Fault::Backup => Origin::Operator,
-        Fault::Series { .. } => Origin::Series,
+        | Fault::Backup => FaultCategory::Operator,
+        Fault::Series { .. } => FaultCategory::Series,
     }
 }
 
@@ -157,19 +157,19 @@ mod tests {
     use super::*;
     use crate::scenarios::plan::{Scenario, plan};
 
-    /// Goal: what stays is what was there, and nothing else. Method: a hundred plans, each narrowed to each
-    /// origin; together they must make the whole.
+    /// Filtering a plan by each category in turn yields exactly its original faults.
     #[test]
-    fn faults_stay_as_they_were() {
-        let mut origins: Vec<Origin> = ORIGINS.iter().map(|(_, origin)| *origin).collect();
-        origins.dedup();
-        let mut counts = vec![0; origins.len()];
+    fn filtering_does_not_change_the_remaining_faults() {
+        let mut categories: Vec<FaultCategory> =
+            FAULT_CATEGORIES.iter().map(|(_, category)| *category).collect();
+        categories.dedup();
+        let mut counts = vec![0; categories.len()];
         for seed in 1..=100 {
             let whole = plan(seed, Scenario::Swarm);
             let mut parts = Vec::new();
-            for (count, origin) in counts.iter_mut().zip(&origins) {
+            for (count, category) in counts.iter_mut().zip(&categories) {
                 let mut narrowed = whole.clone();
-                Focus { faults: Some(vec![*origin]), mode: None }.narrow(&mut narrowed);
+                PlanFilter { faults: Some(vec![*category]), mode: None }.narrow(&mut narrowed);
                 *count += narrowed.faults.len();
                 parts.extend(narrowed.faults);
             }
@@ -180,13 +180,12 @@ mod tests {
         assert!(counts.iter().all(|count| 0 < *count), "{counts:?}");
     }
 
-    /// Goal: each mode is what its clients get, whatever the seed had drawn.
     #[test]
-    fn modes_decide_what_clients_rely_on() {
+    fn a_mode_overrides_the_drawn_knobs() {
         for seed in 1..=50 {
             let narrowed = |mode| {
                 let mut plan = plan(seed, Scenario::Swarm);
-                Focus { faults: None, mode: Some(mode) }.narrow(&mut plan);
+                PlanFilter { faults: None, mode: Some(mode) }.narrow(&mut plan);
                 (plan.knobs.replica_readers, plan.knobs.cache_disk, plan.client_count)
             };
             assert!(matches!(narrowed(Mode::Paxos), (0, false, _)));

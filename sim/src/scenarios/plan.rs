@@ -1,15 +1,16 @@
-//! What a seed makes of a world, decided before it begins: topology, knobs, workload, and every fault
-//! with its time. Pure, so that it can be printed, tested, and run without some of its faults.
+//! The plan of a run: topology, knobs, workload, and every fault with its time, all derived from
+//! the seed in advance. A plan is plain data, so it can be printed, tested, and run without some of
+//! its faults.
 //!
-//! **Recoverable by construction.** Only *one* node, the victim, ever loses what it had flushed (a
-//! wiped disk, rot, a flush that fails or lies); all others keep one good copy of everything between them. So
-//! every loss that an oracle reports is real.
+//! **Invariant.** Only one node, the victim, ever loses flushed data (through a wiped disk,
+//! corruption, or a failed or lost flush). The other nodes together keep an intact copy of
+//! everything, so every loss that a checker reports is a real bug.
 
 use std::time::Duration;
 
-use super::file::Written;
-use crate::environment::fault::script::Series;
-use crate::environment::fault::{Fault, LinkWeather, NodeIndex};
+use super::file::ScenarioFileInfo;
+use crate::environment::fault::script::FaultScript;
+use crate::environment::fault::{Fault, LinkFaults, NodeIndex};
 use crate::random::Random;
 
 pub use self::knobs::Knobs;
@@ -21,57 +22,58 @@ mod knobs;
 mod tests;
 mod workloads;
 
-/// A kind of weather.
+/// A built-in scenario, which selects the faults of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Scenario {
-    /// Each seed draws its own faults; some have none.
+    /// Swarm testing: each seed draws its own fault families, and some have none.
     Swarm,
-    /// The world that speed is measured with: five nodes, 64 clients, 200 requests a second, a minute of the
-    /// swarm's faults.
+    /// The benchmark scenario: five nodes, 64 clients, 200 requests per second, and one minute of
+    /// swarm faults.
     Standard,
-    /// Nothing goes wrong: latency and failures here are the product's own.
+    /// No faults, so any latency or failure is caused by the system itself.
     Quiet,
-    /// The network falls apart, in every way there is.
+    /// Network partitions of various shapes.
     Partition,
-    /// The leader dies, again and again.
+    /// The leader is killed repeatedly.
     LeaderKill,
-    /// Everybody loses power at once.
+    /// All nodes lose power at once.
     PowerCutAll,
-    /// Clocks jump, drift, and stand still.
+    /// Clocks jump, drift and stop.
     ClockJump,
-    /// Disks are slow, stall, fail.
+    /// Disks are slow, stall and fail.
     DiskSlow,
     /// A node loses its disk and rejoins.
     WipeAndRejoin,
-    /// Little room: values move and segments are given back all the time, and nodes die meanwhile.
+    /// A small log forces continuous compaction while nodes are killed.
     SmallLog,
-    /// Disks fill up without notice, and nodes die meanwhile.
+    /// Disks fill up without warning while nodes are killed.
     DiskFull,
-    /// A disk goes bad bit by bit, under values that are in no memory.
+    /// A disk is gradually corrupted while values are not cached in memory.
     Rot,
-    /// A disk reports flushes that it has not done, and loses power.
+    /// A disk acknowledges flushes without performing them, then loses power.
     FlushLies,
     /// A node is removed and comes back as a new one.
     Readmit,
-    /// Machines get other addresses and each other's disks, are slow, are suspended.
+    /// Machines change addresses, swap disks, run slowly or are suspended.
     Machines,
-    /// Whoever grants a lease, takes one or hands one over is in trouble: scripts in turn.
+    /// Alternating scripts that disturb granting, holding and handing over leases.
     Leases,
-    /// Nodes need snapshots, and die over them: scripts in turn.
+    /// Alternating scripts in which lagging nodes need snapshots and nodes are killed.
     Stragglers,
-    /// Votes are given and taken while voters are away: scripts in turn.
+    /// Alternating scripts that change the membership while voters are partitioned.
     Voters,
-    /// Whoever led comes back with what nobody chose: scripts in turn.
+    /// Alternating scripts in which a deposed leader returns with uncommitted entries.
     Deposed,
-    /// One series, again and again, and nothing else.
-    Series(Series),
-    /// What a file says: see `written`.
+    /// One script, repeated, and no other faults.
+    Series(FaultScript),
+    /// A scenario file; see `scenarios::file`.
     Written,
 }
 
 impl Scenario {
-    /// All there are, those first that find most of the planted bugs: a hunt goes through them in order.
+    /// All built-in scenarios. `cargo sim bugs` tries them in this order, so those that find the
+    /// most planted bugs come first.
     pub const ALL: &[Scenario] = &[
         Scenario::Swarm,
         Scenario::Leases,
@@ -82,41 +84,41 @@ impl Scenario {
         Scenario::Deposed,
         Scenario::LeaderKill,
         Scenario::Partition,
-        Scenario::Series(Series::PowerStorm),
+        Scenario::Series(FaultScript::PowerStorm),
         Scenario::SmallLog,
-        Scenario::Series(Series::SnapshotCut),
-        Scenario::Series(Series::Laggard),
-        Scenario::Series(Series::StaleVouch),
-        Scenario::Series(Series::LateAnswers),
-        Scenario::Series(Series::DeafHandOver),
-        Scenario::Series(Series::VotersOnTheMove),
-        Scenario::Series(Series::Ghosts),
-        Scenario::Series(Series::LeaderChurn),
-        Scenario::Series(Series::AbsentVoter),
-        Scenario::Series(Series::LearnerTrap),
-        Scenario::Series(Series::LeaseTrap),
-        Scenario::Series(Series::DeafLeader),
-        Scenario::Series(Series::Grace),
+        Scenario::Series(FaultScript::SnapshotCut),
+        Scenario::Series(FaultScript::LaggingFollower),
+        Scenario::Series(FaultScript::StaleAck),
+        Scenario::Series(FaultScript::LateAnswers),
+        Scenario::Series(FaultScript::DeafHandOver),
+        Scenario::Series(FaultScript::VotersOnTheMove),
+        Scenario::Series(FaultScript::Ghosts),
+        Scenario::Series(FaultScript::LeaderChurn),
+        Scenario::Series(FaultScript::AbsentVoter),
+        Scenario::Series(FaultScript::LearnerTrap),
+        Scenario::Series(FaultScript::LeaseTrap),
+        Scenario::Series(FaultScript::DeafLeader),
+        Scenario::Series(FaultScript::Grace),
         Scenario::DiskSlow,
         Scenario::DiskFull,
         Scenario::Readmit,
         Scenario::Rot,
         Scenario::ClockJump,
         Scenario::Quiet,
-        Scenario::Series(Series::OldVouch),
-        Scenario::Series(Series::GhostChain),
-        Scenario::Series(Series::Backlog),
-        Scenario::Series(Series::MissedRemoval),
-        Scenario::Series(Series::StaleWitness),
-        Scenario::Series(Series::StaleBackup),
-        Scenario::Series(Series::LonelyStart),
-        Scenario::Series(Series::SplitSnapshot),
+        Scenario::Series(FaultScript::OldAck),
+        Scenario::Series(FaultScript::GhostChain),
+        Scenario::Series(FaultScript::Backlog),
+        Scenario::Series(FaultScript::MissedRemoval),
+        Scenario::Series(FaultScript::StaleWitness),
+        Scenario::Series(FaultScript::StaleBackup),
+        Scenario::Series(FaultScript::LonelyStart),
+        Scenario::Series(FaultScript::SplitSnapshot),
         Scenario::Machines,
         Scenario::FlushLies,
         Scenario::Standard,
     ];
 
-    /// For command lines.
+    /// Returns the scenario's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Scenario::Swarm => "swarm",
@@ -138,106 +140,115 @@ impl Scenario {
             Scenario::Stragglers => "stragglers",
             Scenario::Voters => "voters",
             Scenario::Deposed => "deposed",
-            Scenario::Series(series) => series.name(),
+            Scenario::Series(script) => script.name(),
             Scenario::Written => "written",
         }
     }
 
-    /// The scripts that it plays in turn, if nothing else befalls it. The first is the one that asks most of
-    /// its world.
-    fn scripts(self) -> Vec<Series> {
+    /// Returns the scripts that this scenario alternates between, if any. The first one has the
+    /// strictest requirements on the plan.
+    fn scripts(self) -> Vec<FaultScript> {
         match self {
             Scenario::Leases => vec![
-                Series::LateAnswers,
-                Series::LeaseTrap,
-                Series::DeafHandOver,
-                Series::DeafLeader,
+                FaultScript::LateAnswers,
+                FaultScript::LeaseTrap,
+                FaultScript::DeafHandOver,
+                FaultScript::DeafLeader,
             ],
-            Scenario::Stragglers => vec![Series::SnapshotCut, Series::Laggard],
+            Scenario::Stragglers => vec![FaultScript::SnapshotCut, FaultScript::LaggingFollower],
             Scenario::Voters => {
-                vec![Series::AbsentVoter, Series::LearnerTrap, Series::VotersOnTheMove]
+                vec![
+                    FaultScript::AbsentVoter,
+                    FaultScript::LearnerTrap,
+                    FaultScript::VotersOnTheMove,
+                ]
             }
-            Scenario::Deposed => vec![Series::Ghosts, Series::StaleVouch, Series::LeaderChurn],
-            Scenario::Series(series) => vec![series],
+            Scenario::Deposed => {
+                vec![FaultScript::Ghosts, FaultScript::StaleAck, FaultScript::LeaderChurn]
+            }
+            Scenario::Series(script) => vec![script],
             _ => Vec::new(),
         }
     }
 }
 
-/// How a group of keys is used.
+/// How the keys of an object are used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ObjectKind {
-    /// Two keys that are set, deleted, compared, and changed together.
+    /// Two keys that are set, deleted, compared and updated together.
     Register,
-    /// A number that counts.
+    /// A counter.
     Counter,
-    /// A value that grows.
+    /// A value that is appended to, set and deleted.
     Text,
-    /// A value that does nothing but grow: whatever is missing from it was lost.
+    /// An append-only value, so any missing part is a lost write.
     Journal,
-    /// A value that is there or not: half of those who want to set or delete it come too late.
+    /// A key that is present or absent. About half of the attempts to set or delete it have no
+    /// effect.
     Lock,
 }
 
-/// A fault and its time.
+/// A scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Planned {
-    /// Since the workload began.
+    /// Time since the start of the workload.
     pub at: Duration,
-    /// What.
+    /// The fault.
     pub fault: Fault,
 }
 
-/// A world before it begins.
+/// Everything that is decided before a run starts.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Plan {
-    /// Everything follows from it.
+    /// The seed of all random streams.
     pub seed: u64,
-    /// The kind of weather.
+    /// The scenario that the plan was generated for.
     pub scenario: Scenario,
-    /// How many nodes: 1 to 7, mostly 3.
+    /// Number of nodes: 1 to 7, usually 3.
     pub node_count: usize,
-    /// The only one that may lose what it had flushed.
+    /// The only node that may lose flushed data.
     pub victim: NodeIndex,
-    /// How many clients.
+    /// Number of main clients.
     pub client_count: usize,
-    /// A client waits up to this long between two requests.
+    /// Maximum pause between two requests of a client.
     pub think: Duration,
-    /// The objects there are.
+    /// The kind of each object.
     pub objects: Vec<ObjectKind>,
-    /// How long the faults and the workload last.
+    /// Duration of the workload and the fault phase.
     pub duration: Duration,
-    /// See `Knobs`.
+    /// Node, workload and environment settings.
     pub knobs: Knobs,
-    /// How each node's clocks begin: wall clock ahead by so many milliseconds, drift in ppm.
+    /// Each node's initial wall clock offset in milliseconds and drift in ppm.
     pub clocks: Vec<(i64, i32)>,
-    /// In order of time.
+    /// The faults, in time order.
     pub faults: Vec<Planned>,
-    /// What else its file says, if it has one.
+    /// Additional data, if the plan comes from a scenario file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub written: Option<Written>,
+    pub written: Option<ScenarioFileInfo>,
 }
 
 impl Plan {
-    /// The kind of weather, or the name of the file.
+    /// Returns the name of the built-in scenario or of the scenario file.
     pub fn scenario_name(&self) -> &str {
         self.written.as_ref().map_or(self.scenario.name(), |written| &written.name)
     }
 }
 
-/// Draws the plan of a seed.
+/// Generates the plan for a seed.
 pub fn plan(seed: u64, scenario: Scenario) -> Plan {
     let random = Random::new(seed, "plan");
     let mut shape = random.child("shape");
     let scripts = scripts(scenario, &mut random.child("theme"));
-    let theme = scripts.first().copied();
+    let main_script = scripts.first().copied();
     let node_count = match (scenario, shape.below(10)) {
-        _ if theme.is_some_and(|series| Series::OF_VOTERS.contains(&series)) => {
+        _ if main_script
+            .is_some_and(|script| FaultScript::MEMBERSHIP_CHANGES.contains(&script)) =>
+        {
             4 + shape.below(2) as usize
         }
-        _ if theme == Some(Series::MissedRemoval) => 4,
-        _ if theme.is_some() => 3,
+        _ if main_script == Some(FaultScript::MissedRemoval) => 4,
+        _ if main_script.is_some() => 3,
         (Scenario::Readmit, draw) => 4 + draw as usize % 2,
         (Scenario::Standard, _) => 5,
         (Scenario::Swarm | Scenario::Quiet, 0) => 1,
@@ -266,159 +277,166 @@ pub fn plan(seed: u64, scenario: Scenario) -> Plan {
         faults: Vec::new(),
         written: None,
     };
-    furnish(&mut plan, &random);
+    apply_scenario_settings(&mut plan, &random);
     let mut faults = Vec::new();
-    if let Some(series) = theme {
-        suit(&mut plan, series, &mut random.child("suit"));
+    if let Some(script) = main_script {
+        adapt_to_script(&mut plan, script, &mut random.child("suit"));
         if 1 < scripts.len() {
-            // Each must have its turn, and more than one.
+            // Long enough for each script to run more than once.
             (plan.knobs.heartbeat_us, plan.duration) = (50_000, Duration::from_secs(24));
         }
-        families::rehearse(&plan, &scripts, &mut random.child("rehearse"), &mut faults);
+        families::schedule_scripts(&plan, &scripts, &mut random.child("rehearse"), &mut faults);
     } else {
         for family in families::families(&plan, &mut random.child("families")) {
             families::schedule(&plan, family, &random, &mut faults);
         }
     }
     if scenario == Scenario::Rot {
-        families::rot_at_last(&plan, &mut random.child("rot"), &mut faults);
+        families::schedule_final_corruption(&plan, &mut random.child("rot"), &mut faults);
     }
     if faults.iter().any(|planned| matches!(planned.fault, Fault::DiskLies { .. })) {
-        // A disk that lies is felt by those who read from it: values must not fit into memory.
+        // Bad reads take effect only if values are read from disk, so they must not fit in memory.
         plan.knobs.memory_bytes = 4 << 10;
         plan.knobs.padding = plan.knobs.padding.max(6_000);
     }
-    let is_plain = theme.is_none() && scenario != Scenario::Standard;
-    if is_plain {
+    let is_unscripted = main_script.is_none() && scenario != Scenario::Standard;
+    if is_unscripted {
         plan.knobs.names = dns::draw(&plan, &random, &mut faults);
     }
     faults.sort_by_key(|planned| planned.at);
     plan.faults = faults;
-    workloads::join(&mut plan, &random, is_plain);
+    workloads::select(&mut plan, &random, is_unscripted);
     plan
 }
 
-/// What a scenario asks of a world, beside its faults.
-fn furnish(plan: &mut Plan, random: &Random) {
-    let mut cramping = random.child("cramp");
+/// Applies the settings that a scenario needs in addition to its faults.
+fn apply_scenario_settings(plan: &mut Plan, random: &Random) {
+    let mut log_random = random.child("cramp");
     match plan.scenario {
         Scenario::Swarm | Scenario::ClockJump => set_clocks(plan, &mut random.child("clocks")),
-        Scenario::Quiet => plan.knobs.whims.clear(),
+        Scenario::Quiet => plan.knobs.buggify_points_mut().clear(),
         Scenario::Standard => {
             plan.knobs = Knobs::default();
             plan.duration = Duration::from_secs(60);
-            // Each asks every 320 ms, or so.
+            // Each client sends a request about every 320 ms.
             (plan.client_count, plan.think) = (64, Duration::from_millis(640));
             plan.objects = plan.objects.iter().copied().cycle().take(32).collect();
         }
         Scenario::SmallLog => {
-            cramp(plan, &mut cramping);
+            use_small_log(plan, &mut log_random);
             if random.child("crowd").chance_ppm(300_000) {
-                crowd(plan);
+                overload(plan);
             }
         }
-        // Checkpoints and segments that are used again rely on flushes most.
-        Scenario::FlushLies if random.child("cramped").coin() => cramp(plan, &mut cramping),
+        // Checkpoints and recycled segments depend most on flushes.
+        Scenario::FlushLies if random.child("cramped").coin() => {
+            use_small_log(plan, &mut log_random)
+        }
         Scenario::DiskFull => {
-            cramp(plan, &mut cramping);
-            plan.knobs.log_size_max = 0; // What has a limit of its own asks for little.
+            use_small_log(plan, &mut log_random);
+            plan.knobs.log_size_max = 0; // A log with a size limit rarely allocates space.
         }
         Scenario::Rot => {
-            cramp(plan, &mut cramping);
+            use_small_log(plan, &mut log_random);
             plan.knobs.disk_slowness = 1;
-            // Many values, and most of them old: what goes bad is what nobody writes anew.
+            // Many values, most of them old, because corruption persists only in data that is not
+            // rewritten.
             plan.objects = vec![ObjectKind::Register; 40];
             (plan.client_count, plan.think) = (4, Duration::from_millis(40));
             plan.knobs.scrub_interval =
-                Duration::from_millis(*cramping.pick(&[0, 0, 1_000, 4_000]));
+                Duration::from_millis(*log_random.pick(&[0, 0, 1_000, 4_000]));
         }
         _ => (),
     }
 }
 
-/// Every third seed of the swarm plays one series again and again, and nothing else befalls it: what
-/// needs one exact order of events drowns in other weather.
-fn scripts(scenario: Scenario, random: &mut Random) -> Vec<Series> {
+/// Returns the scripts of a plan. About a third of the swarm seeds repeat one script with no other
+/// faults, because those would disturb the exact order of events that it needs.
+fn scripts(scenario: Scenario, random: &mut Random) -> Vec<FaultScript> {
     match scenario {
-        Scenario::Swarm if random.below(3) == 0 => vec![*random.pick(Series::ALL)],
-        Scenario::Swarm if random.below(10) == 0 => vec![*random.pick(Series::OF_VOTERS)],
+        Scenario::Swarm if random.below(3) == 0 => vec![*random.pick(FaultScript::ALL)],
+        Scenario::Swarm if random.below(10) == 0 => {
+            vec![*random.pick(FaultScript::MEMBERSHIP_CHANGES)]
+        }
         _ => scenario.scripts(),
     }
 }
 
-/// A world in which a series comes out as it was meant: three nodes, busy clients, quick disks.
-fn suit(plan: &mut Plan, series: Series, random: &mut Random) {
+/// Adjusts a plan so that a script has its intended effect: one shard, busy clients, fast disks.
+fn adapt_to_script(plan: &mut Plan, script: FaultScript, random: &mut Random) {
     let knobs = &mut plan.knobs;
     knobs.shard_count = 1;
-    knobs.whims.clear();
-    // Whoever restarts must be dialled before the lease is over that it had granted.
-    let beats: &[u64] = if series == Series::Grace { &[100_000] } else { &[50_000, 100_000] };
-    knobs.heartbeat_us = *random.pick(beats);
-    // A disk that is hardly ever idle loses power in the middle of a large write.
-    let is_slow = matches!(series, Series::PowerStorm | Series::SnapshotCut);
+    knobs.buggify_points_mut().clear();
+    // A restarted node must be reconnected before the lease that it granted expires.
+    let heartbeats: &[u64] =
+        if script == FaultScript::Grace { &[100_000] } else { &[50_000, 100_000] };
+    knobs.heartbeat_us = *random.pick(heartbeats);
+    // A slow disk is rarely idle, so power is lost in the middle of a large write.
+    let is_slow = matches!(script, FaultScript::PowerStorm | FaultScript::SnapshotCut);
     knobs.disk_slowness = if is_slow { 20 } else { 1 };
-    knobs.link = LinkWeather { latency_us: 200, ..LinkWeather::default() };
-    knobs.padding = match series {
-        // The leader's log must outgrow what it keeps for laggards.
-        Series::Laggard | Series::SnapshotCut | Series::AbsentVoter => {
+    knobs.link = LinkFaults { latency_us: 200, ..LinkFaults::default() };
+    knobs.padding = match script {
+        // The leader's log must outgrow the entries that it retains for lagging followers.
+        FaultScript::LaggingFollower | FaultScript::SnapshotCut | FaultScript::AbsentVoter => {
             knobs.history = 0;
             20_000
         }
-        // Several sectors and several records a write, so that it is torn between and within them.
-        Series::PowerStorm => 1_000,
-        Series::VotersOnTheMove => *random.pick(&[0, 0, 20_000]),
+        // Several sectors and records per write, so that writes are torn between and within
+        // records.
+        FaultScript::PowerStorm => 1_000,
+        FaultScript::VotersOnTheMove => *random.pick(&[0, 0, 20_000]),
         _ => 0,
     };
-    if series == Series::PowerStorm {
-        // Or hardly a record a write, and many writes a flush.
+    if script == FaultScript::PowerStorm {
+        // Alternatively about one record per write, and many writes per flush.
         knobs.chunk_size = *random.pick(&[4 << 10, 2 << 20]);
     }
-    if series == Series::Ghosts {
-        // What a ghost does to a value shows where everybody adds to the same ones.
+    if script == FaultScript::Ghosts {
+        // A revived uncommitted entry is visible when all clients append to the same values.
         plan.objects = vec![ObjectKind::Text; 2];
     }
-    let is_crowded = matches!(series, Series::PowerStorm | Series::Ghosts);
-    plan.client_count = if is_crowded { 8 } else { 5 };
+    let is_busy = matches!(script, FaultScript::PowerStorm | FaultScript::Ghosts);
+    plan.client_count = if is_busy { 8 } else { 5 };
     plan.think = Duration::from_millis(4);
     plan.duration = Duration::from_secs(16);
-    if Series::APART.contains(&series) {
-        suit_apart(plan, series);
+    if FaultScript::STANDALONE.contains(&script) {
+        adapt_to_standalone_script(plan, script);
     }
 }
 
-/// See [`Series::APART`].
-fn suit_apart(plan: &mut Plan, series: Series) {
+/// Adjusts a plan for a script in [`FaultScript::STANDALONE`].
+fn adapt_to_standalone_script(plan: &mut Plan, script: FaultScript) {
     let knobs = &mut plan.knobs;
-    match series {
-        Series::GhostChain => {
-            // Each write builds on the one before, and none waits for the next leader.
+    match script {
+        FaultScript::GhostChain => {
+            // Each write depends on the previous one, and none waits for the next leader.
             plan.objects = vec![ObjectKind::Journal; 1];
             (plan.client_count, plan.think) = (8, Duration::from_millis(40));
-            // Once: with many writes of which nobody knows the end, a verdict takes for ever.
+            // Run the script only once: many writes with unknown outcome make the check too slow.
             plan.duration = Duration::from_secs(4);
             knobs.client_timeout = Duration::from_millis(500);
             knobs.request_timeout = Duration::from_millis(100);
         }
-        // So little is written that whoever was away needs no snapshot.
-        Series::MissedRemoval => plan.think = Duration::from_millis(100),
-        Series::Backlog => {
-            // What is in flight fills segments, and there are few.
+        // Write so little that the partitioned node needs no snapshot.
+        FaultScript::MissedRemoval => plan.think = Duration::from_millis(100),
+        FaultScript::Backlog => {
+            // In-flight entries fill whole segments of a log that has few.
             plan.objects = vec![ObjectKind::Register; 12];
             (plan.client_count, plan.think) = (40, Duration::from_millis(40));
             plan.duration = Duration::from_secs(6);
             (knobs.memory_bytes, knobs.padding) = (4 << 10, 60_000);
             (knobs.segment_size, knobs.log_size_max) = (256 << 10, 5 << 20);
-            // No longer than followers wait for their leader.
+            // The leader is blocked for less than the followers' election timeout.
             knobs.heartbeat_us = 100_000;
         }
-        Series::StaleWitness => {
-            // Values are read from the disk, and a disk that is full is soon felt.
+        FaultScript::StaleWitness => {
+            // Values are read from disk, and a full disk soon takes effect.
             plan.objects = vec![ObjectKind::Register; 12];
             (knobs.memory_bytes, knobs.padding) = (4 << 10, 6_000);
             (knobs.segment_size, knobs.log_size_max) = (256 << 10, 0);
         }
-        Series::LonelyStart => {
-            // Many sessions to ask for, and clients enough that some are with that node.
+        FaultScript::LonelyStart => {
+            // Many sessions to open, and enough clients that some use the isolated node.
             (knobs.shard_count, knobs.heartbeat_us) = (8, 50_000);
             plan.objects = vec![ObjectKind::Register; 16];
             (plan.client_count, plan.think) = (40, Duration::from_millis(40));
@@ -426,46 +444,47 @@ fn suit_apart(plan: &mut Plan, series: Series) {
             knobs.client_timeout = Duration::from_millis(500);
             knobs.request_timeout = Duration::from_secs(2);
         }
-        Series::SplitSnapshot => {
-            // It arrives key by key and is many segments, and after the first a checkpoint is taken.
+        FaultScript::SplitSnapshot => {
+            // The snapshot arrives key by key and spans many segments, and a checkpoint is taken
+            // after the first.
             plan.objects = vec![ObjectKind::Register; 40];
-            // The keys of so many stay in memory, and no value does.
+            // The keys of that many objects fit in memory, but no value does.
             (knobs.memory_bytes, knobs.padding, knobs.compress) = (8 << 10, 20_000, false);
             (knobs.segment_size, knobs.log_size_max) = (256 << 10, 0);
             knobs.heartbeat_us = 100_000;
-            let whims = ["node/hasty-checkpoint", "node/key-by-key", "engine/short-replay"];
-            knobs.whims = whims.map(str::to_owned).to_vec();
+            let points = ["node/hasty-checkpoint", "node/key-by-key", "engine/short-replay"];
+            *knobs.buggify_points_mut() = points.map(str::to_owned).to_vec();
         }
         _ => (),
     }
 }
 
-/// Large values in a log of small segments, none of which stay in memory; many keys, so that some of them
-/// are old when their segment has to go, and two of them in many a record.
-fn cramp(plan: &mut Plan, random: &mut Random) {
+/// Configures large values that do not fit in memory, in a log of small segments. With many keys,
+/// some are still live when their segment is compacted, and many records contain two keys.
+fn use_small_log(plan: &mut Plan, random: &mut Random) {
     let knobs = &mut plan.knobs;
     knobs.shard_count = *random.pick(&[1, 2]);
     knobs.segment_size = 256 << 10;
     knobs.log_size_max = *random.pick(&[0, 5 << 20]);
     knobs.memory_bytes = 4 << 10;
     knobs.padding = 6_000;
-    // What is free and what is not yet: a slow disk makes that moment long.
+    // A slow disk widens the window in which a segment is about to be freed.
     knobs.disk_slowness = *random.pick(&[1, 40]);
     plan.client_count = 8;
     plan.think = Duration::from_millis(4);
     plan.objects = vec![ObjectKind::Register; 12];
 }
 
-/// More at once than there is room for: what is in flight, and must be written again by a checkpoint, is a
-/// good part of the log.
-fn crowd(plan: &mut Plan) {
+/// Adds enough clients that the in-flight entries, which a checkpoint must rewrite, take a large
+/// part of the log.
+fn overload(plan: &mut Plan) {
     plan.knobs.log_size_max = 5 << 20;
     plan.knobs.padding = 20_000;
     plan.client_count = 60;
     plan.think = Duration::from_millis(2);
 }
 
-/// In every other seed no two clocks agree.
+/// Gives each node a clock offset and drift, for half of the seeds.
 fn set_clocks(plan: &mut Plan, random: &mut Random) {
     if random.coin() {
         return;
@@ -477,7 +496,7 @@ fn set_clocks(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// Anywhere within what leases allow for, and often at its ends.
+/// Returns a drift within the lease bound, often exactly at the bound.
 fn any_drift(random: &mut Random, bound_ppm: u32) -> i32 {
     let bound = i64::from(bound_ppm);
     let ppm = match random.below(4) {
@@ -488,6 +507,6 @@ fn any_drift(random: &mut Random, bound_ppm: u32) -> i32 {
     ppm as i32
 }
 
-/// The stream that says which worlds have an unusual number of nodes: of a name for which the seeds that are kept
-/// have three.
+/// The stream that selects unusual cluster sizes. Its name is chosen so that the regression seeds
+/// keep three nodes.
 const SIZE: &str = "size 2";

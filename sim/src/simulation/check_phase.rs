@@ -1,5 +1,5 @@
-//! The second phase: the weather is over, and now the cluster must converge *and serve*; then
-//! everything is read back and the ledger is judged.
+//! The check phase. After all faults have ended, the cluster must serve requests and converge. Then
+//! everything is read back and the history is checked.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -15,57 +15,58 @@ use crate::environment::{injector, lost_flush, machine_faults, operator, readmis
 use crate::workloads::requests::KEY_COUNT;
 use crate::workloads::{clients, flushdb, ranges};
 
-/// A healed cluster serves every object through every node within this.
-pub(crate) const SERVES_WITHIN: Duration = Duration::from_secs(30);
-/// And all replicas have applied the same within this.
-pub(crate) const CONVERGES_WITHIN: Duration = Duration::from_secs(30);
-/// Links are whole within this, whatever the heartbeat: a silence, and a dial of two addresses that are none any more.
-pub(crate) const CONNECTS_WITHIN: Duration = Duration::from_secs(4);
-/// Everything that clients who have gone had asked for is over within this; snapshots that nobody
-/// fetches are held for 30 seconds, by the nodes' clocks.
-const NOTICES_WITHIN: Duration = Duration::from_secs(40);
-/// A seed in which less was answered has shown nothing.
+/// Time that a healed cluster has to serve every object through every node.
+pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time that the replicas then have to apply the same entries.
+pub(crate) const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time within which all peer links recover, for any heartbeat interval: one idle timeout plus
+/// dialling two outdated addresses.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time within which all state of disconnected clients is released. An abandoned backup snapshot is
+/// held for 30 seconds of the node's clock.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(40);
+/// A fault-free run with fewer replies than this has tested nothing.
 const ANSWERS_MIN: u64 = 10;
-/// Of so many worlds, one has a log read by the independent reader.
-const WORLDS_PER_READING: u64 = 8;
+/// One run in this many has a log checked by the independent reader.
+const RUNS_PER_LOG_CHECK: u64 = 8;
 
-/// From the end of the weather to the verdict.
+/// Runs the check phase, from healing to the verdict.
 pub(super) async fn finish(world: &Rc<World>) {
     injector::heal(world);
-    keep_promises(world);
-    let answered = world.ledger.borrow().answered();
+    check_guarantees(world);
+    let answered = world.history.borrow().answered();
     lost_flush::finish(world).await;
-    if !is_done_within(SERVES_WITHIN, readmission::finish(world)).await {
+    if !is_done_within(SERVE_TIMEOUT, readmission::finish(world)).await {
         let claim = format!(
-            "{} is not in the healed cluster after {SERVES_WITHIN:?}",
+            "{} is not in the healed cluster after {SERVE_TIMEOUT:?}",
             super::host_name(world.plan.victim)
         );
         world.fail("service", claim, Vec::new());
         return;
     }
-    flushdb::are_over(world).await;
-    if !is_done_within(SERVES_WITHIN, serve(world)).await {
+    flushdb::wait_until_settled(world).await;
+    if !is_done_within(SERVE_TIMEOUT, serve(world)).await {
         let missing = missing(world);
         let claim =
-            format!("the healed cluster does not serve within {SERVES_WITHIN:?}: {missing}");
+            format!("the healed cluster does not serve within {SERVE_TIMEOUT:?}: {missing}");
         world.fail("service", claim, Vec::new());
         return;
     }
     world.note("the cluster serves");
     world.asks.set(false);
-    operator::are_done(world).await;
-    if !is_done_within(CONVERGES_WITHIN, converge(world)).await {
+    operator::wait_until_idle(world).await;
+    if !is_done_within(CONVERGE_TIMEOUT, converge(world)).await {
         let lag = lag(world).err().unwrap_or_default();
         let claim =
-            format!("the healed cluster does not converge within {CONVERGES_WITHIN:?}: {lag}");
+            format!("the healed cluster does not converge within {CONVERGE_TIMEOUT:?}: {lag}");
         world.fail("convergence", claim, Vec::new());
         return;
     }
     world.note("the cluster has converged");
     replicas::check(world).await;
-    // Of two nodes, neither leads without the other.
+    // In a two-node cluster, neither node can lead without the other.
     if world.plan.node_count > 2 {
-        rejoin_quietly(world).await;
+        check_rejoin_deposes_nobody(world).await;
         scrub::check(world).await;
     }
     if answered < ANSWERS_MIN && world.plan.faults.is_empty() && world.script.is_none() {
@@ -74,8 +75,8 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     check_bounds(world).await;
-    read_a_log(world);
-    judge(world);
+    check_log_format(world);
+    verify(world);
 }
 
 pub(crate) async fn is_done_within(limit: Duration, work: impl Future<Output = ()>) -> bool {
@@ -83,58 +84,59 @@ pub(crate) async fn is_done_within(limit: Duration, work: impl Future<Output = (
     matches!(runtime::either(work, clock).await, runtime::Either::Left(()))
 }
 
-/// What the scenario's file promises, beside everything else.
-fn keep_promises(world: &World) {
+/// Checks the guarantees of the scenario file, if there is one.
+fn check_guarantees(world: &World) {
     let Some(written) = &world.plan.written else { return };
-    let silence = world.ledger.borrow().longest_silence(simulated::now_ns());
+    let silence = world.history.borrow().longest_silence(simulated::now_ns());
     world.silence.set(silence.map(|(silence, _)| silence));
     let checked = written.promises.check(silence);
-    let checked = checked.and_then(|()| written.promises.check_lag(world.watch.borrow().longest));
+    let checked = checked.and_then(|()| written.promises.check_lag(world.monitor.borrow().longest));
     if let Err(claim) = checked {
         world.fail("promises", claim, Vec::new());
     }
 }
 
-/// One visitor per node writes to every object through it, and reads everything back.
+/// Runs one probe client per node, which writes every object through that node and reads everything
+/// back.
 async fn serve(world: &Rc<World>) {
-    world.ledger.borrow_mut().begin_final_reads();
-    let visitors: Vec<_> = (0..world.hosts.len())
+    world.history.borrow_mut().begin_final_reads();
+    let probe_clients: Vec<_> = (0..world.hosts.len())
         .map(|node| {
             let number = 100 + node as u32;
             let address = IpAddr::from([10, 0, 2, node as u8 + 1]);
             let name = format!("visitor-{node}");
-            simulated::create_node(&name, address, move || visit(node, number))
+            simulated::create_node(&name, address, move || probe(node, number))
         })
         .collect();
-    for visitor in visitors {
-        while simulated::is_running(visitor) {
+    for probe_client in probe_clients {
+        while simulated::is_running(probe_client) {
             simulated::sleep_true(Duration::from_millis(5)).await;
         }
     }
-    ranges::are_served(world).await;
+    ranges::wait_until_served(world).await;
 }
 
-pub(crate) async fn visit(node: usize, number: u32) {
+pub(crate) async fn probe(node: usize, number: u32) {
     let world = world();
-    clients::visit(&*world, node, number, &world.objects()).await;
+    clients::probe(&*world, node, number, &world.objects()).await;
 }
 
-/// A node that was cut off for a while comes back, and deposes nobody: those who led without it
-/// still lead, in the same ballots. (It cannot win; without a pre-vote it would raise its ballot.)
-async fn rejoin_quietly(world: &Rc<World>) {
+/// Checks that a node which rejoins after a partition deposes no leader: the leaders keep their
+/// ballots. The node cannot win an election, but without pre-vote it would raise the ballot.
+async fn check_rejoin_deposes_nobody(world: &Rc<World>) {
     evenkeel_node::whims::lose_nothing_more();
-    let beats = |count: u64| Duration::from_micros(world.plan.knobs.heartbeat_us * count);
-    // It says nothing of pre-votes unless the others have each other.
-    simulated::sleep_true(beats(30).max(CONNECTS_WITHIN)).await;
-    if world.is_order_in_doubt.get() {
-        // Leadership may have been asked to move. A node's clock may run at half speed.
+    let heartbeats = |count: u64| Duration::from_micros(world.plan.knobs.heartbeat_us * count);
+    // The check is meaningful only if the other nodes are connected to each other.
+    simulated::sleep_true(heartbeats(30).max(CONNECT_TIMEOUT)).await;
+    if world.has_unknown_admin_outcome.get() {
+        // A leadership transfer may still be pending, and a node's clock may run at half speed.
         simulated::sleep_true(2 * world.plan.knobs.request_timeout).await;
     }
     let away = world.plan.victim;
     let before = world.invariants.borrow().leaderships();
     world.note(&format!("{} is cut off once more", super::host_name(away)));
-    injector::cut_off(world, away, beats(60)).await;
-    simulated::sleep_true(beats(60) + Duration::from_secs(2)).await;
+    injector::isolate(world, away, heartbeats(60)).await;
+    simulated::sleep_true(heartbeats(60) + Duration::from_secs(2)).await;
     let after = world.invariants.borrow().leaderships();
     for (shard, (leader, ballot)) in before {
         if leader != away && after.get(&shard) != Some(&(leader, ballot)) {
@@ -150,9 +152,9 @@ async fn rejoin_quietly(world: &Rc<World>) {
 }
 
 fn missing(world: &World) -> String {
-    let ledger = world.ledger.borrow();
+    let history = world.history.borrow();
     let wanted = 3 * world.objects().len() as u64;
-    let count = |node: usize| ledger.answered_by(100 + node as u32);
+    let count = |node: usize| history.answered_by(100 + node as u32);
     let late = (0..world.hosts.len()).filter(|&node| count(node) < wanted);
     let late =
         late.map(|node| format!("{} answered {} of {wanted}", super::host_name(node), count(node)));
@@ -166,7 +168,8 @@ pub(crate) async fn converge(world: &World) {
     }
 }
 
-/// All nodes have one map; the voters of each shard are those of the map, and have applied the same.
+/// Checks that all nodes have the same placement map, and that each shard's voters match it and
+/// have applied the same entries.
 fn lag(world: &World) -> Result<(), String> {
     world.invariants.borrow().converged()?;
     let mut newest: Option<(u64, Vec<Configuration>)> = None;
@@ -179,7 +182,7 @@ fn lag(world: &World) -> Result<(), String> {
         if newest.as_ref().is_some_and(|known| *known != here) {
             return Err(format!("{} has another map, of epoch {epoch}", super::host_name(index)));
         }
-        if let Some(place) = machine_faults::misplaced(world, &node) {
+        if let Some(place) = machine_faults::stale_address(world, &node) {
             return Err(format!("{} still has {place}", super::host_name(index)));
         }
         if node.repair_count() != 0 {
@@ -194,23 +197,24 @@ fn lag(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// No node holds keys of shards that have moved away, or waits for clients that are gone.
+/// Checks that no node keeps keys of shards that have moved away, or state of clients that have
+/// disconnected.
 async fn check_bounds(world: &World) {
-    if !is_done_within(NOTICES_WITHIN, clear_out(world)).await {
-        let mut nodes = world.hosts.iter().map(left_over).zip(0..);
+    if !is_done_within(RELEASE_TIMEOUT, wait_for_replica_gc(world)).await {
+        let mut nodes = world.hosts.iter().map(moved_shard_count).zip(0..);
         let (count, index) = nodes.find(|(count, _)| *count != 0).unwrap_or_default();
         let claim = format!(
-            "{} has the keys of {count} shards {NOTICES_WITHIN:?} after they have moved away",
+            "{} has the keys of {count} shards {RELEASE_TIMEOUT:?} after they have moved away",
             super::host_name(index)
         );
         world.fail("bounds", claim, Vec::new());
     }
-    if !is_done_within(NOTICES_WITHIN, forget_clients(world)).await {
+    if !is_done_within(RELEASE_TIMEOUT, wait_for_client_cleanup(world)).await {
         let mut nodes = world.hosts.iter().map(kept_for_clients).zip(0..);
         let (kept, index) = nodes.find(|(kept, _)| *kept != [0; 3]).unwrap_or_default();
         let claim = format!(
             "{} awaits answers to {} writes, has {} requests with other nodes and holds {} snapshots \
-             {NOTICES_WITHIN:?} after its last client has gone",
+             {RELEASE_TIMEOUT:?} after its last client has gone",
             super::host_name(index),
             kept[0],
             kept[1],
@@ -220,36 +224,36 @@ async fn check_bounds(world: &World) {
     }
 }
 
-async fn clear_out(world: &World) {
-    while world.hosts.iter().any(|host| left_over(host) != 0) {
+async fn wait_for_replica_gc(world: &World) {
+    while world.hosts.iter().any(|host| moved_shard_count(host) != 0) {
         simulated::sleep_true(Duration::from_millis(20)).await;
     }
 }
 
-fn left_over(host: &Host) -> usize {
+fn moved_shard_count(host: &Host) -> usize {
     host.node.borrow().upgrade().map_or(0, |node| node.status().shards_left_over)
 }
 
-async fn forget_clients(world: &World) {
+async fn wait_for_client_cleanup(world: &World) {
     while world.hosts.iter().any(|host| kept_for_clients(host) != [0; 3]) {
         simulated::sleep_true(Duration::from_millis(20)).await;
     }
 }
 
-/// Writes that a node has numbered and not answered, requests that it waits for others to answer, and
-/// snapshots that it holds for backups.
+/// Returns a node's unanswered writes, unanswered forwarded requests, and snapshots held for
+/// backups.
 fn kept_for_clients(host: &Host) -> [usize; 3] {
     let status = host.node.borrow().upgrade().map(|node| node.status()).unwrap_or_default();
     [status.writes_awaited, status.forwards_awaited, status.snapshots_held]
 }
 
-/// Somebody who knows nothing but the format's page finds all that an engine calls durable, in what
-/// its disk has flushed. Nothing is drawn, noted or waited for: the run is the same without it.
-fn read_a_log(world: &World) {
+/// Checks that the independent reader finds, in a disk's flushed data, every record that the engine
+/// reports as durable. This draws, records and awaits nothing, so it does not change the run.
+fn check_log_format(world: &World) {
     let seed = world.plan.seed;
-    // With its upper digits, so that kinds of weather that take turns by the seed all have theirs.
-    let round = seed / WORLDS_PER_READING;
-    if seed % WORLDS_PER_READING != round % WORLDS_PER_READING {
+    // Also use the seed's upper digits, so that scenarios that rotate by seed are all covered.
+    let round = seed / RUNS_PER_LOG_CHECK;
+    if seed % RUNS_PER_LOG_CHECK != round % RUNS_PER_LOG_CHECK {
         return;
     }
     let index = (round % world.hosts.len() as u64) as usize;
@@ -265,20 +269,21 @@ fn read_a_log(world: &World) {
         Err(error) => error.to_string(),
     };
     let claim = format!(
-        "{} calls its log durable up to record {durable}, but an independent reader says: {finding}",
+        "{} calls its log durable up to record {durable}, but an independent reader says: \
+         {finding}",
         super::host_name(index)
     );
     world.fail("format", claim, Vec::new());
 }
 
-/// Holds what clients were told so far against the model.
-pub(super) fn judge(world: &World) {
+/// Checks the history so far against the model.
+pub(super) fn verify(world: &World) {
     if world.canary {
-        world.ledger.borrow_mut().falsify();
+        world.history.borrow_mut().falsify();
     }
-    let verdict = world.ledger.borrow().judge(world.plan.objects.len(), KEY_COUNT, world.briefly);
-    if let Err(breach) = verdict {
-        world.known.set(breach.known);
-        world.fail_with(breach.oracle, breach.claim, breach.lines, breach.history);
+    let verdict = world.history.borrow().verify(world.plan.objects.len(), KEY_COUNT, world.briefly);
+    if let Err(violation) = verdict {
+        world.known.set(violation.known);
+        world.fail_with(violation.oracle, violation.claim, violation.lines, violation.history);
     }
 }

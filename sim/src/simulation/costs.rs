@@ -1,9 +1,11 @@
-//! What an operation costs when nothing goes wrong: round trips between the nodes, and flushes.
+//! Measures the cost of operations in a fault-free cluster, in round trips between nodes and in
+//! flushes.
 //!
-//! A world with one shard, links of exactly one latency and no weather. How long an answer takes then
-//! says how often it had to go back and forth; the disks count their flushes themselves.
+//! The cluster has one shard and links with a fixed latency, so an operation's duration gives its
+//! number of round trips. The nodes count their own flushes.
 //!
-//! **Invariant.** Only virtual time and counters are looked at: the costs are the same on every machine.
+//! **Invariant.** Only virtual time and counters are used, so the costs are the same on every
+//! machine.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -13,55 +15,56 @@ use std::time::Duration;
 use evenkeel_runtime::simulated::{self, NodeId, network};
 use evenkeel_wire::reply::Reply;
 
-use super::{Telling, WORLD, World, begin, set_observer};
+use super::{RunOptions, WORLD, World, begin, set_observer};
 use crate::environment::fault::NodeIndex;
 use crate::environment::hosts;
 use crate::scenarios::plan::{Scenario, plan};
 use crate::workloads::clients::Session;
 use crate::workloads::requests::Command;
 
-/// Between two nodes, one way; a disk takes a twentieth of it for a flush.
+/// One-way latency between two nodes. A flush takes about a twentieth of it.
 const LATENCY: Duration = Duration::from_millis(10);
-/// Between two questions: what an operation leaves behind is done by then.
+/// Pause between two measurements, in which the background work of an operation finishes.
 const PAUSE: Duration = Duration::from_millis(300);
-/// For everything: an idle cluster of three elects a leader within a second.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Client timeout. An idle three-node cluster elects a leader within a second.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One operation, what it may cost and what it did.
+/// The measured and the allowed cost of one operation.
 #[derive(Debug, Clone)]
 pub struct Cost {
-    /// In words.
+    /// A description of the operation.
     pub operation: &'static str,
-    /// From one node to another and back, one after the other.
+    /// Number of sequential round trips between nodes.
     pub round_trips: u64,
-    /// How many there may be.
+    /// Maximum allowed number of round trips.
     pub round_trips_max: u64,
-    /// Of all three logs.
+    /// Number of flushes of all three logs.
     pub flushes: u64,
-    /// How many there may be.
+    /// Maximum allowed number of flushes.
     pub flushes_max: u64,
 }
 
 impl Cost {
-    /// Whether it is within what it may cost.
-    pub fn is_fair(&self) -> bool {
+    /// Returns true if the cost is within both limits.
+    pub fn is_within_limits(&self) -> bool {
         self.round_trips <= self.round_trips_max && self.flushes <= self.flushes_max
     }
 }
 
-/// Whom to ask.
+/// The node that a client sends to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum At {
     Leader,
     Other,
 }
 
-/// Operation, whom it asks, how many clients at once, what each sends, round trips and flushes at most.
+/// The description, target node, number of concurrent clients, commands of each client, and the
+/// limits on round trips and flushes.
 type Case = (&'static str, At, usize, fn(usize) -> Vec<Command>, u64, u64);
 
-/// A write is on three disks, and waits for two of them; a read of a leader with a lease waits for nobody.
-/// Whoever asks another node than the leader waits once more. A node that writes to a shard for the first
-/// time opens its session there, with a write of its own.
+/// A write is flushed on three disks and waits for two. A leader with a lease serves reads locally.
+/// A request to a non-leader takes one more round trip. A node's first write to a shard opens its
+/// client session, which is itself a write.
 const CASES: &[Case] = &[
     (
         "the first SET that the leader is asked",
@@ -111,10 +114,10 @@ fn one_each(client: usize) -> Vec<Command> {
     vec![words(&["SET", &format!("c{client}"), "x"])]
 }
 
-/// Lives through it, as the supervisor of `simulated::run`.
+/// Measures all operations. Call it as the supervisor task of `simulated::run`.
 ///
 /// # Errors
-/// Somebody was not answered, or wrongly.
+/// An operation failed or got no reply.
 pub async fn measure() -> Result<Vec<Cost>, String> {
     let mut plan = plan(1, Scenario::Quiet);
     plan.node_count = 3;
@@ -122,9 +125,9 @@ pub async fn measure() -> Result<Vec<Cost>, String> {
     plan.knobs.shard_count = 1;
     plan.knobs.heartbeat_us = 50_000;
     plan.knobs.disk_slowness = 1;
-    // So that a replica need not ask again after a pause; whoever asks first finds it unknowing.
+    // Lets a replica skip the ReadIndex request after one pause, but not for the first read.
     plan.knobs.replica_staleness = 3 * PAUSE;
-    let world = begin(plan, Telling::default());
+    let world = begin(plan, RunOptions::default());
     hosts::start_all(&world);
     let latency_us = LATENCY.as_micros() as u64;
     let link = network::Link { latency_us, jitter_us: 0, ..network::Link::default() };
@@ -135,13 +138,13 @@ pub async fn measure() -> Result<Vec<Cost>, String> {
     result
 }
 
-/// Five nodes that nobody asks for anything, for so long: what the simulator itself costs.
+/// Runs five nodes without clients for `duration`, to measure the simulator's own cost.
 pub async fn idle(duration: Duration) {
     let mut plan = plan(1, Scenario::Quiet);
     plan.node_count = 5;
     plan.clocks = vec![(0, 0); 5];
     (plan.knobs.shard_count, plan.knobs.heartbeat_us) = (1, 50_000);
-    let world = begin(plan, Telling::default());
+    let world = begin(plan, RunOptions::default());
     hosts::start_all(&world);
     simulated::sleep_true(duration).await;
     set_observer(None);
@@ -156,12 +159,13 @@ async fn measure_all(world: &Rc<World>) -> Result<Vec<Cost>, String> {
         let leader = world.leader();
         let node = if at == At::Leader { leader } else { (leader + 1) % world.hosts.len() };
         let before = flushes(world);
-        let asked = (0..clients).map(|client| Client::start(world, node, commands(client)));
+        let started = (0..clients).map(|client| Client::start(world, node, commands(client)));
         let mut took = Duration::ZERO;
-        for client in asked.collect::<Vec<_>>() {
+        for client in started.collect::<Vec<_>>() {
             took = took.max(client.answered(operation).await?);
         }
-        simulated::sleep_true(LATENCY / 2).await; // The third disk, which nobody waits for.
+        // Wait for the third disk, which the reply does not wait for.
+        simulated::sleep_true(LATENCY / 2).await;
         let there_and_back = 2 * LATENCY.as_micros();
         let round_trips = (took.as_micros() + there_and_back / 2) / there_and_back;
         costs.push(Cost {
@@ -175,10 +179,10 @@ async fn measure_all(world: &Rc<World>) -> Result<Vec<Cost>, String> {
     Ok(costs)
 }
 
-/// Somebody who asks once, from next door.
+/// A client that sends its commands once, over a link with negligible latency.
 struct Client {
     machine: NodeId,
-    /// How long it took; or what came instead of an answer.
+    /// The elapsed time, or the error.
     result: Arc<OnceLock<Result<Duration, String>>>,
 }
 
@@ -193,7 +197,7 @@ impl Client {
             move || {
                 let (commands, result) = (commands.clone(), Arc::clone(&result));
                 async move {
-                    let answer = converse(node, &commands).await;
+                    let answer = send_command(node, &commands).await;
                     result.get_or_init(|| answer);
                 }
             }
@@ -214,9 +218,9 @@ impl Client {
     }
 }
 
-async fn converse(node: NodeIndex, commands: &[Command]) -> Result<Duration, String> {
+async fn send_command(node: NodeIndex, commands: &[Command]) -> Result<Duration, String> {
     let address = World::client_address(node);
-    let session = Session::connect(address, PATIENCE).await;
+    let session = Session::connect(address, TIMEOUT).await;
     let mut session = session.ok_or("no connection")?;
     let start_ns = simulated::now_ns();
     let replies = session.exchange(commands).await.map_err(|outcome| format!("{outcome:?}"))?;
@@ -226,8 +230,9 @@ async fn converse(node: NodeIndex, commands: &[Command]) -> Result<Duration, Str
     }
 }
 
-/// Of the three logs. (A log that is idle also notes in its superblock how far it is durable: no answer
-/// waits for that flush, and it is one for many operations.)
+/// Returns the number of flushes of the three logs. It excludes the superblock update in which an
+/// idle log records how far it is durable: no reply waits for that flush, and it covers many
+/// operations.
 fn flushes(world: &World) -> u64 {
     let nodes = world.hosts.iter().filter_map(|host| host.node.borrow().upgrade());
     nodes.map(|node| node.status().flushes).sum()

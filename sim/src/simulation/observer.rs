@@ -1,4 +1,4 @@
-//! Facts as lines of the record: one word for the kind, and the particulars in as few as there are.
+//! Receives the nodes' observations, records them as events and passes them to the checkers.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use crate::environment::{hosts, lost_flush};
 use crate::reports::coverage::Kind;
 use crate::workloads::expiry;
 
-/// Every fact goes into the record of the run and past the invariants.
+/// Records an observation and checks it.
 pub(super) fn observe(observation: Observation) {
     let world = world();
     let id = simulated::this_node();
@@ -20,8 +20,8 @@ pub(super) fn observe(observation: Observation) {
     let Some(node) = node else { return };
     note(id, &observation);
     let host = &world.hosts[node];
-    let is_fair = || !host.drive.was_always_right() && !host.is_scrubbed.get();
-    if observation.fact == Fact::ValueDamaged && !is_fair() {
+    let is_expected = || !host.drive.is_fault_free() && !host.is_scrubbed.get();
+    if observation.fact == Fact::ValueDamaged && !is_expected() {
         let why = match host.is_scrubbed.get() {
             true => "it has read all of its disk since that went bad",
             false => "its disk has never been wrong",
@@ -34,24 +34,25 @@ pub(super) fn observe(observation: Observation) {
         world.fail("damage", claim, Vec::new());
     }
     if observation.fact == Fact::LogDamaged {
-        hosts::judge_damage(&world, node, "it repairs it from the others");
-        world.reach(&[Kind::LogRepair]);
-        world.feel(Kind::LogRepair, 1);
-        host.is_damaged.set(true); // It says so again at every start, until it has.
+        hosts::verify_damage_report(&world, node, "it repairs it from the others");
+        world.record_injected(&[Kind::LogRepair]);
+        world.record_effect(Kind::LogRepair, 1);
+        // The node reports this at every start until the repair is complete.
+        host.is_damaged.set(true);
     }
-    if let Fact::Shunned(life) = observation.fact {
-        lost_flush::judge_refusal(&world, node, life);
+    if let Fact::Shunned(incarnation) = observation.fact {
+        lost_flush::verify_fencing(&world, node, incarnation);
     }
     if observation.fact == Fact::EndUnwritten {
-        expiry::excuse(&world);
+        expiry::allow_reappearance(&world);
     }
     let result = world.invariants.borrow_mut().note(node, &observation);
-    if let Err(broken) = result {
-        world.fail(broken.invariant, broken.claim, Vec::new());
+    if let Err(violation) = result {
+        world.fail(violation.invariant, violation.claim, Vec::new());
     }
 }
 
-/// The kind of a fact.
+/// Returns the event kind of a fact.
 fn kind(fact: &Fact) -> &'static str {
     match fact {
         Fact::Role { .. } => "role",
@@ -68,58 +69,61 @@ fn kind(fact: &Fact) -> &'static str {
     }
 }
 
-/// Takes a fact down. Of those that each operation brings, only the numbers.
+/// Records an observation. For the facts that every operation produces, only the numbers are
+/// stored.
 fn note(node: NodeId, observation: &Observation) {
     let Observation { replica, shard, fact } = observation;
     let kind = kind(fact);
-    let brief = |word, slot, Ballot { round, replica: whose }: Ballot, digest| {
-        let numbers = [u64::from(*shard), replica.0, slot, round, whose.0, digest];
-        record_brief(kind, node, Brief { word, numbers, tell });
+    let brief = |word, index, Ballot { round, replica: proposer }: Ballot, digest| {
+        let numbers = [u64::from(*shard), replica.0, index, round, proposer.0, digest];
+        record_brief(kind, node, Brief { word, numbers, tell: format_brief });
     };
     let no_ballot = Ballot::default();
     match *fact {
-        Fact::AcceptDurable { slot, ballot, digest } => brief(ACCEPTS, slot.0, ballot, digest),
-        Fact::Chosen { slot, digest } => brief(KNOWS, slot.0, no_ballot, digest),
-        Fact::Applied { slot, state } => brief(APPLIES, slot.0, no_ballot, state),
+        Fact::AcceptDurable { slot: index, ballot, digest } => {
+            brief(ACCEPTS, index.0, ballot, digest)
+        }
+        Fact::Chosen { slot: index, digest } => brief(COMMITS, index.0, no_ballot, digest),
+        Fact::Applied { slot: index, state } => brief(APPLIES, index.0, no_ballot, state),
         Fact::LeaseServed { ballot } => brief(SERVES, 0, ballot, 0),
-        _ => record(kind, node, || Words(observation)),
+        _ => record(kind, node, || ObservationText(observation)),
     }
 }
 
 const ACCEPTS: &str = "accepts";
-const KNOWS: &str = "knows";
+const COMMITS: &str = "knows";
 const APPLIES: &str = "applies";
 const SERVES: &str = "serves";
 
-fn tell(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let [shard, replica, slot, round, whose, digest] = brief.numbers;
-    let ballot = Short(Ballot { round, replica: ReplicaId(whose) });
+fn format_brief(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let [shard, replica, index, round, proposer, digest] = brief.numbers;
+    let ballot = Short(Ballot { round, replica: ReplicaId(proposer) });
     write!(formatter, "group {shard} replica {replica} ")?;
     match brief.word {
-        ACCEPTS => write!(formatter, "slot {slot} in {ballot} is {digest:x}"),
-        KNOWS => write!(formatter, "slot {slot} is {digest:x}"),
-        APPLIES => write!(formatter, "slot {slot} gives {digest:x}"),
+        ACCEPTS => write!(formatter, "slot {index} in {ballot} is {digest:x}"),
+        COMMITS => write!(formatter, "slot {index} is {digest:x}"),
+        APPLIES => write!(formatter, "slot {index} gives {digest:x}"),
         _ => write!(formatter, "serves in {ballot}"),
     }
 }
 
-/// An observation in words.
-struct Words<'a>(&'a Observation);
+/// Formats an observation as text.
+struct ObservationText<'a>(&'a Observation);
 
-impl fmt::Display for Words<'_> {
+impl fmt::Display for ObservationText<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Observation { replica, shard, fact } = self.0;
         write!(formatter, "group {shard} replica {} ", replica.0)?;
         match fact {
             Fact::Role { role, ballot } => {
-                let (does, whom) = match role {
+                let (action, leader_id) = match role {
                     Role::Leader => ("leads", None),
                     Role::Candidate => ("asks for votes", None),
                     Role::Follower { leader: None } => ("follows nobody", None),
                     Role::Follower { leader: Some(leader) } => ("follows", Some(leader.0)),
                 };
-                formatter.write_str(does)?;
-                whom.map_or(Ok(()), |whom| write!(formatter, " {whom}"))?;
+                formatter.write_str(action)?;
+                leader_id.map_or(Ok(()), |leader_id| write!(formatter, " {leader_id}"))?;
                 write!(formatter, " in {}", Short(*ballot))
             }
             Fact::PromiseDurable(ballot) => write!(formatter, "promised {}", Short(*ballot)),
@@ -127,8 +131,8 @@ impl fmt::Display for Words<'_> {
                 let promised = Short(*promised);
                 write!(formatter, "up to slot {} at {state:x}, promised {promised}", applied.0)
             }
-            Fact::Voters { slot, voters } => {
-                write!(formatter, "voters are {voters:?} since slot {}", slot.0)
+            Fact::Voters { slot: index, voters } => {
+                write!(formatter, "voters are {voters:?} since slot {}", index.0)
             }
             Fact::Met(other) => write!(formatter, "met {}", other.0),
             other => write!(formatter, "{other:?}"),

@@ -1,4 +1,4 @@
-//! Something that becomes true once, and can be waited for without looking again and again.
+//! A flag that is set once and can be awaited without polling.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

@@ -1,6 +1,7 @@
-//! The life of a companion: it rests, connects if it has to, and does what it draws or what a script says.
+//! The main loop of an auxiliary client: it pauses, connects if necessary, and executes an
+//! operation that it draws or reads from a decision log.
 //!
-//! **Invariant.** All that it draws goes into the decision log before it is done.
+//! **Invariant.** Every drawn operation is added to the decision log before it is executed.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,99 +9,96 @@ use std::time::Duration;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
-use super::clients::{Choice, Decision, Session, Surroundings};
-use super::operation::{Deed, Role};
+use super::clients::{Choice, ClientContext, Decision, Session};
+use super::operation::{Role, WorkloadOp};
 use super::replay;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
-use crate::reports::repro::Asked;
+use crate::reports::repro::DecisionRecord;
 use crate::simulation::{World, world};
 
-/// One of those who live in a world beside its clients.
-pub(crate) trait Companion: 'static {
+/// A client of an auxiliary workload.
+pub(crate) trait AuxiliaryClient: 'static {
     const ROLE: Role;
-    /// What it has of a node while it is connected.
+    /// The client's connection state.
     type Session;
 
-    /// The one of this number among those of its role.
+    /// Creates the client with this number among those of its role.
     fn new(world: &World, number: usize) -> Self;
-    /// How long it waits before its next turn, in microseconds.
+    /// Returns the pause before the next operation, in microseconds.
     fn rest_us(&mut self, random: &mut Random) -> u64;
-    /// Whom it turns to; `None`: anybody.
+    /// Returns the node to connect to; `None` means any node.
     fn node(&mut self) -> Option<NodeIndex>;
     async fn connect(world: &World, number: usize, node: NodeIndex) -> Option<Self::Session>;
-    fn draw(&mut self, world: &World, random: &mut Random) -> Deed;
-    /// Does a deed of its role, and judges the answers. Gives the session back unless it is over.
+    fn draw(&mut self, world: &World, random: &mut Random) -> WorkloadOp;
+    /// Executes an operation of this role and checks the replies. Returns the session unless it has
+    /// ended.
     async fn act(
         &mut self,
         world: &World,
         session: Self::Session,
-        deed: &Deed,
+        op: &WorkloadOp,
     ) -> Option<Self::Session>;
-    /// Tells the story what it has seen.
+    /// Notes the client's statistics when it finishes.
     fn leave(&self, _: &World) {}
 }
 
-/// Makes so many, each on a host of its own.
-pub(crate) fn start<C: Companion>(count: usize) {
+/// Starts `count` clients, each on its own host.
+pub(crate) fn start<C: AuxiliaryClient>(count: usize) {
     for number in 0..count {
         let address = IpAddr::from([10, 1, C::ROLE as u8, number as u8 + 1]);
-        simulated::create_node(&format!("{}-{number}", C::ROLE), address, move || {
-            live::<C>(number)
-        });
+        simulated::create_node(&format!("{}-{number}", C::ROLE), address, move || run::<C>(number));
     }
 }
 
-/// A session as most have it.
+/// Opens an ordinary session to a node.
 pub(crate) async fn connect(world: &World, node: NodeIndex) -> Option<Session> {
     Session::connect(World::client_address(node), world.plan.knobs.client_timeout).await
 }
 
-async fn live<C: Companion>(number: usize) {
+async fn run<C: AuxiliaryClient>(number: usize) {
     let world = &*world();
-    let mut companion = C::new(world, number);
+    let mut client = C::new(world, number);
     match world.script {
-        None => improvise(world, &mut companion, number).await,
-        Some(_) => recite(world, &mut companion, number).await,
+        None => run_random(world, &mut client, number).await,
+        Some(_) => run_recorded(world, &mut client, number).await,
     }
-    companion.leave(world);
+    client.leave(world);
 }
 
-async fn improvise<C: Companion>(world: &World, companion: &mut C, number: usize) {
+async fn run_random<C: AuxiliaryClient>(world: &World, client: &mut C, number: usize) {
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", C::ROLE));
     let (mut node, mut session) = (0, None);
     loop {
-        let rest = Duration::from_micros(companion.rest_us(&mut random).max(1));
+        let rest = Duration::from_micros(client.rest_us(&mut random).max(1));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
-        let decide = |node, deed| {
-            world.decided(Decision {
-                due_ns,
-                client: number as u32,
-                node,
-                choice: Choice::Do(deed),
-            });
+        let decide = |node, op| {
+            world.decided(Decision { due_ns, client: number as u32, node, choice: Choice::Do(op) });
         };
         runtime::sleep(rest).await;
         if !world.asks.get() {
-            return decide(node, Deed::Connect(C::ROLE)); // This only says when it noticed, and left.
+            // Records only when the client stopped.
+            return decide(node, WorkloadOp::Connect(C::ROLE));
         }
         session = if let Some(open) = session {
-            let deed = companion.draw(world, &mut random);
-            decide(node, deed.clone());
-            companion.act(world, open, &deed).await
+            let op = client.draw(world, &mut random);
+            decide(node, op.clone());
+            client.act(world, open, &op).await
         } else {
             let any = || random.below(world.hosts.len() as u64) as NodeIndex;
-            node = companion.node().unwrap_or_else(any);
-            decide(node, Deed::Connect(C::ROLE));
+            node = client.node().unwrap_or_else(any);
+            decide(node, WorkloadOp::Connect(C::ROLE));
             C::connect(world, number, node).await
         };
     }
 }
 
-async fn recite<C: Companion>(world: &World, companion: &mut C, number: usize) {
-    let is_own = |asked: &Asked| (asked.role(), asked.client as usize) == (Some(C::ROLE), number);
+async fn run_recorded<C: AuxiliaryClient>(world: &World, client: &mut C, number: usize) {
+    let is_own = |record: &DecisionRecord| {
+        (record.role(), record.client as usize) == (Some(C::ROLE), number)
+    };
     let connect = async |node| C::connect(world, number, node).await;
     let act =
-        async |session, asked: &Asked| companion.act(world, session, asked.deed.as_ref()?).await;
-    replay::recite(world, is_own, connect, act).await;
+        async |session, record: &DecisionRecord| client.act(world, session, record.op()?).await;
+    replay::replay(world, is_own, connect, act).await;
 }

@@ -1,9 +1,9 @@
-//! An operator who takes a backup while the weather lasts, with the client that the command line uses.
+//! Takes a backup during the fault phase, using the same client as the command line.
 //!
-//! What the backup has of a shard is what one read of all its keys would have answered between the
-//! request that began it and its reply, however long the parts take after that. So it goes into the
-//! ledger as just that, and the checker knows what to think of a write that is missing, of one that
-//! came later, and of a value that nobody wrote.
+//! A shard's backup must equal one atomic read of all its keys at some time between the request
+//! that began it and that request's reply, however long the parts take afterwards. It is recorded
+//! in the history as such a read, so the linearizability checker detects missing writes, later
+//! writes and values that were never written.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,28 +17,28 @@ use evenkeel_runtime::simulated;
 use evenkeel_wire::backup;
 use evenkeel_wire::reply::Protocol;
 
-use super::requests::{KEY_COUNT, Names};
+use super::requests::{KEY_COUNT, KeyNames};
 use super::{counters, expiry, flushdb, pipelines, ranges, renewals};
-use crate::checkers::history::{EntryId, Moment, Outcome};
+use crate::checkers::history::{EntryId, LogicalTime, Outcome};
 use crate::checkers::model::{Action, Answer};
 use crate::environment::fault::NodeIndex;
 use crate::environment::operator::{address, next_number};
 use crate::reports::coverage::Kind;
 use crate::simulation::{World, world};
 
-/// A backup is given up when no node answers for so long.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// And when a shard had to be begun so often.
+/// A backup is abandoned if no node responds for this long.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A backup is abandoned after this many failed attempts on one shard.
 const TRIES_MAX: u32 = 4;
-/// It takes up to so long to put a part away, in milliseconds.
-const LEISURE_MS_MAX: u64 = 1_500;
-/// Clients in the ledger that are backups are numbered from here.
+/// Maximum time to store a part, in milliseconds.
+const PAUSE_MS_MAX: u64 = 1_500;
+/// The first client number of backups in the history.
 const FIRST_CLIENT: u32 = 1_000;
 
-/// Keys and values, as they came.
+/// The keys and values received.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Asks this node first, or whichever comes to hand.
+/// Starts a backup that contacts `first` first, or an arbitrary node.
 pub(crate) fn start(world: &Rc<World>, first: Option<NodeIndex>) {
     let number = next_number(world);
     let first = first.unwrap_or(number as usize % world.hosts.len());
@@ -57,12 +57,12 @@ async fn back_up(number: u32, first: NodeIndex) {
         reply_timeout: Duration::from_secs(4),
         protocol: Protocol::Resp2,
     };
-    let mut client = SnapshotClient::new(nodes, options, PATIENCE);
-    // Some go away in the middle, and say nothing.
-    let is_rude = runtime::random_u64().is_multiple_of(4);
+    let mut client = SnapshotClient::new(nodes, options, TIMEOUT);
+    // Some clients disappear in the middle of a backup without ending it.
+    let abandons = runtime::random_u64().is_multiple_of(4);
     for shard in 0..world.plan.knobs.shard_count as u16 {
         let mut tries = 0;
-        if is_rude && client.begin(shard).await.is_ok() {
+        if abandons && client.begin(shard).await.is_ok() {
             return world.note(&format!("backup {number} is left alone"));
         }
         while let Err(reason) = fetch(&world, &mut client, number, shard).await {
@@ -74,10 +74,10 @@ async fn back_up(number: u32, first: NodeIndex) {
         }
     }
     world.note(&format!("backup {number} is complete"));
-    world.feel(Kind::Backup, 1);
+    world.record_effect(Kind::Backup, 1);
 }
 
-/// Fetches one shard and enters what it is.
+/// Fetches one shard and records its contents in the history.
 async fn fetch(
     world: &World,
     client: &mut SnapshotClient,
@@ -88,30 +88,30 @@ async fn fetch(
     let reads: Vec<(usize, EntryId)> = objects
         .map(|object| {
             let steps = (0..KEY_COUNT).map(|key| (key, Action::Get)).collect();
-            let mut ledger = world.ledger.borrow_mut();
+            let mut history = world.history.borrow_mut();
             let now_ns = simulated::now_ns();
-            (object, ledger.invoke(now_ns, FIRST_CLIENT + number, object, steps))
+            (object, history.invoke(now_ns, FIRST_CLIENT + number, object, steps))
         })
         .collect();
     let fetched = fetch_contents(world, client, shard).await;
-    let mut ledger = world.ledger.borrow_mut();
+    let mut history = world.history.borrow_mut();
     let now_ns = simulated::now_ns();
     match fetched {
-        Ok((contents, moment)) => {
+        Ok((contents, logical_time)) => {
             for (object, entry) in reads {
                 let outcome = Outcome::Answered(answers(world, &contents, object));
-                ledger.end_as_of(now_ns, entry, moment, outcome);
+                history.end_as_of(now_ns, entry, logical_time, outcome);
             }
             Ok(())
         }
         Err(reason) => {
-            let are_right = world.hosts.iter().all(|host| host.drive.was_always_right());
-            if are_right && reason.contains("damaged") {
+            let are_fault_free = world.hosts.iter().all(|host| host.drive.is_fault_free());
+            if are_fault_free && reason.contains("damaged") {
                 let claim = format!("shard {shard}: {reason}; and no disk has ever been wrong");
                 world.fail("backup", claim, Vec::new());
             }
             for (_, entry) in reads {
-                ledger.end(now_ns, entry, Outcome::Refused(reason.clone()));
+                history.end(now_ns, entry, Outcome::Refused(reason.clone()));
             }
             Err(reason)
         }
@@ -122,36 +122,36 @@ async fn fetch_contents(
     world: &World,
     client: &mut SnapshotClient,
     shard: u16,
-) -> Result<(Contents, Moment), String> {
+) -> Result<(Contents, LogicalTime), String> {
     let begun = client.begin(shard).await.map_err(|error| error.to_string())?;
-    let moment = world.ledger.borrow_mut().moment();
+    let logical_time = world.history.borrow_mut().logical_time();
     let mut contents = Contents::new();
     for index in 0.. {
-        dawdle().await;
+        maybe_pause().await;
         match client.next(&begun, index).await.map_err(|error| error.to_string())? {
-            Step::Part(part) => note_part(world, shard, &part, &mut contents),
+            Step::Part(part) => check_part(world, shard, &part, &mut contents),
             Step::Done => break,
             Step::Gone(why) => return Err(why),
         }
     }
     client.end(&begun).await;
-    Ok((contents, moment))
+    Ok((contents, logical_time))
 }
 
-/// Half of them are quick.
-async fn dawdle() {
+/// Sleeps for a random time in half of the calls.
+async fn maybe_pause() {
     let random = runtime::random_u64();
     if random & 1 == 0 {
-        runtime::sleep(Duration::from_millis((random >> 1) % LEISURE_MS_MAX)).await;
+        runtime::sleep(Duration::from_millis((random >> 1) % PAUSE_MS_MAX)).await;
     }
 }
 
-fn note_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
+fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
     let Some((of, entries)) = backup::part(part) else {
         return world.fail("backup", format!("shard {shard}: a part is none"), Vec::new());
     };
     for entry in entries.iter() {
-        let said = entry.key.escape_ascii();
+        let key_text = entry.key.escape_ascii();
         let others = [
             ranges::PREFIX,
             pipelines::PREFIX,
@@ -160,25 +160,25 @@ fn note_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
             flushdb::PREFIX,
         ];
         let others = others.map(str::as_bytes);
-        if others.iter().chain([&expiry::NAME]).any(|name| entry.key.starts_with(name)) {
-            continue; // Of no object: their own clients know more.
+        if others.iter().chain([&expiry::KEY_PREFIX]).any(|name| entry.key.starts_with(name)) {
+            continue; // An auxiliary workload's key, which has its own checker.
         }
         let is_known = (0..world.plan.objects.len())
             .any(|object| (0..KEY_COUNT).any(|key| name(world, object, key) == entry.key));
         let is_here = of == u32::from(shard) && shard_of_key(world, entry.key) == shard;
         if !is_known || !is_here {
-            let claim = format!("the backup of shard {shard} has the key `{said}`");
+            let claim = format!("the backup of shard {shard} has the key `{key_text}`");
             return world.fail("backup", claim, Vec::new());
         }
         if contents.insert(entry.key.to_vec(), entry.value.to_vec()).is_some() {
-            let claim = format!("the backup of shard {shard} has the key `{said}` twice");
+            let claim = format!("the backup of shard {shard} has the key `{key_text}` twice");
             return world.fail("backup", claim, Vec::new());
         }
     }
 }
 
 fn name(world: &World, object: usize, key: usize) -> Vec<u8> {
-    Names { padding: world.plan.knobs.key_padding }.key(object, key).into_bytes()
+    KeyNames { padding: world.plan.knobs.key_padding }.key(object, key).into_bytes()
 }
 
 fn answers(world: &World, contents: &Contents, object: usize) -> Vec<Answer> {

@@ -1,4 +1,4 @@
-//! Clients, each on a host of its own, and what of them goes into the record.
+//! Runs each main client on its own simulated host, and records its requests and replies as events.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -7,55 +7,55 @@ use std::rc::Rc;
 use evenkeel_runtime::simulated;
 use evenkeel_runtime::simulated::record::record_text;
 
-use super::clients::{self, Decision, Session, Surroundings, ask};
+use super::clients::{self, ClientContext, Decision, Session, ask};
 use super::replay;
 use super::requests::push_decimal;
-use crate::checkers::history::{Ledger, Outcome};
+use crate::checkers::history::{History, Outcome};
 use crate::checkers::history_text::{push_answer, push_step};
 use crate::checkers::model::Step;
 use crate::environment::fault::NodeIndex;
-use crate::reports::repro::Asked;
+use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::Plan;
 use crate::simulation::{World, world};
 
-/// Makes all clients; they ask until the world says that they shall not.
+/// Starts all main clients. They send requests until the simulation stops them.
 pub(crate) fn start_all(world: &Rc<World>) {
     for client in 0..world.plan.client_count as u32 {
         let address = IpAddr::from([10, 0, 1, client as u8 + 1]);
         let name = format!("client-{client}");
         match &world.script {
-            None => simulated::create_node(&name, address, move || live(client)),
-            Some(_) => simulated::create_node(&name, address, move || recite(client)),
+            None => simulated::create_node(&name, address, move || run(client)),
+            Some(_) => simulated::create_node(&name, address, move || run_recorded(client)),
         };
     }
 }
 
-async fn recite(number: u32) {
+async fn run_recorded(number: u32) {
     let world = &*world();
-    let is_own = |asked: &Asked| (asked.role(), asked.client) == (None, number);
+    let is_own = |record: &DecisionRecord| (record.role(), record.client) == (None, number);
     let connect = async |node| clients::connect(world, number, node).await;
-    let ask = async |mut session: Session, asked: &Asked| {
-        let Ok(request) = asked.request() else {
-            world.fail("capsule", format!("`{}` is no request", asked.steps), Vec::new());
+    let ask = async |mut session: Session, record: &DecisionRecord| {
+        let Ok(request) = record.request() else {
+            world.fail("capsule", format!("`{}` is no request", record.steps), Vec::new());
             return None;
         };
-        let outcome = ask(world, &mut session, number, asked.object, &request).await;
-        clients::stays(world, outcome.as_ref()).then_some(session)
+        let outcome = ask(world, &mut session, number, record.object, &request).await;
+        clients::keeps_session(world, outcome.as_ref()).then_some(session)
     };
-    replay::recite(world, is_own, connect, ask).await;
+    replay::replay(world, is_own, connect, ask).await;
 }
 
-async fn live(number: u32) {
-    clients::live(&*world(), number).await;
+async fn run(number: u32) {
+    clients::run(&*world(), number).await;
 }
 
-impl Surroundings for World {
+impl ClientContext for World {
     fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    fn ledger(&self) -> &RefCell<Ledger> {
-        &self.ledger
+    fn ledger(&self) -> &RefCell<History> {
+        &self.history
     }
 
     fn now_ns(&self) -> u64 {
@@ -75,13 +75,13 @@ impl Surroundings for World {
     }
 
     fn decided(&self, decision: Decision) {
-        self.asked.borrow_mut().push(decision);
+        self.decision_log.borrow_mut().push(decision);
     }
 
     fn asked(&self, object: usize, steps: &[Step]) {
         note("ask", object, |text| {
             for step in steps {
-                begin(text, |text| push_step(text, step));
+                push_truncated(text, |text| push_step(text, step));
             }
         });
     }
@@ -90,7 +90,7 @@ impl Surroundings for World {
         note("answer", object, |text| match outcome {
             Outcome::Answered(answers) => {
                 for answer in answers {
-                    begin(text, |text| push_answer(text, answer));
+                    push_truncated(text, |text| push_answer(text, answer));
                 }
             }
             Outcome::Refused(reason) => text.extend([" refused, ", reason]),
@@ -103,10 +103,10 @@ impl Surroundings for World {
     }
 }
 
-/// Of a value, so much goes into the record: the rest is padding.
+/// Number of characters of a value that are recorded. The rest is padding.
 const VALUE_CHARACTER_COUNT_MAX: usize = 24;
 
-/// Takes down what this client has to do with an object.
+/// Records an event of the current client on an object.
 fn note(kind: &'static str, object: usize, write: impl FnOnce(&mut String)) {
     record_text(kind, simulated::this_node(), |text| {
         text.push_str("object ");
@@ -116,8 +116,8 @@ fn note(kind: &'static str, object: usize, write: impl FnOnce(&mut String)) {
     });
 }
 
-/// Adds how a text begins.
-fn begin(text: &mut String, write: impl FnOnce(&mut String)) {
+/// Appends the output of `write`, truncated if it is long.
+fn push_truncated(text: &mut String, write: impl FnOnce(&mut String)) {
     text.push(' ');
     let end = text.len() + VALUE_CHARACTER_COUNT_MAX;
     write(text);

@@ -1,5 +1,5 @@
-//! Impatient clients, and what they enter into the ledger: the same in the simulated world and in the
-//! real one.
+//! The main clients, which send requests with timeouts and record them in the history. The same
+//! code runs in simulation and against real processes.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 
-use super::operation::Deed;
-use super::requests::{self, KEY_COUNT, Names, Request, Shape, Workload};
-use crate::checkers::history::{Ledger, Outcome};
+use super::operation::WorkloadOp;
+use super::requests::{self, KEY_COUNT, KeyNames, Request, Shape, Workload};
+use crate::checkers::history::{History, Outcome};
 use crate::checkers::model::{Action, Answer, Step};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
@@ -20,63 +20,64 @@ mod session;
 
 pub use session::Session;
 
-/// An object with so many operations of unknown end is only read from then on, so that the checker
-/// can come to a verdict: a test of the checker shows that it does with as many.
-const UNSETTLED_COUNT_MAX: u64 = 48;
+/// An object with this many unknown outcomes is only read from then on, so that the checker can
+/// finish. A checker test covers this number.
+const UNKNOWN_COUNT_MAX: u64 = 48;
 
-/// So often a request is sent on before a client thinks that the nodes go in circles.
+/// Maximum number of redirects that a client follows for one request.
 const MOVED_COUNT_MAX: u32 = 5;
 
-/// The world around a client.
-pub trait Surroundings {
-    /// What it was made from.
+/// The interface between a client and the run that it is part of.
+pub trait ClientContext {
+    /// Returns the plan of the run.
     fn plan(&self) -> &Plan;
-    /// Where everything is entered.
-    fn ledger(&self) -> &RefCell<Ledger>;
-    /// Since it began, in nanoseconds.
+    /// Returns the history in which operations are recorded.
+    fn ledger(&self) -> &RefCell<History>;
+    /// Returns the time since the start of the run, in nanoseconds.
     fn now_ns(&self) -> u64;
-    /// Where clients reach a node.
+    /// Returns the address on which a node accepts clients.
     fn client_address(&self, node: NodeIndex) -> SocketAddr;
-    /// Whether clients still ask.
+    /// Returns true while clients should keep sending requests.
     fn asks(&self) -> bool;
-    /// Whether they must not write any more.
+    /// Returns true while clients must not write.
     fn only_reads(&self) -> bool;
-    /// A client knows what to do next.
+    /// Called when a client has decided on its next action.
     fn decided(&self, decision: Decision);
-    /// Its first byte is about to leave.
+    /// Called just before a request is sent.
     fn asked(&self, object: usize, steps: &[Step]);
-    /// It has ended.
+    /// Called when a request has ended.
     fn answered(&self, object: usize, outcome: &Outcome);
-    /// No server may answer like this.
+    /// Reports a reply that no server may send, which fails the run.
     fn protest(&self, claim: String);
 }
 
-/// What a client does next.
+/// A client's next action.
 #[derive(Debug, Clone)]
 pub struct Decision {
-    /// For when it had planned that, as the world counts nanoseconds. It gets to it a little later.
+    /// The time for which the action was scheduled, in nanoseconds since the start of the run. It
+    /// is executed slightly later.
     pub due_ns: u64,
-    /// Who it is.
+    /// The client's number.
     pub client: u32,
-    /// Which node it has to do with.
+    /// The node that the client uses.
     pub node: NodeIndex,
-    /// See `Choice`.
+    /// The action.
     pub choice: Choice,
 }
 
-/// What it has chosen to do.
+/// The kinds of client action.
 #[derive(Debug, Clone)]
 pub enum Choice {
-    /// To leave the session that it has, and to connect to the node.
+    /// Close the current session and connect to the node.
     Connect,
-    /// To ask this about this object.
+    /// Send this request on this object.
     Ask(usize, Request),
-    /// It is of the company.
-    Do(Deed),
+    /// Execute an operation of an auxiliary workload.
+    Do(WorkloadOp),
 }
 
-/// Lives as a client for as long as the world asks.
-pub async fn live(world: &impl Surroundings, number: u32) {
+/// Runs one client until the run stops its clients.
+pub async fn run(world: &impl ClientContext, number: u32) {
     let plan = world.plan();
     let random = Random::new(plan.seed, &format!("client {number}"));
     let mut client = Client {
@@ -89,13 +90,13 @@ pub async fn live(world: &impl Surroundings, number: u32) {
         cold_next: number as usize,
     };
     while world.asks() {
-        client.turn(world).await;
+        client.step(world).await;
         let think_us = client.random.below(plan.think.as_micros() as u64 + 1);
         let think = Duration::from_micros(think_us.max(1));
         client.due_ns = world.now_ns() + think.as_nanos() as u64;
         runtime::sleep(think).await;
     }
-    // Nobody asks any more: this only says when it noticed, and left.
+    // This records only when the client stopped.
     client.decide(world, Choice::Connect);
 }
 
@@ -104,39 +105,39 @@ struct Client {
     workload: Workload,
     random: Random,
     session: Option<Session>,
-    /// Where the session leads.
+    /// The node that the session is connected to.
     node: usize,
-    /// When its turn was to begin.
+    /// The time for which the current action was scheduled.
     due_ns: u64,
-    /// The next object that it fills, if that is one of `Knobs::cold_objects`.
+    /// The next object to fill, while it is one of `Knobs::cold_objects`.
     cold_next: usize,
 }
 
 impl Client {
-    /// One request, or one try to connect.
-    async fn turn(&mut self, world: &impl Surroundings) {
-        // Now and then a client wants to see another node.
+    /// Sends one request or makes one connection attempt.
+    async fn step(&mut self, world: &impl ClientContext) {
+        // Occasionally switch to another node.
         if self.random.chance_ppm(20_000) {
             self.session = None;
         }
         if self.session.is_none() {
             let node = self.random.below(world.plan().node_count as u64) as usize;
-            return self.turn_to(world, node).await;
+            return self.connect_to(world, node).await;
         }
         let (object, request) = self.next_request(world);
         let mut outcome = self.ask(world, object, &request).await;
         for _ in 0..MOVED_COUNT_MAX {
             let moved = outcome.as_ref().and_then(|outcome| moved_to(world, outcome));
             let Some(leader) = moved else { break };
-            self.turn_to(world, leader).await;
+            self.connect_to(world, leader).await;
             outcome = self.ask(world, object, &request).await;
         }
-        if !stays(world, outcome.as_ref()) {
+        if !keeps_session(world, outcome.as_ref()) {
             self.session = None;
         }
     }
 
-    fn next_request(&mut self, world: &impl Surroundings) -> (usize, Request) {
+    fn next_request(&mut self, world: &impl ClientContext) -> (usize, Request) {
         let plan = world.plan();
         let cold_count = plan.knobs.cold_objects.min(plan.objects.len() - 1);
         if self.cold_next < cold_count {
@@ -146,7 +147,7 @@ impl Client {
         }
         let object =
             cold_count + self.random.below((plan.objects.len() - cold_count) as u64) as usize;
-        let may_write = world.ledger().borrow().unsettled(object) < UNSETTLED_COUNT_MAX;
+        let may_write = world.ledger().borrow().unknown_count(object) < UNKNOWN_COUNT_MAX;
         let request = if may_write && !world.only_reads() {
             self.workload.request(plan.objects[object])
         } else {
@@ -155,21 +156,21 @@ impl Client {
         (object, request)
     }
 
-    async fn turn_to(&mut self, world: &impl Surroundings, node: NodeIndex) {
+    async fn connect_to(&mut self, world: &impl ClientContext, node: NodeIndex) {
         (self.session, self.node) = (None, node);
         self.decide(world, Choice::Connect);
         self.session = connect(world, self.number, node).await;
     }
 
-    fn decide(&self, world: &impl Surroundings, choice: Choice) {
+    fn decide(&self, world: &impl ClientContext, choice: Choice) {
         let Client { due_ns, number: client, node, .. } = *self;
         world.decided(Decision { due_ns, client, node, choice });
     }
 
-    /// `None`: the session is over, or there was none.
+    /// Returns `None` if there is no session or it has ended.
     async fn ask(
         &mut self,
-        world: &impl Surroundings,
+        world: &impl ClientContext,
         object: usize,
         request: &Request,
     ) -> Option<Outcome> {
@@ -180,25 +181,26 @@ impl Client {
     }
 }
 
-/// Whether a client that was told this asks the same node again; `None`: the session is over.
-pub fn stays(world: &impl Surroundings, outcome: Option<&Outcome>) -> bool {
+/// Returns true if a client stays on the same node after this outcome. `None` means that the
+/// session has ended.
+pub fn keeps_session(world: &impl ClientContext, outcome: Option<&Outcome>) -> bool {
     match outcome {
         None => false,
         Some(Outcome::Answered(_)) => true,
-        // Those of a scenario that promises answers look for a node that gives some.
+        // In scenario files, which may limit the time without replies, try another node.
         Some(_) => world.plan().written.is_none(),
     }
 }
 
-/// Where a node sends whoever has asked it: it says that this is all that it has done.
-pub fn moved_to(world: &impl Surroundings, outcome: &Outcome) -> Option<NodeIndex> {
+/// Returns the target of a `MOVED` reply. Such a reply means that the request had no effect.
+pub fn moved_to(world: &impl ClientContext, outcome: &Outcome) -> Option<NodeIndex> {
     let Outcome::Refused(reason) = outcome else { return None };
     let address: SocketAddr = reason.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok()?;
     (0..world.plan().node_count).find(|node| world.client_address(*node) == address)
 }
 
-/// Begins a session as this client does.
-pub async fn connect(world: &impl Surroundings, client: u32, node: NodeIndex) -> Option<Session> {
+/// Opens a session with this client's settings.
+pub async fn connect(world: &impl ClientContext, client: u32, node: NodeIndex) -> Option<Session> {
     let knobs = &world.plan().knobs;
     let session = Session::connect(world.client_address(node), knobs.client_timeout).await?;
     if knobs.replica_readers <= client as usize {
@@ -207,9 +209,9 @@ pub async fn connect(world: &impl Surroundings, client: u32, node: NodeIndex) ->
     session.reading_replicas(knobs.replica_staleness).await
 }
 
-/// Asks and enters. `None`: the session is over.
+/// Sends a request and records it in the history. Returns `None` if the session has ended.
 pub async fn ask(
-    world: &impl Surroundings,
+    world: &impl ClientContext,
     session: &mut Session,
     client: u32,
     object: usize,
@@ -217,18 +219,18 @@ pub async fn ask(
 ) -> Option<Outcome> {
     let mut request = Cow::Borrowed(request);
     if request.shape == Shape::Guarded {
-        // On the heap: it is rare, and would make every request as large.
-        match Box::pin(look(world, session, client, object, &request)).await? {
+        // Boxed because it is rare and would otherwise enlarge the future of every request.
+        match Box::pin(watch_and_get(world, session, client, object, &request)).await? {
             Ok(expected) => guard(request.to_mut(), expected),
             Err(moved) => return Some(moved),
         }
     }
-    let count = session.say(|say| names(world).say(object, &request, say));
+    let count = session.queue(|sink| names(world).encode(object, &request, sink));
     exchange(world, session, client, object, &request, count).await
 }
 
-fn names(world: &impl Surroundings) -> Names {
-    Names { padding: world.plan().knobs.key_padding }
+fn names(world: &impl ClientContext) -> KeyNames {
+    KeyNames { padding: world.plan().knobs.key_padding }
 }
 
 fn guard(request: &mut Request, expected: Option<crate::checkers::model::Value>) {
@@ -237,16 +239,17 @@ fn guard(request: &mut Request, expected: Option<crate::checkers::model::Value>)
     }
 }
 
-/// WATCH and GET: what a guarded request will compare with, or that another node must be asked.
-async fn look(
-    world: &impl Surroundings,
+/// Sends WATCH and GET. Returns the value that a guarded request will compare with, or the
+/// redirect.
+async fn watch_and_get(
+    world: &impl ClientContext,
     session: &mut Session,
     client: u32,
     object: usize,
     request: &Request,
 ) -> Option<Result<Option<crate::checkers::model::Value>, Outcome>> {
     let get = Request { steps: vec![(request.steps[0].0, Action::Get)], shape: Shape::Single };
-    let count = session.say(|say| names(world).say_guard(object, request, say));
+    let count = session.queue(|sink| names(world).encode_guard(object, request, sink));
     match exchange(world, session, client, object, &get, count).await? {
         Outcome::Answered(answers) => match answers.into_iter().next()? {
             Answer::Holds(value) => Some(Ok(value)),
@@ -256,10 +259,10 @@ async fn look(
     }
 }
 
-/// One entry of the ledger, from before the first byte of the `count` commands that the session has queued to after
-/// the last of their replies. `None`: the session is over.
+/// Sends the `count` queued commands and records them as one history entry, from before the first
+/// byte to after the last reply. Returns `None` if the session has ended.
 async fn exchange(
-    world: &impl Surroundings,
+    world: &impl ClientContext,
     session: &mut Session,
     client: u32,
     object: usize,
@@ -268,34 +271,35 @@ async fn exchange(
 ) -> Option<Outcome> {
     let steps = &request.steps;
     world.asked(object, steps);
-    // What is watched, or part of a transaction, is what it is now.
+    // Reads with WATCH or in a transaction are never stale.
     let only_reads = count == 1 && steps.iter().all(|(_, action)| *action == Action::Get);
     let entry = world.ledger().borrow_mut().invoke(world.now_ns(), client, object, steps.clone());
     world.ledger().borrow_mut().follows(entry, session.last.replace(entry));
     if only_reads && !session.staleness.is_zero() {
-        world.ledger().borrow_mut().may_be_old(entry, session.staleness);
+        world.ledger().borrow_mut().allow_stale(entry, session.staleness);
     }
-    let replies = session.hear(count).await;
-    let (outcome, is_over) = match replies {
+    let replies = session.read_replies(count).await;
+    let (outcome, is_closed) = match replies {
         Ok(replies) => match requests::outcome(request, &replies) {
             Ok(outcome) => (outcome, false),
-            Err(strange) => {
-                world.protest(format!("client {client}: {strange}"));
-                (Outcome::Unknown(strange), true)
+            Err(unexpected) => {
+                world.protest(format!("client {client}: {unexpected}"));
+                (Outcome::Unknown(unexpected), true)
             }
         },
         Err(outcome) => (outcome, true),
     };
     world.answered(object, &outcome);
     world.ledger().borrow_mut().end(world.now_ns(), entry, outcome.clone());
-    (!is_over).then_some(outcome)
+    (!is_closed).then_some(outcome)
 }
 
-/// Ends when every object was read and written and read again through this node.
-pub async fn visit(world: &impl Surroundings, node: NodeIndex, number: u32, objects: &[usize]) {
+/// Reads, writes and rereads every object through this node, retrying until each request succeeds.
+pub async fn probe(world: &impl ClientContext, node: NodeIndex, number: u32, objects: &[usize]) {
     let random = Random::new(world.plan().seed, &format!("visitor {node}"));
     let mut workload = Workload::new(random, number, 0);
-    let mut visitor = Visitor { node, number, reads_replicas: false, at: node, session: None };
+    let mut probe_client =
+        ProbeClient { node, number, reads_replicas: false, at: node, session: None };
     for &object in objects {
         let write = Action::Set(workload.value());
         let reads: Vec<_> = (0..KEY_COUNT).map(|key| (key, Action::Get)).collect();
@@ -304,35 +308,46 @@ pub async fn visit(world: &impl Surroundings, node: NodeIndex, number: u32, obje
             (vec![(1, write)], Shape::Single),
             (reads, Shape::Transaction),
         ] {
-            visitor.insist(world, object, &Request { steps, shape }).await;
+            probe_client.retry_until_done(world, object, &Request { steps, shape }).await;
         }
     }
 }
 
-/// Ends when this node has answered for every key of these objects, as a replica where it does not lead.
-pub async fn look_at(world: &impl Surroundings, node: NodeIndex, number: u32, objects: &[usize]) {
-    let mut visitor = Visitor { node, number, reads_replicas: true, at: node, session: None };
+/// Reads every key of these objects from this node, as a replica read where it is not the leader.
+pub async fn read_all_keys(
+    world: &impl ClientContext,
+    node: NodeIndex,
+    number: u32,
+    objects: &[usize],
+) {
+    let mut probe_client =
+        ProbeClient { node, number, reads_replicas: true, at: node, session: None };
     for (&object, key) in
         objects.iter().flat_map(|object| (0..KEY_COUNT).map(move |key| (object, key)))
     {
         let request = Request { steps: vec![(key, Action::Get)], shape: Shape::Single };
-        visitor.insist(world, object, &request).await;
+        probe_client.retry_until_done(world, object, &request).await;
     }
 }
 
-/// Somebody who does not go before he is answered.
-struct Visitor {
+/// A client that retries each request until it is answered.
+struct ProbeClient {
     node: NodeIndex,
     number: u32,
     reads_replicas: bool,
-    /// Where the session leads, or the next one.
+    /// The node of the current or next session.
     at: NodeIndex,
     session: Option<Session>,
 }
 
-impl Visitor {
-    /// Asks through his node, which may send him on, until there is an answer.
-    async fn insist(&mut self, world: &impl Surroundings, object: usize, request: &Request) {
+impl ProbeClient {
+    /// Sends a request through the client's node, following redirects, until it is answered.
+    async fn retry_until_done(
+        &mut self,
+        world: &impl ClientContext,
+        object: usize,
+        request: &Request,
+    ) {
         const PAUSE: Duration = Duration::from_millis(100);
         if self.at != self.node {
             (self.session, self.at) = (None, self.node);
@@ -359,9 +374,9 @@ impl Visitor {
         }
     }
 
-    async fn connect(&self, world: &impl Surroundings) -> Option<Session> {
-        const PATIENCE: Duration = Duration::from_secs(2);
-        let session = Session::connect(world.client_address(self.at), PATIENCE).await?;
+    async fn connect(&self, world: &impl ClientContext) -> Option<Session> {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        let session = Session::connect(world.client_address(self.at), TIMEOUT).await?;
         match self.reads_replicas {
             true => session.reading_replicas(Duration::ZERO).await,
             false => Some(session),

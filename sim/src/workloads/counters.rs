@@ -1,53 +1,55 @@
-//! Counters that some clients count up, and a reader at each node that asks for each several times in one pipeline.
+//! The counter workload: some clients increment counters, and one reader per node reads each of
+//! them several times in one pipeline.
 //!
-//! **The claim.** Whatever has to be asked again, and whoever leads: no answer tells of an older state of a counter
-//! than one before it. Where clients read from replicas, as many of these readers do.
+//! **Invariant.** No reply shows an older value of a counter than an earlier reply, across retries
+//! and leader changes. As many readers as `Knobs::replica_readers` use replica reads.
 //!
-//! (Of two counters whose shards are led by different nodes it may: both are asked at once.)
+//! There is no such ordering between two counters with different leaders, because both are read
+//! concurrently.
 
 use std::time::Duration;
 
 use evenkeel_wire::reply::Reply;
 
-use super::auxiliary::{self, Companion};
+use super::auxiliary::{self, AuxiliaryClient};
 use super::clients::Session;
-use super::operation::{Deed, Role};
+use super::operation::{Role, WorkloadOp};
 use super::requests;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::simulation::{World, host_name};
 
-/// How the names of all such keys begin.
+/// The prefix of all keys of this workload.
 pub(crate) const PREFIX: &str = "tally:";
-/// Few: each is asked for more than once in most pipelines.
+/// Number of counters. It is small, so that most pipelines read each more than once.
 const COUNT: usize = 3;
-/// So many count: when a shard has a leader again, some of them have waited for it as readers have.
-const TELLER_COUNT: usize = 6;
-/// Each waits up to so long between two requests.
+/// Number of writers. With several, some writes wait alongside the reads for a shard's new leader.
+const WRITER_COUNT: usize = 6;
+/// Maximum pause between two requests.
 const THINK_US: u64 = 10_000;
-/// Reads of one pipeline, at most.
+/// Maximum number of reads in a pipeline.
 const READ_COUNT_MAX: u64 = 12;
 
-/// How often somebody has begun to count a counter up: each try counts once at most.
-pub(crate) type Tally = usize;
+/// Number of increments attempted on a counter. Each takes effect at most once.
+pub(crate) type AttemptCount = usize;
 
 pub(crate) fn start_all(world: &World) {
     if !world.plan.knobs.tallies {
         return;
     }
-    world.tallies.borrow_mut().resize(COUNT, 0);
-    auxiliary::start::<Teller>(TELLER_COUNT);
+    world.increments.borrow_mut().resize(COUNT, 0);
+    auxiliary::start::<CounterWriter>(WRITER_COUNT);
     auxiliary::start::<Reader>(world.hosts.len());
 }
 
-struct Teller;
+struct CounterWriter;
 
-impl Companion for Teller {
-    const ROLE: Role = Role::Teller;
+impl AuxiliaryClient for CounterWriter {
+    const ROLE: Role = Role::CounterWriter;
     type Session = Session;
 
-    fn new(_: &World, _: usize) -> Teller {
-        Teller
+    fn new(_: &World, _: usize) -> CounterWriter {
+        CounterWriter
     }
 
     fn rest_us(&mut self, random: &mut Random) -> u64 {
@@ -62,30 +64,35 @@ impl Companion for Teller {
         auxiliary::connect(world, node).await
     }
 
-    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
-        Deed::Count { key: random.below(COUNT as u64) as usize }
+    fn draw(&mut self, _: &World, random: &mut Random) -> WorkloadOp {
+        WorkloadOp::Count { key: random.below(COUNT as u64) as usize }
     }
 
-    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
-        let Deed::Count { key } = *deed else { unreachable!("a deed is of its role") };
+    async fn act(
+        &mut self,
+        world: &World,
+        mut session: Session,
+        op: &WorkloadOp,
+    ) -> Option<Session> {
+        let WorkloadOp::Count { key } = *op else { unreachable!("the operation matches the role") };
         let index = key % COUNT;
-        world.tallies.borrow_mut()[index] += 1;
+        world.increments.borrow_mut()[index] += 1;
         let replies = session.exchange(&[vec![b"INCR".to_vec(), name(index)]]).await.ok()?;
-        // Else another node may lead, or be there.
+        // After an error, reconnect: another node may be the leader or be reachable.
         matches!(replies[..], [Reply::Integer(_)]).then_some(session)
     }
 }
 
 struct Reader {
     node: NodeIndex,
-    /// What it was told last of each.
+    /// The last value read of each counter.
     latest: [usize; COUNT],
     answer_count: usize,
 }
 
-impl Companion for Reader {
-    const ROLE: Role = Role::TallyReader;
-    /// And whether it is new.
+impl AuxiliaryClient for Reader {
+    const ROLE: Role = Role::CounterReader;
+    /// The session, and whether it is new.
     type Session = (Session, bool);
 
     fn new(_: &World, node: usize) -> Reader {
@@ -108,19 +115,19 @@ impl Companion for Reader {
         }
     }
 
-    fn draw(&mut self, world: &World, random: &mut Random) -> Deed {
+    fn draw(&mut self, world: &World, random: &mut Random) -> WorkloadOp {
         let count = random.between(2, READ_COUNT_MAX);
-        // Some ask for all at once, whoever leads each.
+        // Some commands read all counters at once, whichever nodes lead them.
         let read = |_| match random.below(4) {
             0 if !world.plan.knobs.redirect => (0..COUNT).collect(),
             _ => vec![random.below(COUNT as u64) as usize],
         };
         let keys = (0..count).map(read).collect();
-        // Whoever takes his time may still wait for an answer when he asks again.
+        // With a pause, a command can be sent while an earlier one is still waiting.
         let pause_ms = *random.pick(&[0, 1, 3, 40]);
         match random.below(4) {
-            0 => Deed::TransactTally { key: random.below(COUNT as u64) as usize },
-            _ => Deed::ReadTallies { keys, pause_ms },
+            0 => WorkloadOp::TransactTally { key: random.below(COUNT as u64) as usize },
+            _ => WorkloadOp::ReadTallies { keys, pause_ms },
         }
     }
 
@@ -128,28 +135,31 @@ impl Companion for Reader {
         &mut self,
         world: &World,
         (mut session, is_new): Self::Session,
-        deed: &Deed,
+        op: &WorkloadOp,
     ) -> Option<Self::Session> {
         let knobs = &world.plan.knobs;
         if is_new && self.node < knobs.replica_readers && !knobs.replica_staleness.is_zero() {
-            self.latest = [0; COUNT]; // It may be told of what is older than the last one was.
+            // A new stale-read session may return older values than the previous one.
+            self.latest = [0; COUNT];
         }
-        let (questions, pause_ms) = match deed {
-            Deed::ReadTallies { keys, pause_ms } => {
+        let (queries, pause_ms) = match op {
+            WorkloadOp::ReadTallies { keys, pause_ms } => {
                 (keys.iter().map(|keys| read(keys)).collect(), *pause_ms)
             }
-            Deed::TransactTally { key } => (transactions(*key), 0),
-            _ => unreachable!("a deed is of its role"),
+            WorkloadOp::TransactTally { key } => (transactions(*key), 0),
+            _ => unreachable!("the operation matches the role"),
         };
-        let (commands, keys): (Vec<_>, Vec<_>) = questions.into_iter().unzip();
+        let (commands, keys): (Vec<_>, Vec<_>) = queries.into_iter().unzip();
         let replies =
             session.exchange_slowly(&commands, Duration::from_millis(pause_ms)).await.ok()?;
-        if let Err(strange) = requests::check_errors(&replies) {
-            world.fail("tallies", format!("{}: {strange}", host_name(self.node)), Vec::new());
+        if let Err(unexpected) = requests::check_errors(&replies) {
+            world.fail("tallies", format!("{}: {unexpected}", host_name(self.node)), Vec::new());
         }
         for (keys, reply) in keys.iter().zip(replies) {
             let values = if let Reply::Array(values) = reply { values } else { vec![reply] };
-            keys.iter().zip(&values).for_each(|(key, value)| self.hear(world, key % COUNT, value));
+            keys.iter()
+                .zip(&values)
+                .for_each(|(key, value)| self.check_reply(world, key % COUNT, value));
         }
         Some((session, false))
     }
@@ -161,7 +171,7 @@ impl Companion for Reader {
 }
 
 impl Reader {
-    fn hear(&mut self, world: &World, index: usize, reply: &Reply) {
+    fn check_reply(&mut self, world: &World, index: usize, reply: &Reply) {
         let value = match reply {
             Reply::Null => 0,
             Reply::Bulk(text) => String::from_utf8_lossy(text).parse().unwrap_or(usize::MAX),
@@ -169,41 +179,41 @@ impl Reader {
         };
         self.answer_count += 1;
         let latest = std::mem::replace(&mut self.latest[index], value);
-        if let Err(wrong) = judge(world.tallies.borrow()[index], value, latest) {
+        if let Err(wrong) = verify(world.increments.borrow()[index], value, latest) {
             let claim = format!("{PREFIX}{index}, says {}, {wrong}", host_name(self.node));
             world.fail("tallies", claim, Vec::new());
         }
     }
 }
 
-/// A command, and the counters that its reply begins with.
-type Question = (Vec<Vec<u8>>, Vec<usize>);
+/// A command, and the counters whose values begin its reply.
+type Query = (Vec<Vec<u8>>, Vec<usize>);
 
-fn read(indices: &[usize]) -> Question {
+fn read(indices: &[usize]) -> Query {
     let command = if indices.len() == 1 { "GET" } else { "MGET" };
     let names = indices.iter().map(|index| name(index % COUNT));
     (std::iter::once(command.as_bytes().to_vec()).chain(names).collect(), indices.to_vec())
 }
 
-fn transactions(index: usize) -> Vec<Question> {
+fn transactions(index: usize) -> Vec<Query> {
     let name = format!("{PREFIX}{}", index % COUNT);
     let script =
         format!("MULTI, GET {name}, SET {PREFIX}{{{name}}} read, EXEC, MULTI, GET {name}, EXEC");
-    let question = |line: &str| {
+    let query = |line: &str| {
         let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         (words, if line == "EXEC" { vec![index] } else { Vec::new() })
     };
-    script.split(", ").map(question).collect()
+    script.split(", ").map(query).collect()
 }
 
 fn name(index: usize) -> Vec<u8> {
     format!("{PREFIX}{index}").into_bytes()
 }
 
-/// Holds an answer against the one before it, and against how often it was tried to count.
-fn judge(tally: Tally, value: usize, latest: usize) -> Result<(), String> {
+/// Checks a value against the previous one and against the number of attempted increments.
+fn verify(attempts: AttemptCount, value: usize, latest: usize) -> Result<(), String> {
     match value {
-        _ if tally < value => Err(format!("is {value}, and was counted up {tally} times")),
+        _ if attempts < value => Err(format!("is {value}, and was counted up {attempts} times")),
         _ if value < latest => Err(format!("is {value}, and an earlier answer said {latest}")),
         _ => Ok(()),
     }
@@ -214,8 +224,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_step_back_is_noticed_and_so_is_one_too_many() {
-        let is_right = |value| judge(3, value, 2).is_ok();
+    fn a_value_that_decreases_or_exceeds_the_increments_is_detected() {
+        let is_right = |value| verify(3, value, 2).is_ok();
         assert_eq!([1, 2, 3, 4].map(is_right), [false, true, true, false]);
     }
 }

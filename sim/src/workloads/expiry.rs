@@ -1,57 +1,61 @@
-//! Keys that end: a writer for each, who gives it times to live and takes them away again, and readers at all
-//! nodes, every other one of them after `READONLY`.
+//! The expiry workload. Each key has one writer, which sets and removes TTLs. Every node has two
+//! readers, one of which uses `READONLY`.
 //!
-//! **The claims.** A key is not gone before its time. Once anybody was told that it is gone, nobody is told of
-//! its value any more, whoever leads and whatever clocks do; unless a log was too full to say so. And it is gone when its
-//! time is over.
+//! **Invariants.**
+//! - A key does not expire early.
+//! - Once any client has seen a key as expired, no client sees its value again, across leader
+//!   changes and clock faults. The exception is a log that was too full to record the expiry.
+//! - A key is gone after its expiry time.
 //!
-//! By true time that is known to a millisecond or two, and to the length of the request that set it, while the
-//! world's clocks agree. Where they do not, a key may be gone so much earlier as they are apart, and
-//! later by the length of an outage at most: a group's time runs on from what its entries have said, but for a
-//! replica that was down or cut off meanwhile.
+//! While the nodes' clocks agree, the expiry is known in true time to within about two milliseconds
+//! plus the duration of the request that set it. Otherwise a key may expire early by the clock
+//! skew, and late by at most the length of an outage: a group's time continues from the time in its
+//! entries, except on a replica that was down or partitioned meanwhile.
 
 use std::time::Duration;
 
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::auxiliary::{self, Companion};
+use super::auxiliary::{self, AuxiliaryClient};
 use super::clients::Session;
-use super::operation::{Deed, Role, TimeWish as Wish};
+use super::operation::{Role, TtlCommand, WorkloadOp};
 use super::requests;
 use crate::environment::fault::{Fault, NodeIndex};
 use crate::random::Random;
 use crate::scenarios::plan::Plan;
 use crate::simulation::{World, host_name};
 
-/// How the names of all such keys begin.
-pub(crate) const NAME: &[u8] = b"timed:";
-/// Clocks count whole milliseconds.
+/// The prefix of all keys of this workload.
+pub(crate) const KEY_PREFIX: &[u8] = b"timed:";
+/// Tolerance for clocks that count whole milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
-/// So long a replica may have heard nothing before it leads, though clients were answered.
+/// How long a replica may have been out of contact before it becomes leader, while clients were
+/// still served.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
-/// How long a world goes on after its weather, at most.
-const FINALE_MAX: Duration = Duration::from_secs(120);
-/// A reader waits up to so long between two requests.
+/// Maximum duration of the check phase.
+const CHECK_PHASE_MAX: Duration = Duration::from_secs(120);
+/// Maximum pause between two requests of a reader.
 const THINK_US: u64 = 20_000;
 
-/// What is known of a key.
+/// The expected state of a key.
 #[derive(Debug, Default)]
 pub(crate) struct Key {
-    /// After a write of which nobody knows the end, the key gets another name.
+    /// Part of the key. It is incremented after a write with unknown outcome.
     name: u64,
-    /// The value that it has, or had until it ended.
+    /// The current value, or the last one before expiry.
     value: Option<u64>,
-    /// By true time it ends between these two moments; `None`: it stays.
-    ends_ns: Option<(u64, u64)>,
-    /// Somebody was told by then that it is gone.
+    /// The earliest and latest expiry in true time; `None` if the key has no TTL.
+    expiry_ns: Option<(u64, u64)>,
+    /// The time by which some client had seen the key as expired.
     gone_ns: Option<u64>,
-    /// Since it was set, a log has been too full to keep an end.
-    is_excused: bool,
-    /// When a leader last answered for it, and the longest time that none did since it was set.
-    heard_ns: u64,
+    /// True if a log was too full to record an expiry since the key was set.
+    may_reappear: bool,
+    /// When a leader last replied for this key. `silence_ns` is the longest gap between such
+    /// replies since it was set.
+    replied_ns: u64,
     silence_ns: u64,
-    /// How often its writer has begun or ended a request: odd while one is under way.
+    /// Number of request starts and ends by the writer; odd while a request is in flight.
     changes: u64,
     changed_ns: u64,
 }
@@ -61,36 +65,37 @@ pub(crate) fn start_all(world: &World) {
     if count == 0 {
         return;
     }
-    *world.timed.borrow_mut() = (0..count).map(|_| Key::default()).collect();
-    auxiliary::start::<Timer>(count);
-    auxiliary::start::<Watcher>(2 * world.hosts.len());
+    *world.expiring_keys.borrow_mut() = (0..count).map(|_| Key::default()).collect();
+    auxiliary::start::<TtlWriter>(count);
+    auxiliary::start::<TtlReader>(2 * world.hosts.len());
 }
 
-/// A node tells of an end that it cannot write down (0027). What was said before still holds.
-pub(crate) fn excuse(world: &World) {
-    world.timed.borrow_mut().iter_mut().for_each(|key| key.is_excused = true);
+/// Called when a node reports an expiry that it cannot log, so the key may reappear. Expiries
+/// observed earlier still hold.
+pub(crate) fn allow_reappearance(world: &World) {
+    world.expiring_keys.borrow_mut().iter_mut().for_each(|key| key.may_reappear = true);
 }
 
 /// The writer of one key.
-struct Timer {
+struct TtlWriter {
     number: usize,
-    /// The last value.
+    /// The last value written.
     value: u64,
-    /// What it has just given the key to live.
+    /// The TTL that was just set.
     ttl_ms: Option<u64>,
 }
 
-impl Companion for Timer {
-    const ROLE: Role = Role::Timer;
+impl AuxiliaryClient for TtlWriter {
+    const ROLE: Role = Role::TtlWriter;
     type Session = Session;
 
-    fn new(_: &World, number: usize) -> Timer {
-        Timer { number, value: 0, ttl_ms: None }
+    fn new(_: &World, number: usize) -> TtlWriter {
+        TtlWriter { number, value: 0, ttl_ms: None }
     }
 
     fn rest_us(&mut self, random: &mut Random) -> u64 {
         let Some(ttl_ms) = self.ttl_ms.take() else { return THINK_US };
-        // Now before its end, now after it, and now long after it.
+        // Wake up before, shortly after or long after the expiry.
         1_000 * random.pick(&[ttl_ms / 2, 2 * ttl_ms, ttl_ms + 300, ttl_ms + 7_000])
     }
 
@@ -102,98 +107,115 @@ impl Companion for Timer {
         auxiliary::connect(world, node).await
     }
 
-    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
-        let wishes = [Wish::Set, Wish::Set, Wish::Take, Wish::Take, Wish::Extend, Wish::Persist];
-        let (wish, ttl_ms) = (*random.pick(&wishes), *random.pick(&[20, 150, 700, 2_500]));
+    fn draw(&mut self, _: &World, random: &mut Random) -> WorkloadOp {
+        let commands = [
+            TtlCommand::Set,
+            TtlCommand::Set,
+            TtlCommand::Take,
+            TtlCommand::Take,
+            TtlCommand::Extend,
+            TtlCommand::Persist,
+        ];
+        let (ttl_command, ttl_ms) = (*random.pick(&commands), *random.pick(&[20, 150, 700, 2_500]));
         (self.value, self.ttl_ms) = (self.value + 1, Some(ttl_ms));
-        Deed::Time { wish, value: self.value, ttl_ms }
+        WorkloadOp::Time { wish: ttl_command, value: self.value, ttl_ms }
     }
 
-    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
-        let Deed::Time { wish, value, ttl_ms } = *deed else {
-            unreachable!("a deed is of its role")
+    async fn act(
+        &mut self,
+        world: &World,
+        mut session: Session,
+        op: &WorkloadOp,
+    ) -> Option<Session> {
+        let WorkloadOp::Time { wish: ttl_command, value, ttl_ms } = *op else {
+            unreachable!("the operation matches the role")
         };
-        change(world, &mut session, self.number, (wish, value, ttl_ms)).await.then_some(session)
+        change(world, &mut session, self.number, (ttl_command, value, ttl_ms))
+            .await
+            .then_some(session)
     }
 }
 
-/// One request of a key's writer. False: the session is over.
+/// Sends one request of a key's writer. Returns false if the session has ended.
 async fn change(
     world: &World,
     session: &mut Session,
     index: usize,
-    (wish, value, ttl_ms): (Wish, u64, u64),
+    (ttl_command, value, ttl_ms): (TtlCommand, u64, u64),
 ) -> bool {
-    let name = format!("timed:{index}:{}", world.timed.borrow()[index].name);
+    let name = format!("timed:{index}:{}", world.expiring_keys.borrow()[index].name);
     let (value_text, ttl) = (value.to_string(), ttl_ms.to_string());
-    let command = match wish {
-        Wish::Set => vec!["SET", &name, &value_text, "PX", &ttl],
-        Wish::Take => vec!["SET", &name, &value_text, "PX", &ttl, "NX"],
-        Wish::Extend => vec!["GETEX", &name, "PX", &ttl],
-        Wish::Persist => vec!["PERSIST", &name],
+    let command = match ttl_command {
+        TtlCommand::Set => vec!["SET", &name, &value_text, "PX", &ttl],
+        TtlCommand::Take => vec!["SET", &name, &value_text, "PX", &ttl, "NX"],
+        TtlCommand::Extend => vec!["GETEX", &name, "PX", &ttl],
+        TtlCommand::Persist => vec!["PERSIST", &name],
     };
     let command = command.into_iter().map(|word| word.as_bytes().to_vec()).collect();
     let began_ns = simulated::now_ns();
-    world.timed.borrow_mut()[index].changes(began_ns);
+    world.expiring_keys.borrow_mut()[index].changes(began_ns);
     let replies = session.exchange(&[command]).await;
     let ended_ns = simulated::now_ns();
     let reply = replies.as_ref().ok().and_then(|replies| replies.first());
     let refusal = replies.as_ref().map_or(Ok(()), |replies| requests::check_errors(replies));
-    protest(world, &name, refusal);
-    let key = &mut world.timed.borrow_mut()[index];
+    fail_on_error(world, &name, refusal);
+    let key = &mut world.expiring_keys.borrow_mut()[index];
     key.changes(ended_ns);
     if replies.is_ok() {
-        key.hear(ended_ns);
+        key.record_reply(ended_ns);
     }
-    let ends_ns = Some((began_ns + ttl_ms * 1_000_000, ended_ns + ttl_ms * 1_000_000));
-    let (told, lives) = match (wish, reply) {
-        (Wish::Set, Some(Reply::Simple(_))) => (Ok(()), Some((value, ends_ns))),
-        (Wish::Take, Some(Reply::Simple(_))) => {
-            (key.gone(ended_ns, apart_ns(&world.plan)), Some((value, ends_ns)))
+    let expiry_ns = Some((began_ns + ttl_ms * 1_000_000, ended_ns + ttl_ms * 1_000_000));
+    let (verdict, written) = match (ttl_command, reply) {
+        (TtlCommand::Set, Some(Reply::Simple(_))) => (Ok(()), Some((value, expiry_ns))),
+        (TtlCommand::Take, Some(Reply::Simple(_))) => {
+            (key.check_absent(ended_ns, skew_ns(&world.plan)), Some((value, expiry_ns)))
         }
-        (Wish::Take, Some(Reply::Null)) => (key.there(None, began_ns, apart_ns(&world.plan)), None),
-        (Wish::Extend, Some(Reply::Bulk(found))) => {
-            let told = key.there(Some(found), began_ns, apart_ns(&world.plan));
-            (told, key.value.map(|value| (value, ends_ns)))
+        (TtlCommand::Take, Some(Reply::Null)) => {
+            (key.check_present(None, began_ns, skew_ns(&world.plan)), None)
         }
-        (Wish::Persist, Some(Reply::Integer(1))) => {
-            let told = key.there(None, began_ns, apart_ns(&world.plan));
-            (told, key.value.map(|value| (value, None)))
+        (TtlCommand::Extend, Some(Reply::Bulk(found))) => {
+            let verdict = key.check_present(Some(found), began_ns, skew_ns(&world.plan));
+            (verdict, key.value.map(|value| (value, expiry_ns)))
         }
-        (Wish::Persist, Some(Reply::Integer(0))) if key.ends_ns.is_none() => (Ok(()), None),
-        (Wish::Extend, Some(Reply::Null)) | (Wish::Persist, Some(Reply::Integer(0))) => {
-            (key.gone(ended_ns, apart_ns(&world.plan)), None)
+        (TtlCommand::Persist, Some(Reply::Integer(1))) => {
+            let verdict = key.check_present(None, began_ns, skew_ns(&world.plan));
+            (verdict, key.value.map(|value| (value, None)))
+        }
+        (TtlCommand::Persist, Some(Reply::Integer(0))) if key.expiry_ns.is_none() => (Ok(()), None),
+        (TtlCommand::Extend, Some(Reply::Null))
+        | (TtlCommand::Persist, Some(Reply::Integer(0))) => {
+            (key.check_absent(ended_ns, skew_ns(&world.plan)), None)
         }
         _ => {
-            // Refused, or nobody knows.
+            // Refused, or the outcome is unknown.
             let (name, changes, changed_ns) = (key.name + 1, key.changes, key.changed_ns);
             *key = Key { name, changes, changed_ns, ..Key::default() };
             (Ok(()), None)
         }
     };
-    if let Some((value, ends_ns)) = lives {
-        (key.value, key.ends_ns, key.gone_ns) = (Some(value), ends_ns, None);
-        (key.silence_ns, key.is_excused) = (0, false);
+    if let Some((value, expiry_ns)) = written {
+        (key.value, key.expiry_ns, key.gone_ns) = (Some(value), expiry_ns, None);
+        (key.silence_ns, key.may_reappear) = (0, false);
     }
-    protest(world, &name, told);
+    fail_on_error(world, &name, verdict);
     replies.is_ok()
 }
 
-/// Each node has two.
-struct Watcher {
+/// A reader of expiring keys. Each node has two.
+struct TtlReader {
     node: NodeIndex,
     of_replica: bool,
-    /// How often it was told so.
-    there: usize,
+    /// How often the reader found a key present, and absent.
+    present: usize,
     gone: usize,
 }
 
-impl Companion for Watcher {
-    const ROLE: Role = Role::Watcher;
+impl AuxiliaryClient for TtlReader {
+    const ROLE: Role = Role::TtlReader;
     type Session = Session;
 
-    fn new(_: &World, number: usize) -> Watcher {
-        Watcher { node: number / 2, of_replica: number % 2 == 1, there: 0, gone: 0 }
+    fn new(_: &World, number: usize) -> TtlReader {
+        TtlReader { node: number / 2, of_replica: number % 2 == 1, present: 0, gone: 0 }
     }
 
     fn rest_us(&mut self, random: &mut Random) -> u64 {
@@ -206,63 +228,69 @@ impl Companion for Watcher {
 
     async fn connect(world: &World, number: usize, node: NodeIndex) -> Option<Session> {
         let session = auxiliary::connect(world, node).await?;
-        match Watcher::new(world, number).of_replica {
+        match TtlReader::new(world, number).of_replica {
             true => session.reading_replicas(world.plan.knobs.replica_staleness).await,
             false => Some(session),
         }
     }
 
-    fn draw(&mut self, world: &World, random: &mut Random) -> Deed {
-        Deed::Watch { key: random.below(world.plan.knobs.timed_keys as u64) as usize }
+    fn draw(&mut self, world: &World, random: &mut Random) -> WorkloadOp {
+        WorkloadOp::Watch { key: random.below(world.plan.knobs.timed_keys as u64) as usize }
     }
 
-    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
-        let Deed::Watch { key } = *deed else { unreachable!("a deed is of its role") };
-        let Watcher { node, of_replica, .. } = *self;
+    async fn act(
+        &mut self,
+        world: &World,
+        mut session: Session,
+        op: &WorkloadOp,
+    ) -> Option<Session> {
+        let WorkloadOp::Watch { key } = *op else { unreachable!("the operation matches the role") };
+        let TtlReader { node, of_replica, .. } = *self;
         let knobs = &world.plan.knobs;
         let staleness = if of_replica { knobs.replica_staleness } else { Duration::ZERO };
         let index = key % knobs.timed_keys;
         let (name, changes) = {
-            let key = &world.timed.borrow()[index];
+            let key = &world.expiring_keys.borrow()[index];
             (format!("timed:{index}:{}", key.name), key.changes)
         };
-        // What it is told may be as of then.
+        // The reply may be as old as this.
         let since_ns = simulated::now_ns().saturating_sub(staleness.as_nanos() as u64);
         let command = vec![b"GET".to_vec(), name.as_bytes().to_vec()];
         let replies = session.exchange(&[command]).await.ok()?;
-        let key = &mut world.timed.borrow_mut()[index];
+        let key = &mut world.expiring_keys.borrow_mut()[index];
         if !of_replica && matches!(replies[..], [Reply::Bulk(_) | Reply::Null]) {
-            key.hear(simulated::now_ns());
+            key.record_reply(simulated::now_ns());
         }
         let is_quiet =
             changes.is_multiple_of(2) && key.changes == changes && key.changed_ns < since_ns;
-        let told = match &replies[..] {
+        let verdict = match &replies[..] {
             [Reply::Bulk(found)] if is_quiet => {
-                self.there += 1;
-                key.there(Some(found), since_ns, apart_ns(&world.plan))
+                self.present += 1;
+                key.check_present(Some(found), since_ns, skew_ns(&world.plan))
             }
             [Reply::Null] if is_quiet => {
                 self.gone += 1;
-                key.gone(simulated::now_ns(), apart_ns(&world.plan))
+                key.check_absent(simulated::now_ns(), skew_ns(&world.plan))
             }
             _ => requests::check_errors(&replies),
         };
-        let who = if of_replica { "as a replica" } else { "as whoever leads says" };
-        protest(world, &format!("{name}, says {} {who},", host_name(node)), told);
+        let source = if of_replica { "as a replica" } else { "as whoever leads says" };
+        fail_on_error(world, &format!("{name}, says {} {source},", host_name(node)), verdict);
         Some(session)
     }
 
     fn leave(&self, world: &World) {
-        let Watcher { node, there, gone, .. } = *self;
+        let TtlReader { node, present, gone, .. } = *self;
         world.note(&format!(
-            "of keys that end, {} said {there} times that one is there, and {gone} times that it is gone",
+            "of keys that end, {} said {present} times that one is there, and {gone} times that \
+             it is gone",
             host_name(node)
         ));
     }
 }
 
-fn protest(world: &World, what: &str, told: Result<(), String>) {
-    if let Err(claim) = told {
+fn fail_on_error(world: &World, what: &str, verdict: Result<(), String>) {
+    if let Err(claim) = verdict {
         world.fail("deadlines", format!("{what} {claim}"), Vec::new());
     }
 }
@@ -272,38 +300,44 @@ impl Key {
         (self.changes, self.changed_ns) = (self.changes + 1, now_ns);
     }
 
-    /// A leader has answered for it.
-    fn hear(&mut self, now_ns: u64) {
-        self.silence_ns = self.silence_ns.max(now_ns.saturating_sub(self.heard_ns));
-        self.heard_ns = now_ns;
+    /// Records that a leader replied for this key.
+    fn record_reply(&mut self, now_ns: u64) {
+        self.silence_ns = self.silence_ns.max(now_ns.saturating_sub(self.replied_ns));
+        self.replied_ns = now_ns;
     }
 
-    /// Somebody is told now that it is gone.
-    fn gone(&mut self, now_ns: u64, apart_ns: u64) -> Result<(), String> {
+    /// Checks and records a reply, received now, that the key is absent.
+    fn check_absent(&mut self, now_ns: u64, skew_ns: u64) -> Result<(), String> {
         if self.value.is_none() {
             return Ok(());
         }
-        let Some((earliest_ns, _)) = self.ends_ns else {
+        let Some((earliest_ns, _)) = self.expiry_ns else {
             return Err("is gone, and was to stay".to_owned());
         };
-        if !self.is_excused {
+        if !self.may_reappear {
             self.gone_ns.get_or_insert(now_ns);
         }
-        match earliest_ns.saturating_sub(now_ns + ROUNDING.as_nanos() as u64 + apart_ns) {
+        match earliest_ns.saturating_sub(now_ns + ROUNDING.as_nanos() as u64 + skew_ns) {
             0 => Ok(()),
             _ => Err(format!("is gone {:?} before its time", span(now_ns, earliest_ns))),
         }
     }
 
-    /// How long after its time it may be there: as long as clocks are apart, and as an outage was, or is by now.
-    fn late_ns(&self, as_of_ns: u64, apart_ns: u64) -> u64 {
-        let silence_ns = self.silence_ns.max(as_of_ns.saturating_sub(self.heard_ns));
+    /// Returns how long the key may outlive its expiry: the clock skew, capped at the longest
+    /// outage so far.
+    fn late_ns(&self, as_of_ns: u64, skew_ns: u64) -> u64 {
+        let silence_ns = self.silence_ns.max(as_of_ns.saturating_sub(self.replied_ns));
         let outage_ns = silence_ns + OUTAGE_MAX.as_nanos() as u64;
-        ROUNDING.as_nanos() as u64 + apart_ns.min(outage_ns)
+        ROUNDING.as_nanos() as u64 + skew_ns.min(outage_ns)
     }
 
-    /// Somebody was told that it is there, as of this moment or later.
-    fn there(&self, found: Option<&[u8]>, as_of_ns: u64, apart_ns: u64) -> Result<(), String> {
+    /// Checks a reply that the key was present at or after `as_of_ns`.
+    fn check_present(
+        &self,
+        found: Option<&[u8]>,
+        as_of_ns: u64,
+        skew_ns: u64,
+    ) -> Result<(), String> {
         let value = self.value.map(|value| value.to_string());
         let is_last = found.is_none() || found == value.as_deref().map(str::as_bytes);
         if value.is_none() || !is_last {
@@ -313,8 +347,8 @@ impl Key {
         if let Some(gone_ns) = self.gone_ns.filter(|gone_ns| *gone_ns < as_of_ns) {
             return Err(format!("is back {:?} after it was gone", span(gone_ns, as_of_ns)));
         }
-        match self.ends_ns {
-            Some((_, latest_ns)) if latest_ns + self.late_ns(as_of_ns, apart_ns) < as_of_ns => {
+        match self.expiry_ns {
+            Some((_, latest_ns)) if latest_ns + self.late_ns(as_of_ns, skew_ns) < as_of_ns => {
                 Err(format!("is there {:?} after its time", span(latest_ns, as_of_ns)))
             }
             _ => Ok(()),
@@ -326,20 +360,20 @@ fn span(from_ns: u64, to_ns: u64) -> Duration {
     Duration::from_nanos(to_ns - from_ns)
 }
 
-/// How far any two looks at the clocks of a world may be apart, beside the time between them, in nanoseconds.
-fn apart_ns(plan: &Plan) -> u64 {
+/// Returns the maximum skew between any two clock readings in this run, in nanoseconds.
+fn skew_ns(plan: &Plan) -> u64 {
     let offsets = plan.clocks.iter().map(|(offset_ms, _)| *offset_ms);
     let (least, most) = (offsets.clone().min(), offsets.max());
-    let mut apart = Duration::from_millis(most.unwrap_or(0).abs_diff(least.unwrap_or(0)));
+    let mut skew = Duration::from_millis(most.unwrap_or(0).abs_diff(least.unwrap_or(0)));
     let mut drift_ppm = plan.clocks.iter().map(|(_, ppm)| ppm.unsigned_abs()).max().unwrap_or(0);
     for planned in &plan.faults {
         match planned.fault {
-            Fault::ClockJump { by_ms, .. } => apart += Duration::from_millis(by_ms.unsigned_abs()),
-            Fault::ClockFreeze { lasts, .. } => apart += lasts,
+            Fault::ClockJump { by_ms, .. } => skew += Duration::from_millis(by_ms.unsigned_abs()),
+            Fault::ClockFreeze { lasts, .. } => skew += lasts,
             Fault::ClockDrift { ppm, .. } => drift_ppm = drift_ppm.max(ppm.unsigned_abs()),
             _ => (),
         }
     }
-    apart += (plan.duration + FINALE_MAX) * 2 * drift_ppm / 1_000_000;
-    apart.as_nanos() as u64
+    skew += (plan.duration + CHECK_PHASE_MAX) * 2 * drift_ppm / 1_000_000;
+    skew.as_nanos() as u64
 }

@@ -1,62 +1,64 @@
-//! Clients that ask about all keys: they append marks to some, read and list them, and now and then flush the keyspace.
+//! The `FLUSHDB` workload: clients append marks to keys, read and list the keys, and occasionally
+//! run `FLUSHDB`.
 //!
-//! **The claim.** A flush that says OK has taken all that was there when it began, however often it was written since,
-//! and takes nothing afterwards; one that is refused takes nothing. A list has the keys that were there all the time
-//! (see `slates`).
+//! **Invariant.** A successful `FLUSHDB` removes everything that existed when it began, even if the
+//! key was written again since, and removes nothing after it returns. A refused one removes
+//! nothing. A listing contains every key that existed throughout. See `checkers::flushdb`.
 
 use std::time::Duration;
 
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
-use super::auxiliary::{self, Companion};
+use super::auxiliary::{self, AuxiliaryClient};
 use super::clients::Session;
-use super::operation::{Deed, Role};
+use super::operation::{Role, WorkloadOp};
 use super::requests::{self, Command};
-use crate::checkers::flushdb::Fate;
+use crate::checkers::flushdb::WriteStatus;
 use crate::checkers::history::Outcome;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::simulation::World;
 
-/// How the names of all such keys begin.
+/// The prefix of all keys of this workload.
 pub(crate) const PREFIX: &str = "slate:";
-const SLATE_COUNT: usize = 12;
-/// So many keys share a hash slot: cursors have to stop within it.
-const TOGETHER: usize = 3;
-const SCRIBE_COUNT: usize = 6;
-/// Each waits up to so long between two requests.
+const KEY_COUNT: usize = 12;
+/// This many keys share a hash slot, so that scan cursors must stop within a slot.
+const KEYS_PER_SLOT: usize = 3;
+const CLIENT_COUNT: usize = 6;
+/// Maximum pause between two requests.
 const THINK_US: u64 = 20_000;
 
 pub(crate) fn start_all(world: &World) {
     if world.plan.knobs.flushes {
-        auxiliary::start::<Scribe>(SCRIBE_COUNT);
+        auxiliary::start::<FlushClient>(CLIENT_COUNT);
     }
 }
 
-/// Ends when the last flush has had its time, so that others may write. None begins once the weather is over.
-pub(crate) async fn are_over(world: &World) {
+/// Waits until the last `FLUSHDB` can no longer take effect, so that other clients may write. None
+/// is sent after healing.
+pub(crate) async fn wait_until_settled(world: &World) {
     let knobs = &world.plan.knobs;
     if knobs.flushes {
-        // A node's clock may run at half speed, and what was held up on a link has yet to arrive.
+        // A node's clock may run at half speed, and delayed messages may still arrive.
         let lasts = knobs.client_timeout + 4 * knobs.request_timeout + Duration::from_secs(2);
         simulated::sleep_true(lasts).await;
     }
 }
 
 #[derive(Default)]
-struct Scribe {
+struct FlushClient {
     number: usize,
     flush_count: usize,
     list_count: usize,
 }
 
-impl Companion for Scribe {
-    const ROLE: Role = Role::Scribe;
+impl AuxiliaryClient for FlushClient {
+    const ROLE: Role = Role::FlushClient;
     type Session = Session;
 
-    fn new(_: &World, number: usize) -> Scribe {
-        Scribe { number, ..Scribe::default() }
+    fn new(_: &World, number: usize) -> FlushClient {
+        FlushClient { number, ..FlushClient::default() }
     }
 
     fn rest_us(&mut self, random: &mut Random) -> u64 {
@@ -71,127 +73,132 @@ impl Companion for Scribe {
         auxiliary::connect(world, node).await
     }
 
-    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
-        let key = random.below(SLATE_COUNT as u64) as usize;
+    fn draw(&mut self, _: &World, random: &mut Random) -> WorkloadOp {
+        let key = random.below(KEY_COUNT as u64) as usize;
         match random.below(300) {
-            0 => Deed::Flush,
-            1..8 => Deed::List { count: *random.pick(&[None, Some(1), Some(1_000)]) },
-            8..100 => Deed::ReadMarks { key },
-            _ => Deed::Mark { key },
+            0 => WorkloadOp::Flush,
+            1..8 => WorkloadOp::List { count: *random.pick(&[None, Some(1), Some(1_000)]) },
+            8..100 => WorkloadOp::ReadMarks { key },
+            _ => WorkloadOp::Mark { key },
         }
     }
 
-    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
-        match *deed {
-            Deed::Mark { key } => mark(world, &mut session, key % SLATE_COUNT).await?,
-            Deed::ReadMarks { key } => read(world, &mut session, key % SLATE_COUNT).await?,
-            Deed::List { count } => {
+    async fn act(
+        &mut self,
+        world: &World,
+        mut session: Session,
+        op: &WorkloadOp,
+    ) -> Option<Session> {
+        match *op {
+            WorkloadOp::Mark { key } => mark(world, &mut session, key % KEY_COUNT).await?,
+            WorkloadOp::ReadMarks { key } => read(world, &mut session, key % KEY_COUNT).await?,
+            WorkloadOp::List { count } => {
                 list(world, &mut session, count).await?;
                 self.list_count += 1;
             }
-            Deed::Flush if world.is_healed.get() => (),
-            Deed::Flush => {
+            WorkloadOp::Flush if world.is_healed.get() => (),
+            WorkloadOp::Flush => {
                 flush(world, &mut session).await?;
                 self.flush_count += 1;
             }
-            _ => unreachable!("a deed is of its role"),
+            _ => unreachable!("the operation matches the role"),
         }
         Some(session)
     }
 
     fn leave(&self, world: &World) {
-        let Scribe { number, flush_count, list_count } = self;
+        let FlushClient { number, flush_count, list_count } = self;
         world.note(&format!(
             "scribe-{number} has seen {flush_count} flushes and {list_count} lists"
         ));
     }
 }
 
-/// `None`, here and below: it was not done, and the session is over.
-async fn mark(world: &World, session: &mut Session, slate: usize) -> Option<()> {
-    let number = world.slates.borrow_mut().mark(slate, simulated::now_ns());
-    let fate = write(world, session, &["APPEND", &name(slate), &format!("{number},")]).await;
-    let verdict = world.slates.borrow_mut().marked(number, fate);
-    judge(world, slate, verdict);
-    matches!(fate, Fate::Done(_)).then_some(())
+/// This and the following functions return `None` if the command failed and the session has ended.
+async fn mark(world: &World, session: &mut Session, key: usize) -> Option<()> {
+    let number = world.flush_checker.borrow_mut().mark(key, simulated::now_ns());
+    let status = write(world, session, &["APPEND", &name(key), &format!("{number},")]).await;
+    let verdict = world.flush_checker.borrow_mut().marked(number, status);
+    fail_on_error(world, key, verdict);
+    matches!(status, WriteStatus::Done(_)).then_some(())
 }
 
 async fn flush(world: &World, session: &mut Session) -> Option<()> {
-    let number = world.slates.borrow_mut().flush(simulated::now_ns());
-    let fate = write(world, session, &["FLUSHDB"]).await;
-    world.slates.borrow_mut().flushed(number, fate);
-    matches!(fate, Fate::Done(_)).then_some(())
+    let number = world.flush_checker.borrow_mut().flush(simulated::now_ns());
+    let status = write(world, session, &["FLUSHDB"]).await;
+    world.flush_checker.borrow_mut().flushed(number, status);
+    matches!(status, WriteStatus::Done(_)).then_some(())
 }
 
-async fn read(world: &World, session: &mut Session, slate: usize) -> Option<()> {
+async fn read(world: &World, session: &mut Session, key: usize) -> Option<()> {
     let asked_ns = simulated::now_ns();
-    let marks = text(&ask(world, session, &["GET", &name(slate)]).await.ok()?);
+    let marks = text(&ask(world, session, &["GET", &name(key)]).await.ok()?);
     let number = |mark: &str| mark.parse().unwrap_or(usize::MAX);
     let found: Vec<usize> = marks.split_terminator(',').map(number).collect();
     let now_ns = simulated::now_ns();
-    let verdict = world.slates.borrow_mut().check_marks(slate, &found, asked_ns, now_ns);
-    judge(world, slate, verdict);
+    let verdict = world.flush_checker.borrow_mut().check_marks(key, &found, asked_ns, now_ns);
+    fail_on_error(world, key, verdict);
     Some(())
 }
 
 async fn list(world: &World, session: &mut Session, count: Option<u64>) -> Option<()> {
     let asked_ns = simulated::now_ns();
-    let shown = match count {
+    let listed = match count {
         None => items(ask(world, session, &["KEYS", "*"]).await.ok()?),
         Some(count) => scan(world, session, count).await?,
     };
-    for slate in 0..SLATE_COUNT {
-        let is_shown = shown.contains(&Reply::bulk(name(slate)));
-        let verdict = world.slates.borrow().check_listed(slate, is_shown, asked_ns);
-        judge(world, slate, verdict);
+    for key in 0..KEY_COUNT {
+        let is_listed = listed.contains(&Reply::bulk(name(key)));
+        let verdict = world.flush_checker.borrow().check_listed(key, is_listed, asked_ns);
+        fail_on_error(world, key, verdict);
     }
     Some(())
 }
 
 async fn scan(world: &World, session: &mut Session, count: u64) -> Option<Vec<Reply>> {
-    let (mut shown, mut cursor, count) = (Vec::new(), "0".to_owned(), count.to_string());
+    let (mut listed, mut cursor, count) = (Vec::new(), "0".to_owned(), count.to_string());
     loop {
         let reply = ask(world, session, &["SCAN", &cursor, "COUNT", &count]).await.ok()?;
         let Ok([next, keys]) = <[Reply; 2]>::try_from(items(reply)) else {
             world.fail("flushes", "a scan is answered without a cursor".to_owned(), Vec::new());
             return None;
         };
-        shown.extend(items(keys));
+        listed.extend(items(keys));
         cursor = text(&next);
         if cursor == "0" {
-            return Some(shown);
+            return Some(listed);
         }
     }
 }
 
-async fn write(world: &World, session: &mut Session, words: &[&str]) -> Fate {
+async fn write(world: &World, session: &mut Session, words: &[&str]) -> WriteStatus {
     match ask(world, session, words).await {
-        Ok(_) => Fate::Done(simulated::now_ns()),
-        Err(Outcome::Refused(_)) => Fate::Refused,
-        Err(_) => Fate::Open,
+        Ok(_) => WriteStatus::Done(simulated::now_ns()),
+        Err(Outcome::Refused(_)) => WriteStatus::Refused,
+        Err(_) => WriteStatus::Open,
     }
 }
 
-/// The reply, unless it is an error.
+/// Returns the reply, or the outcome if the reply is an error.
 async fn ask(world: &World, session: &mut Session, words: &[&str]) -> Result<Reply, Outcome> {
     let command: Command = words.iter().map(|word| word.as_bytes().to_vec()).collect();
     match session.exchange(&[command]).await?.remove(0) {
-        Reply::Error(error) => Err(requests::failure(&error).unwrap_or_else(|strange| {
-            world.fail("flushes", format!("{}: {strange}", words[0]), Vec::new());
-            Outcome::Unknown(strange)
+        Reply::Error(error) => Err(requests::failure(&error).unwrap_or_else(|unexpected| {
+            world.fail("flushes", format!("{}: {unexpected}", words[0]), Vec::new());
+            Outcome::Unknown(unexpected)
         })),
         reply => Ok(reply),
     }
 }
 
-fn judge(world: &World, slate: usize, verdict: Result<(), String>) {
+fn fail_on_error(world: &World, key: usize, verdict: Result<(), String>) {
     if let Err(problem) = verdict {
-        world.fail("flushes", format!("`{}` {problem}", name(slate)), Vec::new());
+        world.fail("flushes", format!("`{}` {problem}", name(key)), Vec::new());
     }
 }
 
-fn name(slate: usize) -> String {
-    format!("{PREFIX}{{{}}}{slate}", slate / TOGETHER)
+fn name(key: usize) -> String {
+    format!("{PREFIX}{{{}}}{key}", key / KEYS_PER_SLOT)
 }
 
 fn text(reply: &Reply) -> String {

@@ -1,105 +1,115 @@
-//! What the company does: those who live in a world beside its clients, each kind with keys and an oracle of its own.
+//! Operations of the auxiliary workloads. Each workload has its own keys and its own checker.
 //!
-//! **Invariant.** A deed has all that was drawn for it, and may be done whatever came before: any part of a decision
-//! log is one that the oracles can judge.
+//! **Invariant.** An operation contains all its random choices and is valid after any other, so the
+//! checkers can handle any subset of a decision log.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checkers::pipeline::Piped;
+use crate::checkers::pipeline::PipelinedCommand;
 
-/// Which kind of companion somebody is.
+/// The role of an auxiliary client. The serialized names also name hosts and random streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Uses one node's keyspace `cache`.
-    Cacher,
-    /// Gives a key times to live.
-    Timer,
-    /// Reads such keys.
-    Watcher,
+    /// Uses one node's `cache` keyspace.
+    #[serde(rename = "cacher")]
+    CacheClient,
+    /// Sets and removes the TTL of one key.
+    #[serde(rename = "timer")]
+    TtlWriter,
+    /// Reads the keys that have TTLs.
+    #[serde(rename = "watcher")]
+    TtlReader,
     /// Sets and deletes keys of a range.
-    Stocker,
-    /// Pages through it.
-    Pager,
+    #[serde(rename = "stocker")]
+    RangeWriter,
+    /// Scans that range page by page.
+    #[serde(rename = "pager")]
+    RangeReader,
     /// Reads and writes in pipelines.
     Pipeliner,
-    /// Counts up.
-    Teller,
+    /// Increments counters.
+    #[serde(rename = "teller")]
+    CounterWriter,
     /// Reads counters, each several times in one pipeline.
-    TallyReader,
-    /// Sets a key again that has just ended.
+    #[serde(rename = "tally-reader")]
+    CounterReader,
+    /// Sets a key again just after it has expired.
     Renewer,
-    /// Appends to keys, reads and lists them, and flushes all.
-    Scribe,
+    /// Appends to keys, reads and lists them, and runs `FLUSHDB`.
+    #[serde(rename = "scribe")]
+    FlushClient,
 }
 
 impl Role {
-    /// Who judges what it is told. Roles of different oracles have no key in common.
+    /// Returns the name of this role's checker. Roles with different checkers share no keys.
     pub fn oracle(self) -> &'static str {
         match self {
-            Role::Cacher => "cache",
-            Role::Timer | Role::Watcher => "deadlines",
-            Role::Stocker | Role::Pager => "range",
+            Role::CacheClient => "cache",
+            Role::TtlWriter | Role::TtlReader => "deadlines",
+            Role::RangeWriter | Role::RangeReader => "range",
             Role::Pipeliner => "pipelines",
-            Role::Teller | Role::TallyReader => "tallies",
+            Role::CounterWriter | Role::CounterReader => "tallies",
             Role::Renewer => "renewals",
-            Role::Scribe => "flushes",
+            Role::FlushClient => "flushes",
         }
     }
 }
 
-/// One turn of a companion. Keys go by their places; a place beyond the last one counts from the first again.
+/// One operation of an auxiliary client. Keys are given by index, modulo the number of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "each variant's sentence says what its fields are")]
-pub enum Deed {
-    /// It leaves the session that it has, and connects to a node.
+#[expect(missing_docs, reason = "each variant's comment explains its fields")]
+pub enum WorkloadOp {
+    /// Closes the current session and connects to a node.
     Connect(Role),
-    /// One command to the keyspace `cache`, about this key.
-    Cache { key: usize, wish: CacheWish },
-    /// One command about the timer's own key; no value is used twice.
-    Time { wish: TimeWish, value: u64, ttl_ms: u64 },
-    /// `GET` of a timer's key.
+    /// One command on this key of the `cache` keyspace.
+    Cache { key: usize, wish: CacheCommand },
+    /// One command on the TTL writer's own key. No value is used twice.
+    Time { wish: TtlCommand, value: u64, ttl_ms: u64 },
+    /// `GET` of a TTL writer's key.
     Watch { key: usize },
-    /// One `MSET` of up to so many empty places from the first on, or one `DEL` if they have keys.
+    /// One `MSET` of up to `count` absent keys starting at `first`, or one `DEL` if they exist.
     Stock { first: usize, count: usize },
     /// One `KEYRANGE`.
-    Page(PageWish),
+    Page(PageRequest),
     /// One pipeline.
-    Pipe(Vec<Piped>),
+    Pipe(Vec<PipelinedCommand>),
     /// `INCR` of a counter.
     Count { key: usize },
     /// One pipeline with pauses: a `GET` or `MGET` for each list of counters.
     ReadTallies { keys: Vec<Vec<usize>>, pause_ms: u64 },
-    /// Two transactions in one pipeline read a counter; the first one also writes another key of its slot.
+    /// Two transactions in one pipeline that read a counter. The first also writes another key in
+    /// the same hash slot.
     TransactTally { key: usize },
-    /// A key is set to end, and after a while taken away, set and read.
+    /// Sets a key with a TTL, waits, and then removes, sets and reads it.
     RenewLate { by: Removal, ttl_ms: u64, wait_us: u64 },
-    /// A key is taken away, set and read while another is deleted and a transaction called off: each after its wait.
+    /// Removes, sets and reads a key while other connections delete another key and have a
+    /// transaction aborted. Each of the three starts after its own wait.
     RenewBeside { by: Removal, waits_us: [u64; 3] },
-    /// `APPEND` of a mark that nobody has used.
+    /// `APPEND` of a unique mark.
     Mark { key: usize },
     /// `GET` of a key with marks.
     ReadMarks { key: usize },
-    /// `SCAN` from one end to the other, with this `COUNT`; without one, `KEYS`.
+    /// A full `SCAN` with this `COUNT`, or `KEYS` if there is none.
     List { count: Option<u64> },
     /// `FLUSHDB`.
     Flush,
 }
 
-/// See `Deed::Cache`.
+/// A command of the cache workload; see `WorkloadOp::Cache`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum CacheWish {
+pub enum CacheCommand {
     /// `GET`.
     Get,
-    /// `SET`, or `MSET` of the keys behind it too.
+    /// `SET`, or `MSET` that includes the following keys.
     Set {
-        /// How many keys.
+        /// Number of keys.
         count: usize,
-        /// Of the first value; the others have those behind it, and none is used twice.
+        /// Version of the first value. The others get the following versions, and none is reused.
         version: u64,
     },
     /// `DEL`.
@@ -108,41 +118,42 @@ pub enum CacheWish {
     Rename,
     /// `FLUSHDB`.
     Flush,
-    /// `MGET` of the key and some behind it, and `GET` of it, in one pipeline; another connection sets it meanwhile.
+    /// One pipeline with an `MGET` of this key and the following ones and a `GET` of this key,
+    /// while another connection sets it.
     Race {
-        /// Of the new value.
+        /// Version of the new value.
         version: u64,
-        /// How much later it is sent.
+        /// Delay before the write is sent.
         wait_us: u64,
     },
 }
 
-/// See `Deed::Time`.
+/// A command of the expiry workload; see `WorkloadOp::Time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum TimeWish {
-    /// A value, and a time to live.
+pub enum TtlCommand {
+    /// Sets a value with a TTL.
     Set,
-    /// As one takes a lock: only if it is not there.
+    /// Sets a value with a TTL only if the key is absent, as when taking a lock.
     Take,
-    /// Another time to live.
+    /// Sets a new TTL.
     Extend,
-    /// None any more.
+    /// Removes the TTL.
     Persist,
 }
 
-/// See `Deed::Page`.
+/// A request for one page of a range; see `WorkloadOp::Page`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PageWish {
-    /// The last key of the page before; `None`: this is the first.
+pub struct PageRequest {
+    /// The last key of the previous page; `None` for the first page.
     pub behind: Option<String>,
-    /// From the last key to the first.
+    /// True for descending order.
     pub is_reverse: bool,
-    /// So many keys at most.
+    /// Maximum number of keys.
     pub count: u64,
 }
 
-/// How a key is taken away.
+/// The command that removes a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Removal {
@@ -154,65 +165,75 @@ pub enum Removal {
     Expire,
 }
 
-impl Deed {
-    /// Who does such things.
+impl WorkloadOp {
+    /// Returns the role that executes this operation.
     pub fn role(&self) -> Role {
         match self {
-            Deed::Connect(role) => *role,
-            Deed::Cache { .. } => Role::Cacher,
-            Deed::Time { .. } => Role::Timer,
-            Deed::Watch { .. } => Role::Watcher,
-            Deed::Stock { .. } => Role::Stocker,
-            Deed::Page(_) => Role::Pager,
-            Deed::Pipe(_) => Role::Pipeliner,
-            Deed::Count { .. } => Role::Teller,
-            Deed::ReadTallies { .. } | Deed::TransactTally { .. } => Role::TallyReader,
-            Deed::RenewLate { .. } | Deed::RenewBeside { .. } => Role::Renewer,
-            Deed::Mark { .. } | Deed::ReadMarks { .. } | Deed::List { .. } | Deed::Flush => {
-                Role::Scribe
+            WorkloadOp::Connect(role) => *role,
+            WorkloadOp::Cache { .. } => Role::CacheClient,
+            WorkloadOp::Time { .. } => Role::TtlWriter,
+            WorkloadOp::Watch { .. } => Role::TtlReader,
+            WorkloadOp::Stock { .. } => Role::RangeWriter,
+            WorkloadOp::Page(_) => Role::RangeReader,
+            WorkloadOp::Pipe(_) => Role::Pipeliner,
+            WorkloadOp::Count { .. } => Role::CounterWriter,
+            WorkloadOp::ReadTallies { .. } | WorkloadOp::TransactTally { .. } => {
+                Role::CounterReader
             }
+            WorkloadOp::RenewLate { .. } | WorkloadOp::RenewBeside { .. } => Role::Renewer,
+            WorkloadOp::Mark { .. }
+            | WorkloadOp::ReadMarks { .. }
+            | WorkloadOp::List { .. }
+            | WorkloadOp::Flush => Role::FlushClient,
         }
     }
 
-    /// How many requests it is: each command of a pipeline is one, and so is a transaction.
+    /// Returns the number of requests. Each command of a pipeline counts as one, and so does a
+    /// transaction.
     pub fn request_count(&self) -> usize {
         match self {
-            Deed::Connect(_) => 0,
-            Deed::Pipe(commands) => commands.len(),
-            Deed::ReadTallies { keys, .. } => keys.len(),
-            Deed::TransactTally { .. } => 2,
-            Deed::Cache { wish: CacheWish::Race { .. }, .. } => 3,
-            Deed::RenewLate { .. } => 4,
-            Deed::RenewBeside { .. } => 7,
+            WorkloadOp::Connect(_) => 0,
+            WorkloadOp::Pipe(commands) => commands.len(),
+            WorkloadOp::ReadTallies { keys, .. } => keys.len(),
+            WorkloadOp::TransactTally { .. } => 2,
+            WorkloadOp::Cache { wish: CacheCommand::Race { .. }, .. } => 3,
+            WorkloadOp::RenewLate { .. } => 4,
+            WorkloadOp::RenewBeside { .. } => 7,
             _ => 1,
         }
     }
 
-    /// The same pipeline without one of its commands, or a part of a race; `None` if it is none, or nothing would be left.
-    pub fn without(&self, index: usize) -> Option<Deed> {
+    /// Returns this pipeline without the command at `index`, or one part of a race. Returns `None`
+    /// for other operations, or if nothing would remain.
+    pub fn without(&self, index: usize) -> Option<WorkloadOp> {
         fn but<T: Clone>(all: &[T], index: usize) -> Option<Vec<T>> {
             (1 < all.len() && index < all.len())
                 .then(|| [&all[..index], &all[index + 1..]].concat())
         }
         match self {
-            Deed::Pipe(commands) => but(commands, index).map(Deed::Pipe),
-            Deed::ReadTallies { keys, pause_ms } => {
-                but(keys, index).map(|keys| Deed::ReadTallies { keys, pause_ms: *pause_ms })
+            WorkloadOp::Pipe(commands) => but(commands, index).map(WorkloadOp::Pipe),
+            WorkloadOp::ReadTallies { keys, pause_ms } => {
+                but(keys, index).map(|keys| WorkloadOp::ReadTallies { keys, pause_ms: *pause_ms })
             }
-            // Its write alone, or a read.
-            &Deed::Cache { key, wish: CacheWish::Race { version, .. } } => {
-                let parts = [CacheWish::Get, CacheWish::Set { count: 1, version }];
-                parts.get(index).map(|&wish| Deed::Cache { key, wish })
+            // Reduce a race to a plain read or to its write.
+            &WorkloadOp::Cache { key, wish: CacheCommand::Race { version, .. } } => {
+                let parts = [CacheCommand::Get, CacheCommand::Set { count: 1, version }];
+                parts
+                    .get(index)
+                    .map(|&cache_command| WorkloadOp::Cache { key, wish: cache_command })
             }
             _ => None,
         }
     }
 
-    /// Of one oracle, deeds of different objects have no key in common. `number` says who of its role does it.
+    /// Returns an object number such that, within one checker, different objects share no keys.
+    /// `number` is the client's number within its role.
     pub fn object(&self, number: u32) -> usize {
         match (self, self.role()) {
-            (Deed::Watch { key }, _) => *key,
-            (_, Role::Cacher | Role::Timer | Role::Pipeliner | Role::Renewer) => number as usize,
+            (WorkloadOp::Watch { key }, _) => *key,
+            (_, Role::CacheClient | Role::TtlWriter | Role::Pipeliner | Role::Renewer) => {
+                number as usize
+            }
             _ => 0,
         }
     }
@@ -220,17 +241,17 @@ impl Deed {
 
 impl fmt::Display for Role {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        as_in_a_file(self, formatter)
+        format_serialized(self, formatter)
     }
 }
 
-impl fmt::Display for Deed {
+impl fmt::Display for WorkloadOp {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        as_in_a_file(self, formatter)
+        format_serialized(self, formatter)
     }
 }
 
-fn as_in_a_file(what: &impl Serialize, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let text = serde_json::to_string(what).expect("it is plain data");
+fn format_serialized(what: &impl Serialize, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let text = serde_json::to_string(what).expect("the value is plain data");
     formatter.write_str(&text.replace('"', ""))
 }

@@ -1,26 +1,27 @@
-//! Clients that pipeline, one for each node: reads and writes of keys that nobody else knows, of all sizes.
+//! The pipeline workload: one client per node pipelines reads and writes of all sizes on its own
+//! keys.
 //!
-//! **The claim.** Whatever the weather does, the answers are those to the commands one after the other, in the order
-//! in which they were sent (see `pipeline`).
+//! **Invariant.** Under any faults, the replies equal those of executing the commands sequentially
+//! in the order sent. See `checkers::pipeline`.
 
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
-use super::auxiliary::{self, Companion};
+use super::auxiliary::{self, AuxiliaryClient};
 use super::clients::{Session, moved_to};
-use super::operation::{Deed, Role};
+use super::operation::{Role, WorkloadOp};
 use super::requests::{self, Command, Request, Shape};
 use crate::checkers::history::Outcome;
-use crate::checkers::pipeline::{Piped, Pipeliner, Wish, short};
+use crate::checkers::pipeline::{KeyCommand, PipelinedCommand, Pipeliner, short};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::simulation::{World, host_name};
 
-/// How the names of all such keys begin.
+/// The prefix of all keys of this workload.
 pub(crate) const PREFIX: &str = "piped:";
-/// A client waits up to so long between two pipelines.
+/// Maximum pause between two pipelines.
 const THINK_US: u64 = 30_000;
-/// What a value may grow by before it is set again, in bytes.
+/// Bytes that a value may grow by before it is set again.
 const SLACK: usize = 16 << 10;
 
 pub(crate) fn start_all(world: &World) {
@@ -32,17 +33,17 @@ pub(crate) fn start_all(world: &World) {
 struct Client {
     node: NodeIndex,
     pipeliner: Pipeliner,
-    /// Whoever leads elsewhere is asked next.
+    /// The target of the last redirect, which the client connects to next.
     moved: Option<NodeIndex>,
     answer_count: usize,
 }
 
-impl Companion for Client {
+impl AuxiliaryClient for Client {
     const ROLE: Role = Role::Pipeliner;
     type Session = Session;
 
     fn new(world: &World, node: usize) -> Client {
-        // A small log is full of a few large values.
+        // A few large values would fill a small log.
         let knobs = &world.plan.knobs;
         let size_max = (knobs.segment_size as usize / 8).min(VALUE_SIZE_MAX - SLACK);
         let pipeliner = Pipeliner::new(format!("{PREFIX}{node}:"), size_max, knobs.rewrites);
@@ -61,13 +62,18 @@ impl Companion for Client {
         auxiliary::connect(world, node).await
     }
 
-    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
-        Deed::Pipe(self.pipeliner.draw(random))
+    fn draw(&mut self, _: &World, random: &mut Random) -> WorkloadOp {
+        WorkloadOp::Pipe(self.pipeliner.draw(random))
     }
 
-    async fn act(&mut self, world: &World, mut session: Session, deed: &Deed) -> Option<Session> {
-        let Deed::Pipe(piped) = deed else { unreachable!("a deed is of its role") };
-        let outcomes = ask(world, &mut self.pipeliner, &mut session, piped).await;
+    async fn act(
+        &mut self,
+        world: &World,
+        mut session: Session,
+        op: &WorkloadOp,
+    ) -> Option<Session> {
+        let WorkloadOp::Pipe(drawn) = op else { unreachable!("the operation matches the role") };
+        let outcomes = ask(world, &mut self.pipeliner, &mut session, drawn).await;
         self.answer_count +=
             outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Answered(_))).count();
         self.moved = outcomes.iter().find_map(|outcome| moved_to(world, outcome));
@@ -80,7 +86,7 @@ impl Companion for Client {
     }
 }
 
-/// What one reply says of so many commands.
+/// Splits the reply to a command that carried `count` commands.
 fn unbundled((count, reply): (usize, Reply)) -> Vec<Reply> {
     match reply {
         Reply::Array(replies) if 1 < count => replies,
@@ -88,49 +94,54 @@ fn unbundled((count, reply): (usize, Reply)) -> Vec<Reply> {
     }
 }
 
-/// One pipeline; what became of each command. Nothing: the session is over, and nobody knows.
+/// Sends one pipeline and returns each command's outcome. Returns an empty list if the session has
+/// ended.
 async fn ask(
     world: &World,
     client: &mut Pipeliner,
     session: &mut Session,
-    piped: &[Piped],
+    drawn: &[PipelinedCommand],
 ) -> Vec<Outcome> {
-    let wishes = client.begin(piped);
+    let key_commands = client.begin(drawn);
     let bundles: Vec<(Command, usize)> = match world.plan.knobs.redirect {
-        // There the keys of one command must be led by one node.
-        true => wishes.iter().map(|(key, wish)| (client.command(*key, wish), 1)).collect(),
-        false => client.bundle(piped, &wishes),
+        // In redirect mode, all keys of one command must have the same leader.
+        true => key_commands
+            .iter()
+            .map(|(key, key_command)| (client.command(*key, key_command), 1))
+            .collect(),
+        false => client.bundle(drawn, &key_commands),
     };
     let (commands, counts): (Vec<Command>, Vec<usize>) = bundles.into_iter().unzip();
-    let (outcomes, is_over) = match session.exchange(&commands).await {
+    let (outcomes, is_closed) = match session.exchange(&commands).await {
         Ok(replies) => {
             let replies: Vec<Reply> = counts.into_iter().zip(replies).flat_map(unbundled).collect();
-            let read = |((_, wish), reply): (&(usize, Wish), _)| {
-                let request = Request { steps: vec![(0, wish.as_action())], shape: Shape::Single };
+            let read = |((_, key_command), reply): (&(usize, KeyCommand), _)| {
+                let request =
+                    Request { steps: vec![(0, key_command.as_action())], shape: Shape::Single };
                 requests::outcome(&request, std::slice::from_ref(reply))
             };
             let outcomes: Result<Vec<Outcome>, String> =
-                wishes.iter().zip(&replies).map(read).collect();
+                key_commands.iter().zip(&replies).map(read).collect();
             match outcomes {
                 Ok(outcomes) => (outcomes, false),
-                Err(strange) => {
-                    world.fail("protocol", format!("in a pipeline: {strange}"), Vec::new());
+                Err(unexpected) => {
+                    world.fail("protocol", format!("in a pipeline: {unexpected}"), Vec::new());
                     return Vec::new();
                 }
             }
         }
-        // Any part of it may have been done.
-        Err(outcome) => (vec![outcome; wishes.len()], true),
+        // Any part of the pipeline may have been executed.
+        Err(outcome) => (vec![outcome; key_commands.len()], true),
     };
-    for (number, ((key, wish), outcome)) in wishes.iter().zip(&outcomes).enumerate() {
-        if let Err(wrong) = client.hear(*key, wish, outcome) {
+    for (number, ((key, key_command), outcome)) in key_commands.iter().zip(&outcomes).enumerate() {
+        if let Err(wrong) = client.check_reply(*key, key_command, outcome) {
             let claim = format!("command {} of a pipeline is answered {wrong}", number + 1);
-            let line = |((key, wish), outcome): (&(usize, Wish), &Outcome)| {
-                format!("key {key}  {}  ->  {}", short(wish), short(outcome))
+            let line = |((key, key_command), outcome): (&(usize, KeyCommand), &Outcome)| {
+                format!("key {key}  {}  ->  {}", short(key_command), short(outcome))
             };
-            let lines = wishes.iter().zip(&outcomes).map(line).collect();
+            let lines = key_commands.iter().zip(&outcomes).map(line).collect();
             world.fail("pipelines", claim, lines);
         }
     }
-    if is_over { Vec::new() } else { outcomes }
+    if is_closed { Vec::new() } else { outcomes }
 }

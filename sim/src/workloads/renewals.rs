@@ -1,31 +1,32 @@
-//! Clients that renew keys, one for each node: a key ends or is taken, is deleted, set again and read, all in one
-//! pipeline, while somebody else has a transaction on it called off.
+//! The renewal workload, with one client per node. In one pipeline, a client deletes, sets and
+//! reads a key, either around its expiry or while another connection's transaction on it is
+//! aborted.
 //!
-//! **The claim.** Who sets a key hears of it in the next command, whatever became of the one before: nobody else
-//! deletes it, and it does not end.
+//! **Invariant.** The read after the `SET` finds the key, whatever the preceding command did: no
+//! other client deletes it, and it has no TTL.
 
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-use super::auxiliary::{self, Companion};
+use super::auxiliary::{self, AuxiliaryClient};
 use super::clients::Session;
-use super::operation::{Deed, Removal, Role};
+use super::operation::{Removal, Role, WorkloadOp};
 use super::requests::{self, Command};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::simulation::{World, host_name};
 
-/// How the names of all such keys begin.
+/// The prefix of all keys of this workload.
 pub(crate) const PREFIX: &str = "renewed:";
-/// A client waits up to so long between two renewals.
+/// Maximum pause between two renewals.
 const THINK_US: u64 = 4_000;
-/// A key lives for so long at most before it is renewed.
+/// Maximum TTL of a key before it is renewed.
 const TTL_MS_MAX: u64 = 6;
-/// Its renewal begins up to so long after it was set.
+/// Maximum delay between setting a key and renewing it.
 const WAIT_US: u64 = 9_000;
-/// What three people do at the same time begins within so long.
+/// The three concurrent actions start within this time of each other.
 const AT_ONCE_US: u64 = 400;
 
 pub(crate) fn start_all(world: &World) {
@@ -36,15 +37,15 @@ pub(crate) fn start_all(world: &World) {
 
 struct Renewer {
     node: NodeIndex,
-    /// Which names its keys have.
+    /// Part of the keys' hash tag.
     generation: u64,
     count: usize,
 }
 
-/// Whoever renews, whoever has a transaction, and whoever has another key come and go.
+/// The connections that renew the key, run the transaction, and set and delete another key.
 type Sessions = [Session; 3];
 
-impl Companion for Renewer {
+impl AuxiliaryClient for Renewer {
     const ROLE: Role = Role::Renewer;
     type Session = Sessions;
 
@@ -65,39 +66,49 @@ impl Companion for Renewer {
         Some([connect().await?, connect().await?, connect().await?])
     }
 
-    fn draw(&mut self, _: &World, random: &mut Random) -> Deed {
+    fn draw(&mut self, _: &World, random: &mut Random) -> WorkloadOp {
         let by = *random.pick(&[Removal::Delete, Removal::Take, Removal::Expire]);
         if random.coin() {
-            return Deed::RenewBeside { by, waits_us: [AT_ONCE_US; 3].map(|us| random.below(us)) };
+            return WorkloadOp::RenewBeside {
+                by,
+                waits_us: [AT_ONCE_US; 3].map(|us| random.below(us)),
+            };
         }
-        Deed::RenewLate {
+        WorkloadOp::RenewLate {
             by,
             ttl_ms: random.between(1, TTL_MS_MAX),
             wait_us: random.below(WAIT_US),
         }
     }
 
-    async fn act(&mut self, world: &World, sessions: Sessions, deed: &Deed) -> Option<Sessions> {
+    async fn act(
+        &mut self,
+        world: &World,
+        sessions: Sessions,
+        op: &WorkloadOp,
+    ) -> Option<Sessions> {
         let Renewer { node, generation, .. } = *self;
         let keys = Keys { tag: format!("{PREFIX}{{{node}-{generation}}}") };
-        let (rest, replies) = match *deed {
-            Deed::RenewLate { by, ttl_ms, wait_us } => {
+        let (rest, replies) = match *op {
+            WorkloadOp::RenewLate { by, ttl_ms, wait_us } => {
                 renew_late(sessions, &keys, by, ttl_ms, wait_us).await
             }
-            Deed::RenewBeside { by, waits_us } => renew_beside(sessions, &keys, by, waits_us).await,
-            _ => unreachable!("a deed is of its role"),
+            WorkloadOp::RenewBeside { by, waits_us } => {
+                renew_beside(sessions, &keys, by, waits_us).await
+            }
+            _ => unreachable!("the operation matches the role"),
         };
-        if let Err(strange) = requests::check_errors(&replies) {
-            world.fail("renewals", format!("{}: {strange}", host_name(node)), Vec::new());
+        if let Err(unexpected) = requests::check_errors(&replies) {
+            world.fail("renewals", format!("{}: {unexpected}", host_name(node)), Vec::new());
         }
         if is_lost(&replies) {
-            let said: Vec<String> = replies.iter().map(|reply| format!("{reply:?}")).collect();
+            let lines: Vec<String> = replies.iter().map(|reply| format!("{reply:?}")).collect();
             let claim =
                 format!("{} says that {} is not there, just set", host_name(node), keys.tag);
-            world.fail("renewals", claim, said);
+            world.fail("renewals", claim, lines);
         }
         self.count += usize::from(!replies.is_empty());
-        // What became of the last commands nobody knows: they may still come, and end the key.
+        // Commands with unknown outcome may still delete the key, so switch to new keys.
         self.generation += u64::from(rest.is_none());
         rest
     }
@@ -107,7 +118,7 @@ impl Companion for Renewer {
     }
 }
 
-/// Names with one tag: all are of one hash slot.
+/// Keys that share a hash tag, and so a hash slot.
 struct Keys {
     tag: String,
 }
@@ -119,7 +130,7 @@ impl Keys {
         command
     }
 
-    /// A key is taken away, set again and read.
+    /// Returns the commands that remove, set and read a key.
     fn renewal(&self, by: Removal) -> [Command; 3] {
         let first = match by {
             Removal::Delete => self.command(&["DEL"], "x"),
@@ -130,7 +141,7 @@ impl Keys {
     }
 }
 
-/// The key has just ended, or is about to.
+/// Renews a key that has just expired or is about to.
 async fn renew_late(
     sessions: Sessions,
     keys: &Keys,
@@ -145,12 +156,13 @@ async fn renew_late(
     }
     runtime::sleep(Duration::from_micros(wait_us)).await;
     match one.exchange(&keys.renewal(by)).await {
-        Ok(replies) if is_sound(&replies) => (Some([one, two, three]), replies),
+        Ok(replies) if all_succeeded(&replies) => (Some([one, two, three]), replies),
         _ => (None, Vec::new()),
     }
 }
 
-/// Somebody else has a transaction about it called off at that moment, since another key of its slot has gone.
+/// Renews a key while another connection's transaction on it is aborted, because another key in its
+/// hash slot was deleted.
 async fn renew_beside(
     sessions: Sessions,
     keys: &Keys,
@@ -178,19 +190,19 @@ async fn renew_beside(
     runtime::sleep(waits[2]).await;
     let replies = one.exchange(&keys.renewal(by)).await;
     match (gone.await, claimed.await, replies) {
-        (Some((three, Ok(_))), Some((two, Ok(_))), Ok(replies)) if is_sound(&replies) => {
+        (Some((three, Ok(_))), Some((two, Ok(_))), Ok(replies)) if all_succeeded(&replies) => {
             (Some([one, two, three]), replies)
         }
         _ => (None, Vec::new()),
     }
 }
 
-/// Whether each command was carried out.
-fn is_sound(replies: &[Reply]) -> bool {
+/// Returns true if no reply is an error.
+fn all_succeeded(replies: &[Reply]) -> bool {
     replies.iter().all(|reply| !matches!(reply, Reply::Error(_)))
 }
 
-/// Whether a key that was set is said not to be there.
+/// Returns true if the read after the `SET` found nothing.
 fn is_lost(replies: &[Reply]) -> bool {
     replies.last() == Some(&Reply::Null)
 }

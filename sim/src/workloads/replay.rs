@@ -1,8 +1,8 @@
-//! Doing what a decision log says, when it says so.
+//! Replays a client's entries of a decision log at their recorded times.
 //!
-//! **Invariant.** A whole log makes the run again, event by event: a test shows it. Of one with gaps, what comes
-//! before delays what comes after, as it does for any client, a session that is missing is made in time, and what
-//! cannot be asked within the client's patience is not asked.
+//! **Invariant.** A complete log reproduces the run event by event, which a test verifies. With a
+//! partial log, a slow request delays the following ones as for any client, a missing session is
+//! opened when needed, and a request that gets no connection within the client timeout is skipped.
 
 use std::time::Duration;
 
@@ -10,45 +10,46 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use crate::environment::fault::NodeIndex;
-use crate::reports::repro::Asked;
+use crate::reports::repro::DecisionRecord;
 use crate::simulation::World;
 
-/// Between two tries to connect.
+/// Pause between two connection attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Goes through somebody's entries; `ask` gives the session back unless it is over. Ends if they say that he left.
-pub(crate) async fn recite<Session>(
+/// Replays the entries selected by `is_own`. `ask` returns the session unless it has ended. Returns
+/// only if the log records that the client stopped.
+pub(crate) async fn replay<Session>(
     world: &World,
-    is_own: impl Fn(&Asked) -> bool,
+    is_own: impl Fn(&DecisionRecord) -> bool,
     connect: impl AsyncFn(NodeIndex) -> Option<Session>,
-    mut ask: impl AsyncFnMut(Session, &Asked) -> Option<Session>,
+    mut ask: impl AsyncFnMut(Session, &DecisionRecord) -> Option<Session>,
 ) {
     let (mut node, mut session) = (0, None);
-    for asked in world.script.iter().flatten().filter(|asked| is_own(asked)) {
-        if asked.is_turn() {
-            sleep_until(asked.at_ns).await;
+    for record in world.script.iter().flatten().filter(|record| is_own(record)) {
+        if record.is_connect() {
+            sleep_until(record.at_ns).await;
             if !world.asks.get() {
                 return;
             }
         }
-        if asked.is_turn() || node != asked.node || session.is_none() {
+        if record.is_connect() || node != record.node || session.is_none() {
             drop(session.take());
-            (node, session) = (asked.node, connect(asked.node).await);
+            (node, session) = (record.node, connect(record.node).await);
         }
-        if asked.is_turn() {
+        if record.is_connect() {
             continue;
         }
-        let late_ns = asked.at_ns + world.plan.knobs.client_timeout.as_nanos() as u64;
+        let late_ns = record.at_ns + world.plan.knobs.client_timeout.as_nanos() as u64;
         while session.is_none() && simulated::now_ns() <= late_ns {
             runtime::sleep(PAUSE).await;
             session = connect(node).await;
         }
         if let Some(open) = session.take() {
-            sleep_until(asked.at_ns).await;
-            session = ask(open, asked).await;
+            sleep_until(record.at_ns).await;
+            session = ask(open, record).await;
         }
     }
-    // Whoever wrote the log did not leave before the world broke.
+    // The recorded client was still running when the run failed.
     std::future::pending::<()>().await;
 }
 

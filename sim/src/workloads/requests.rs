@@ -1,7 +1,8 @@
-//! What clients ask, as commands, and what the answers mean, as the model says it.
+//! Generates the main clients' requests, encodes them as commands, and converts replies to the
+//! model's answers.
 //!
-//! **Invariant.** Every value is written once in a run (a client's number and a count), so a value read
-//! names the write that it came from.
+//! **Invariant.** Every value is unique within a run (a client number and a counter), so a value
+//! that is read identifies its write.
 
 use evenkeel_wire::reply::Reply;
 
@@ -13,10 +14,10 @@ use crate::scenarios::plan::ObjectKind;
 #[cfg(test)]
 mod tests;
 
-/// How many keys an object has.
+/// Number of keys per object.
 pub const KEY_COUNT: usize = 2;
 
-/// How the steps are put into commands.
+/// How the steps of a request map to commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shape {
@@ -34,43 +35,44 @@ pub enum Shape {
     Guarded,
 }
 
-/// One thing to ask.
+/// One client request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// What it means.
+    /// The actions, in the model's terms.
     pub steps: Vec<Step>,
-    /// How it is said.
+    /// How they are sent.
     pub shape: Shape,
 }
 
-/// A command as it goes over the wire.
+/// A command as a list of arguments.
 pub type Command = Vec<Vec<u8>>;
 
-/// Takes the words of one command after the other.
-pub type Say<'a> = &'a mut dyn FnMut(&[&[u8]]);
+/// Receives the arguments of each command in turn.
+pub type CommandSink<'a> = &'a mut dyn FnMut(&[&[u8]]);
 
-/// A key's name is no longer, but for its padding.
+/// Usual maximum key length, without padding.
 const NAME_SIZE_USUAL: usize = 16;
 
-/// One client's requests.
+/// The request generator of one client.
 #[derive(Debug)]
 pub struct Workload {
     random: Random,
     padding: usize,
     count: u64,
-    /// The last value. It begins with the client's name, of so many bytes.
+    /// The last value. Its first `name_size` bytes are the client's name.
     text: String,
     name_size: usize,
 }
 
 impl Workload {
-    /// With a stream of its own; every fourth value gets so many bytes more.
+    /// Creates a generator with its own random stream. Every fourth value gets `padding` extra
+    /// bytes.
     pub fn new(random: Random, client: u32, padding: usize) -> Workload {
         let text = format!("c{client}n");
         Workload { random, padding, count: 0, name_size: text.len(), text }
     }
 
-    /// A value that nobody else writes.
+    /// Returns a new unique value.
     pub fn value(&mut self) -> Value {
         let padding = if self.count.is_multiple_of(4) { self.padding } else { 0 };
         self.padded(padding)
@@ -85,7 +87,7 @@ impl Workload {
         self.text.as_str().into()
     }
 
-    /// The next request to an object of this kind.
+    /// Draws the next request for an object of this kind.
     pub fn request(&mut self, kind: ObjectKind) -> Request {
         match kind {
             ObjectKind::Register => self.register(),
@@ -96,7 +98,7 @@ impl Workload {
         }
     }
 
-    /// Both keys of a register get a value with all the padding.
+    /// Returns a request that sets both keys of a register to fully padded values.
     pub fn fill(&mut self) -> Request {
         Request { steps: both(|| Action::Set(self.padded(self.padding))), shape: Shape::SetMany }
     }
@@ -154,7 +156,7 @@ impl Workload {
 
     fn text(&mut self) -> Request {
         let action = match self.random.below(20) {
-            // Without padding: texts would grow without bound, and each append writes all of it.
+            // No padding: texts would grow without bound, and each append rewrites the whole value.
             0..8 => Action::Append(self.padded(0)),
             8..15 => Action::Get,
             15..18 => Action::Set(self.value()),
@@ -168,15 +170,15 @@ fn both(mut action: impl FnMut() -> Action) -> Vec<Step> {
     (0..KEY_COUNT).map(|key| (key, action())).collect()
 }
 
-/// What keys are called: those of an object share a hash slot.
+/// Builds keys and commands. The keys of one object share a hash slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Names {
-    /// So many bytes are added to each.
+pub struct KeyNames {
+    /// Bytes added to each key.
     pub padding: usize,
 }
 
-impl Names {
-    /// The name of a key.
+impl KeyNames {
+    /// Returns one key of an object.
     pub fn key(self, object: usize, key: usize) -> String {
         let mut name = String::with_capacity(NAME_SIZE_USUAL + self.padding);
         name.push_str("{object-");
@@ -186,44 +188,44 @@ impl Names {
         name
     }
 
-    /// Says the commands of a request to an object, to be sent at once. (For `Guarded`: the second half.)
-    pub fn say(self, object: usize, request: &Request, say: Say<'_>) {
+    /// Encodes a request as commands to be sent together. For `Guarded`, this is the second half.
+    pub fn encode(self, object: usize, request: &Request, sink: CommandSink<'_>) {
         let steps = &request.steps;
         match request.shape {
-            Shape::Single => steps.iter().for_each(|step| self.say_step(object, step, say)),
-            Shape::GetMany => self.say_many(b"MGET", object, steps, say),
-            Shape::SetMany => self.say_many(b"MSET", object, steps, say),
+            Shape::Single => steps.iter().for_each(|step| self.encode_step(object, step, sink)),
+            Shape::GetMany => self.encode_many(b"MGET", object, steps, sink),
+            Shape::SetMany => self.encode_many(b"MSET", object, steps, sink),
             Shape::Transaction | Shape::Guarded => {
-                say(&[b"MULTI"]);
-                steps.iter().for_each(|step| self.say_step(object, step, say));
-                say(&[b"EXEC"]);
+                sink(&[b"MULTI"]);
+                steps.iter().for_each(|step| self.encode_step(object, step, sink));
+                sink(&[b"EXEC"]);
             }
         }
     }
 
-    /// WATCH and GET of a guarded request.
-    pub fn say_guard(self, object: usize, request: &Request, say: Say<'_>) {
+    /// Encodes the WATCH and GET of a guarded request.
+    pub fn encode_guard(self, object: usize, request: &Request, sink: CommandSink<'_>) {
         let key = self.key(object, request.steps[0].0);
-        say(&[b"WATCH", key.as_bytes()]);
-        say(&[b"GET", key.as_bytes()]);
+        sink(&[b"WATCH", key.as_bytes()]);
+        sink(&[b"GET", key.as_bytes()]);
     }
 
-    fn say_step(self, object: usize, (key, action): &Step, say: Say<'_>) {
+    fn encode_step(self, object: usize, (key, action): &Step, sink: CommandSink<'_>) {
         let key = self.key(object, *key);
         let key = key.as_bytes();
         match action {
-            Action::Get => say(&[b"GET", key]),
+            Action::Get => sink(&[b"GET", key]),
             Action::Set(value) | Action::CompareAndSet(_, value) => {
-                say(&[b"SET", key, value.as_bytes()]);
+                sink(&[b"SET", key, value.as_bytes()]);
             }
-            Action::SetIfAbsent(value) => say(&[b"SET", key, value.as_bytes(), b"NX"]),
-            Action::Delete => say(&[b"DEL", key]),
-            Action::Append(value) => say(&[b"APPEND", key, value.as_bytes()]),
-            Action::Increment(by) => say(&[b"INCRBY", key, by.to_string().as_bytes()]),
+            Action::SetIfAbsent(value) => sink(&[b"SET", key, value.as_bytes(), b"NX"]),
+            Action::Delete => sink(&[b"DEL", key]),
+            Action::Append(value) => sink(&[b"APPEND", key, value.as_bytes()]),
+            Action::Increment(by) => sink(&[b"INCRBY", key, by.to_string().as_bytes()]),
         }
     }
 
-    fn say_many(self, name: &[u8], object: usize, steps: &[Step], say: Say<'_>) {
+    fn encode_many(self, name: &[u8], object: usize, steps: &[Step], sink: CommandSink<'_>) {
         let keys: Vec<String> = steps.iter().map(|(key, _)| self.key(object, *key)).collect();
         let mut words = vec![name];
         for (key, (_, action)) in keys.iter().zip(steps) {
@@ -232,11 +234,12 @@ impl Names {
                 words.push(value.as_bytes());
             }
         }
-        say(&words);
+        sink(&words);
     }
 }
 
-/// `write!` takes ten times as long, and every request has several numbers.
+/// Appends a decimal number. `write!` takes ten times as long, and every request has several
+/// numbers.
 pub(crate) fn push_decimal(text: &mut String, number: u64) {
     if 10 <= number {
         push_decimal(text, number / 10);
@@ -244,10 +247,10 @@ pub(crate) fn push_decimal(text: &mut String, number: u64) {
     text.push(char::from(b'0' + (number % 10) as u8));
 }
 
-/// What the replies to `Names::say` mean.
+/// Converts the replies to the commands from `KeyNames::encode` into an outcome.
 ///
 /// # Errors
-/// No server may answer like this.
+/// No correct server sends these replies.
 pub fn outcome(request: &Request, replies: &[Reply]) -> Result<Outcome, String> {
     if let Some(Reply::Error(error)) = replies.iter().find(|reply| reply.is_error()) {
         return match request.steps[..] {
@@ -257,8 +260,8 @@ pub fn outcome(request: &Request, replies: &[Reply]) -> Result<Outcome, String> 
             _ => failure(error),
         };
     }
-    let strange = || format!("strange replies to {:?}: {replies:?}", request.steps);
-    let last = replies.last().ok_or_else(strange)?;
+    let unexpected = || format!("strange replies to {:?}: {replies:?}", request.steps);
+    let last = replies.last().ok_or_else(unexpected)?;
     let answers: Option<Vec<Answer>> = match (request.shape, last) {
         (Shape::Single, reply) => answer(&request.steps[0].1, reply).map(|answer| vec![answer]),
         (Shape::SetMany, reply) => {
@@ -277,13 +280,13 @@ pub fn outcome(request: &Request, replies: &[Reply]) -> Result<Outcome, String> 
         }
         _ => None,
     };
-    answers.map(Outcome::Answered).ok_or_else(strange)
+    answers.map(Outcome::Answered).ok_or_else(unexpected)
 }
 
-/// Whether every error among these is one that clients have to expect.
+/// Checks that every error reply is one that clients must expect.
 ///
 /// # Errors
-/// The first that is not.
+/// Describes the first unexpected error.
 pub fn check_errors(replies: &[Reply]) -> Result<(), String> {
     replies.iter().try_for_each(|reply| match reply {
         Reply::Error(error) => failure(error).map(drop),
@@ -291,20 +294,21 @@ pub fn check_errors(replies: &[Reply]) -> Result<(), String> {
     })
 }
 
-/// Errors that say that nothing happened.
+/// Error prefixes that guarantee that the request had no effect.
 const REFUSALS: &[&str] = &["CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN", "DISKFULL", "MOVED"];
 
-/// Errors that say that nobody knows.
-const DOUBTS: &[&str] = &["TIMEOUT", "ERR the node is stopping", "ERR the request was applied"];
+/// Error prefixes after which the outcome is unknown.
+const UNKNOWN_OUTCOMES: &[&str] =
+    &["TIMEOUT", "ERR the node is stopping", "ERR the request was applied"];
 
-/// What an error says of its request.
+/// Converts an error reply into an outcome.
 ///
 /// # Errors
-/// No client expects it.
+/// The error is not one that clients expect.
 pub fn failure(error: &str) -> Result<Outcome, String> {
     if REFUSALS.iter().any(|refusal| error.starts_with(refusal)) {
         Ok(Outcome::Refused(error.to_owned()))
-    } else if DOUBTS.iter().any(|doubt| error.starts_with(doubt)) {
+    } else if UNKNOWN_OUTCOMES.iter().any(|prefix| error.starts_with(prefix)) {
         Ok(Outcome::Unknown(error.to_owned()))
     } else {
         Err(format!("no client expects the error `{error}`"))

@@ -1,16 +1,17 @@
-//! The simulator's binary, for tests that run it.
+//! Builds the simulator binary and parses its summary line.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The simulator's binary, built once for all tests of this file.
+/// Returns the path of the simulator binary, which is built once for all tests.
 pub(crate) fn simulator() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
-        // Where cargo runs a test, not where it was built: a target folder may serve several checkouts.
-        let package = std::env::current_dir().expect("cargo runs tests in their package's folder");
-        let root = package.parent().expect("sim is one folder down");
+        // Use the working directory and not the build-time path, because several checkouts may
+        // share a target directory.
+        let package = std::env::current_dir().expect("cargo runs tests in the package directory");
+        let root = package.parent().expect("sim is directly below the workspace root");
         let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into());
         let target = root.join(target).join("sim");
         let cargo = std::env::var_os("CARGO").unwrap_or("cargo".into());
@@ -27,7 +28,7 @@ pub(crate) fn simulator() -> &'static Path {
     })
 }
 
-/// A value of the one line that sums a run up; nothing if it is not there.
+/// Returns a value from a run's summary line, or an empty string if it is missing.
 pub(crate) fn value<'a>(text: &'a str, key: &str) -> &'a str {
     let line = text.lines().rev().find(|line| line.starts_with("seed=")).unwrap_or_default();
     line.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default()

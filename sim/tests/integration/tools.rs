@@ -1,16 +1,16 @@
-//! What people use the simulator with: capsules that replay, failures that shrink, the page that shows a
-//! run. Builds the simulated world once, as `cargo sim` does, and runs its binary.
+//! Tests the simulator's debugging tools: repro files, shrinking, the event record and the timeline
+//! page.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use evenkeel_sim::reports::repro::{Asked, Capsule};
+use evenkeel_sim::reports::repro::{DecisionRecord, Repro};
 use serde_json::Value;
 
 use crate::simulator::{simulator, value};
 
-/// Runs the binary; whether it was well, and what it said.
+/// Runs the binary. Returns whether it succeeded, and its output.
 fn sim(arguments: &[&str]) -> (bool, String) {
     let output = Command::new(simulator()).args(arguments).output();
     let output = output.expect("the simulator can be started");
@@ -18,12 +18,12 @@ fn sim(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), text + &String::from_utf8_lossy(&output.stderr))
 }
 
-/// A file of this test alone.
+/// Returns the path of a temporary file for one test.
 fn scratch(name: &str) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
 }
 
-/// A seed and a bug that it finds at once, and again.
+/// A planted bug that the first seeds find reliably.
 const BUG: &str = "core/accepted-before-flush";
 
 fn failing_seed() -> String {
@@ -31,14 +31,13 @@ fn failing_seed() -> String {
     (1..=20).find(fails).expect("twenty seeds find this bug").to_string()
 }
 
-/// Goal: a failure is a file that shows it again, event by event. Method: write one, and replay it.
 #[test]
-fn a_capsule_replays() {
+fn a_repro_file_replays_event_by_event() {
     let (path, seed) = (scratch("capsule.json"), failing_seed());
     let path = path.to_str().unwrap();
     let (is_ok, first) = sim(&["run", &seed, "--planted", BUG, "--capsule", path, "--for-replay"]);
     assert!(!is_ok, "{first}");
-    assert!(Capsule::parse(&std::fs::read_to_string(path).unwrap()).unwrap().requests.is_some());
+    assert!(Repro::parse(&std::fs::read_to_string(path).unwrap()).unwrap().requests.is_some());
     let (is_ok, again) = sim(&["replay", path]);
     assert!(!is_ok, "{again}");
     assert_eq!(value(&first, "hash"), value(&again, "hash"), "{again}");
@@ -49,25 +48,25 @@ fn a_capsule_replays() {
     assert!(!is_ok && text.contains("`plan`"), "{text}");
 }
 
-/// Goal: writing down what clients asked does not lose the race that they lost. Method: worlds that are found wrong
-/// at their very end; by its whole decision log each must be the same run, event by event.
+/// The canary makes each run fail at its very end, so the repro file contains the whole decision
+/// log.
 #[test]
-fn by_its_decision_log_a_run_is_the_same() {
+fn a_complete_decision_log_reproduces_the_run() {
     let path = scratch("log.json");
     let path = path.to_str().unwrap();
     let plain = [("3", "swarm"), ("1", "redirect"), ("1", "hung-followers")];
-    let company =
+    let auxiliary =
         ["cache-on-disk", "short-lives", "ranges", "late-copies", "tallies", "renewals", "flushes"];
-    for (seed, scenario) in plain.into_iter().chain(company.map(|scenario| ("1", scenario))) {
-        let world = ["run", seed, "--scenario", scenario, "--planted", "canary"];
-        let (_, first) = sim(&[&world[..], &["--requests", "--capsule", path]].concat());
+    for (seed, scenario) in plain.into_iter().chain(auxiliary.map(|scenario| ("1", scenario))) {
+        let case = ["run", seed, "--scenario", scenario, "--planted", "canary"];
+        let (_, first) = sim(&[&case[..], &["--requests", "--capsule", path]].concat());
         assert!(std::fs::read_to_string(path).unwrap().contains("\"steps\":"), "no requests");
         let (_, again) = sim(&["replay", path]);
         assert_eq!(value(&first, "hash"), value(&again, "hash"), "{scenario}:\n{again}");
     }
 }
 
-/// Goal: the record, in which an audit looks for the first difference, has every event. Method: count its lines.
+/// `cargo sim audit` relies on this to find the first difference between two runs.
 #[test]
 fn a_record_has_every_event() {
     let path = scratch("record.txt");
@@ -76,24 +75,23 @@ fn a_record_has_every_event() {
     assert!(2_000 < count && count.to_string() == value(&text, "events"), "{count}: {text}");
 }
 
-/// Goal: a run can end at any moment. Method: the one in which the scenario ends, and all that lasts is woken.
+/// Ends the run exactly when the fault phase ends, which wakes all active faults.
 #[test]
-fn a_run_ends_when_it_shall() {
+fn a_run_ends_at_the_requested_time() {
     let (is_ok, text) = sim(&["run", "1", "--scenario", "leader-killed", "--until", "12000"]);
     assert!(is_ok && value(&text, "simulated_s") == "12.000", "{text}");
 }
 
-/// Goal: `| head` is no reason for a panic. Method: a pipe that nobody reads.
 #[test]
-fn a_story_may_lose_its_reader() {
+fn a_closed_stdout_causes_no_panic() {
     let (_, pipe) = std::io::pipe().unwrap();
-    let story = ["run", "1", "--scenario", "leader-killed", "--until", "4000", "--story"];
-    let output = Command::new(simulator()).args(story).stdout(pipe).output().unwrap();
+    let arguments = ["run", "1", "--scenario", "leader-killed", "--until", "4000", "--story"];
+    let output = Command::new(simulator()).args(arguments).stdout(pipe).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 }
 
-/// Goal: a failure shrinks to a few faults and requests, fails in the same way ten times of ten, and
-/// the file that is left is enough. Method: a planted bug; then the file.
+/// The result has few faults and requests, fails the same way in all ten replays, and replays from
+/// its file alone.
 #[test]
 fn a_failure_shrinks() {
     let (path, seed) = (scratch("shrunk.json"), failing_seed());
@@ -113,17 +111,17 @@ fn a_failure_shrinks() {
     assert_eq!(value(&first, "oracle"), value(&again, "oracle"), "{again}");
 }
 
-/// Goal: the company asks for what the file says and for nothing else, and that is counted. Method: a failure that only
-/// those see who renew keys, shrunk; then the same file without its requests.
+/// Shrinks a failure that only the renewal workload sees. Its requests are counted, and the run
+/// passes without them, so the workload sends nothing beyond the decision log.
 #[test]
-fn what_the_company_asks_shrinks_too() {
+fn auxiliary_workload_requests_shrink_too() {
     let path = scratch("company.json");
     let path = path.to_str().unwrap();
-    let world = ["2", "--scenario", "renewals", "--planted", "node/unsure-place-counts"];
-    let (is_ok, text) = sim(&[&["shrink"], &world[..], &["--out", path, "--enough"]].concat());
+    let case = ["2", "--scenario", "renewals", "--planted", "node/unsure-place-counts"];
+    let (is_ok, text) = sim(&[&["shrink"], &case[..], &["--out", path, "--enough"]].concat());
     assert!(is_ok, "{text}");
-    let mut small = Capsule::parse(&std::fs::read_to_string(path).unwrap()).unwrap();
-    let count: usize = small.requests.iter().flatten().map(Asked::request_count).sum();
+    let mut small = Repro::parse(&std::fs::read_to_string(path).unwrap()).unwrap();
+    let count: usize = small.requests.iter().flatten().map(DecisionRecord::request_count).sum();
     assert!(
         (4..=20).contains(&count) && text.contains(&format!(" requests={count} of ")),
         "{text}"
@@ -134,10 +132,10 @@ fn what_the_company_asks_shrinks_too() {
     assert!(is_ok && small.plan.knobs.renewals, "{text}");
 }
 
-/// Goal: what is left fails for the bug's sake, and so lives once that is mended. Method: a scenario that promises
-/// answers, which a few requests do not get all the time; and a failure that thousands of requests have filled a log for.
+/// Shrinking must not introduce a failure of its own. One case has a liveness guarantee that few
+/// requests cannot meet; the other needed thousands of requests to fill a log.
 #[test]
-fn what_is_shrunk_lives_without_its_bug() {
+fn a_shrunk_run_passes_without_its_bug() {
     let path = scratch("healthy.json");
     let path = path.to_str().unwrap();
     for (scenario, bug) in
@@ -161,10 +159,9 @@ fn what_is_shrunk_lives_without_its_bug() {
     }
 }
 
-/// Goal: the page that teaches how to read a failure shows one that a reader gets, too. Method: its first
-/// command, and the oracle that it names.
+/// The first example in docs/simulation.md fails with the checker that the page names.
 #[test]
-fn the_failure_of_the_manual_fails() {
+fn the_documented_example_fails() {
     let manual = std::fs::read_to_string("../docs/simulation.md").unwrap();
     let after = |mark: &str| manual.split_once(mark).expect(mark).1.split_whitespace();
     let seed = after("$ cargo sim ").next().unwrap();
@@ -174,60 +171,58 @@ fn the_failure_of_the_manual_fails() {
     assert!(!is_ok && value(&text, "oracle") == oracle, "{text}");
 }
 
-/// Goal: what was shrunk and kept still says what it said. Method: every file of `testdata/shrunk`: with
-/// its planted bug it fails by its oracle; one that was found without any passes, since it is mended.
+/// Each file in `testdata/shrunk` with a planted bug fails with its recorded checker. A file
+/// without one records a fixed bug and must pass.
 #[test]
 fn the_shrunk_failures_replay() {
-    let folder = Path::new("testdata/shrunk"); // Tests run in their package's folder.
+    let directory = Path::new("testdata/shrunk"); // Tests run in the package directory.
     let mut files: Vec<PathBuf> =
-        std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
-    assert!(files.len() >= 3, "kept failures have been lost: {}", files.len());
+    assert!(files.len() >= 3, "regression files are missing: {}", files.len());
     for file in files {
-        let capsule: Value =
-            serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
+        let repro: Value = serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
         let (is_ok, text) = sim(&["replay", file.to_str().unwrap()]);
-        let wanted = match capsule["planted"].is_null() {
+        let wanted = match repro["planted"].is_null() {
             true => "",
-            false => capsule["oracle"].as_str().unwrap(),
+            false => repro["oracle"].as_str().unwrap(),
         };
         assert_eq!(value(&text, "oracle"), wanted, "{}:\n{text}", file.display());
         assert_eq!(is_ok, wanted.is_empty(), "{}:\n{text}", file.display());
     }
 }
 
-/// Goal: where clocks run faster and slower than leases allow for, somebody says so. Method: worlds in which the
-/// leader has the slow one and is cut off, with so many clients that not all of them hang in a write by then; nearly
-/// every seed shows it. The same world with clocks that are right must live.
+/// The leader has a slow clock and is isolated, with enough clients that some are not blocked in a
+/// write. Almost every seed shows overlapping leases. With correct clocks the same plan must pass.
 #[test]
-fn clocks_beyond_their_bounds_are_no_secret() {
-    let mut world = Capsule::parse(include_str!("../../testdata/beyond/clocks.json")).unwrap();
-    let replay = |world: &Capsule| {
+fn clock_drift_beyond_the_lease_bound_is_detected() {
+    let mut case = Repro::parse(include_str!("../../testdata/beyond/clocks.json")).unwrap();
+    let replay = |case: &Repro| {
         let path = scratch("clocks.json");
-        std::fs::write(&path, world.print()).unwrap();
+        std::fs::write(&path, case.print()).unwrap();
         sim(&["replay", path.to_str().unwrap()])
     };
-    let is_noticed = (1..=4).any(|seed| {
-        world.plan.seed = seed;
-        value(&replay(&world).1, "oracle") == "one-lease-at-a-time"
+    let is_detected = (1..=4).any(|seed| {
+        case.plan.seed = seed;
+        value(&replay(&case).1, "oracle") == "one-lease-at-a-time"
     });
-    assert!(is_noticed);
-    world.plan.clocks.fill((0, 0));
-    let (is_ok, text) = replay(&world);
+    assert!(is_detected);
+    case.plan.clocks.fill((0, 0));
+    let (is_ok, text) = replay(&case);
     assert!(is_ok, "{text}");
 }
 
-/// Goal: the nodes themselves notice such clocks, and let those be that are at the very end of what is allowed. Method: that
-/// world for three minutes, with one client and without faults.
+/// Runs that plan for three minutes with one client and no faults. Drift exactly at the bound
+/// raises no alarm.
 #[test]
-fn nodes_notice_clocks_beyond_their_bounds() {
-    let mut world = Capsule::parse(include_str!("../../testdata/beyond/clocks.json")).unwrap();
-    (world.plan.client_count, world.plan.duration) = (1, Duration::from_secs(180));
-    world.plan.faults.clear();
+fn nodes_raise_alarms_for_drift_beyond_the_bound() {
+    let mut case = Repro::parse(include_str!("../../testdata/beyond/clocks.json")).unwrap();
+    (case.plan.client_count, case.plan.duration) = (1, Duration::from_secs(180));
+    case.plan.faults.clear();
     let mut raises_alarms = |ppm: i32| {
-        world.plan.clocks = vec![(0, -ppm), (0, ppm), (0, 0)];
+        case.plan.clocks = vec![(0, -ppm), (0, ppm), (0, 0)];
         let path = scratch("alarms.json");
-        std::fs::write(&path, world.print()).unwrap();
+        std::fs::write(&path, case.print()).unwrap();
         let (is_ok, text) = sim(&["replay", path.to_str().unwrap()]);
         assert!(is_ok, "{text}");
         text.contains("clock_alarms=")
@@ -235,21 +230,21 @@ fn nodes_notice_clocks_beyond_their_bounds() {
     assert_eq!([500, 2_000].map(&mut raises_alarms), [false, true]);
 }
 
-/// Goal: a node that has lost a tenth of a second of what it had vouched for is noticed. Method: its story.
+/// The node loses a tenth of a second of acknowledged entries.
 #[test]
-fn who_comes_back_with_a_little_less_is_refused() {
-    let is_refused = ["1", "2", "3", "4"].map(|seed| {
+fn a_node_that_lost_flushed_data_is_fenced() {
+    let is_fenced = ["1", "2", "3", "4"].map(|seed| {
         let (is_ok, text) = sim(&["run", seed, "--scenario", "lying-flush", "--story"]);
-        // If a checkpoint was among what it lost, it notices by itself.
+        // If the lost data includes a checkpoint, the node detects the loss by itself.
         assert!(is_ok && text.contains("node-3 gets a new, empty disk"), "{text}");
         text.contains("refuses node-3, which has less")
     });
-    assert!(is_refused.contains(&true));
+    assert!(is_fenced.contains(&true));
 }
 
-/// Goal: the page holds the run: its lanes, faults, leaders, commits, disks, clocks and messages, and
-/// the failure; it asks nobody for anything; and looking changes nothing. Method: read what a page of a
-/// faulted seed embeds, and hold it against the seed's one line.
+/// The page embeds the run's lanes, faults, leaders, commits, disk operations, messages and
+/// failure, consistent with the summary line. It loads no external resources, and writing it does
+/// not change the run.
 #[test]
 fn the_timeline_shows_the_run() {
     let path = scratch("timeline.html");
@@ -257,11 +252,11 @@ fn the_timeline_shows_the_run() {
     assert_eq!(
         value(&text, "hash"),
         value(&sim(&["run", "2"]).1, "hash"),
-        "looking changes nothing"
+        "writing the timeline does not change the run"
     );
     let page = std::fs::read_to_string(path).unwrap();
     for outside in ["src=", "<link", "@import", "fetch(", "https://", "http://"] {
-        assert!(!page.contains(outside), "the page asks for something: {outside}");
+        assert!(!page.contains(outside), "the page loads an external resource: {outside}");
     }
     let (_, rest) = page.split_once("type=\"application/json\">").unwrap();
     let data: Value = serde_json::from_str(rest.split_once("</script>").unwrap().0).unwrap();
@@ -293,13 +288,12 @@ fn the_timeline_shows_the_run() {
         scratch("failure.html").to_str().unwrap(),
     ]);
     let page = std::fs::read_to_string(scratch("failure.html")).unwrap();
-    assert!(!is_ok && page.contains("never-written"), "the ledger's lines are on the page");
+    assert!(!is_ok && page.contains("never-written"), "the page shows the client operations");
 }
 
-/// Goal: nobody makes a write wait for one more round trip or flush without saying so. Method: what the
-/// simulator counts, operation by operation, in a world without weather.
+/// Fails if an operation needs more round trips or flushes than its limit.
 #[test]
-fn operations_cost_what_they_may() {
+fn operation_costs_stay_within_their_limits() {
     let (is_ok, text) = sim(&["costs"]);
     assert!(is_ok, "{text}");
     let set = text.lines().find(|line| line.starts_with("SET, asked of the leader"));

@@ -1,34 +1,36 @@
-use super::{Fate, Slates};
+use super::{FlushChecker, WriteStatus};
 
-/// A flush from 20 to 30 with this fate. On slate 0: mark 0 before it, 1 during it, 2 behind it, 3 refused, 4 sent
-/// before it and never answered. On slate 1: mark 5, before it.
-fn slates(flush: Fate) -> Slates {
-    let mut slates = Slates::default();
+/// Builds a checker with one `FLUSHDB` from time 20 to 30. On key 0, mark 0 precedes it, 1 overlaps
+/// it, 2 follows it, 3 is refused, and 4 is sent before it and never answered. On key 1, mark 5
+/// precedes it.
+fn flush_checker(flush: WriteStatus) -> FlushChecker {
+    let mut flush_checker = FlushChecker::default();
     let marks = [
-        (0, 10, Fate::Done(15)),
-        (0, 18, Fate::Done(25)),
-        (0, 35, Fate::Done(40)),
-        (0, 35, Fate::Refused),
-        (0, 5, Fate::Open),
-        (1, 10, Fate::Done(15)),
+        (0, 10, WriteStatus::Done(15)),
+        (0, 18, WriteStatus::Done(25)),
+        (0, 35, WriteStatus::Done(40)),
+        (0, 35, WriteStatus::Refused),
+        (0, 5, WriteStatus::Open),
+        (1, 10, WriteStatus::Done(15)),
     ];
-    for (slate, sent_ns, fate) in marks {
-        let number = slates.mark(slate, sent_ns);
-        slates.marked(number, fate).unwrap();
+    for (key, sent_ns, status) in marks {
+        let number = flush_checker.mark(key, sent_ns);
+        flush_checker.marked(number, status).unwrap();
     }
-    let number = slates.flush(20);
-    slates.flushed(number, flush);
-    slates
+    let number = flush_checker.flush(20);
+    flush_checker.flushed(number, flush);
+    flush_checker
 }
 
-fn check(flush: Fate, asked_ns: u64, found: &[usize], expected: &str) {
-    let verdict = slates(flush).check_marks(0, found, asked_ns, 60).err().unwrap_or_default();
+fn check(flush: WriteStatus, asked_ns: u64, found: &[usize], expected: &str) {
+    let verdict =
+        flush_checker(flush).check_marks(0, found, asked_ns, 60).err().unwrap_or_default();
     assert_eq!(verdict, expected, "{flush:?}, {found:?}");
 }
 
 #[test]
-fn a_flush_takes_what_was_there_and_nothing_that_came_later() {
-    let done = Fate::Done(30);
+fn flushdb_removes_earlier_marks_and_no_later_ones() {
+    let done = WriteStatus::Done(30);
     for good in [&[2][..], &[1, 2], &[1, 4, 2]] {
         check(done, 50, good, "");
     }
@@ -42,27 +44,27 @@ fn a_flush_takes_what_was_there_and_nothing_that_came_later() {
 }
 
 #[test]
-fn a_flush_in_doubt_may_take_anything_and_a_refused_one_nothing() {
-    check(Fate::Open, 50, &[], "");
-    check(Fate::Open, 50, &[0, 1, 2], "");
-    check(Fate::Refused, 50, &[0, 1, 2], "");
-    check(Fate::Refused, 50, &[1, 2], "lacks mark 0, which no flush can have taken");
+fn an_unanswered_flushdb_may_remove_anything_and_a_refused_one_nothing() {
+    check(WriteStatus::Open, 50, &[], "");
+    check(WriteStatus::Open, 50, &[0, 1, 2], "");
+    check(WriteStatus::Refused, 50, &[0, 1, 2], "");
+    check(WriteStatus::Refused, 50, &[1, 2], "lacks mark 0, which no flush can have taken");
 }
 
 #[test]
-fn what_was_seen_is_known_to_be_there() {
-    let mut slates = slates(Fate::Refused);
-    assert_eq!(slates.check_marks(0, &[4, 0, 1, 2], 50, 55), Ok(()));
-    assert!(slates.check_marks(0, &[0, 1, 2], 56, 60).is_err());
-    assert!(slates.marked(4, Fate::Refused).is_err());
+fn a_mark_that_was_read_counts_as_applied() {
+    let mut flush_checker = flush_checker(WriteStatus::Refused);
+    assert_eq!(flush_checker.check_marks(0, &[4, 0, 1, 2], 50, 55), Ok(()));
+    assert!(flush_checker.check_marks(0, &[0, 1, 2], 56, 60).is_err());
+    assert!(flush_checker.marked(4, WriteStatus::Refused).is_err());
 }
 
 #[test]
-fn a_list_has_what_was_there_all_the_time_and_nothing_that_was_not() {
-    let slates = slates(Fate::Done(30));
+fn a_listing_has_the_keys_that_existed_throughout_and_no_absent_ones() {
+    let flush_checker = flush_checker(WriteStatus::Done(30));
     let is_right =
-        |slate, is_shown, asked_ns| slates.check_listed(slate, is_shown, asked_ns).is_ok();
+        |key, is_listed, asked_ns| flush_checker.check_listed(key, is_listed, asked_ns).is_ok();
     assert!(is_right(0, true, 50) && !is_right(0, false, 50) && is_right(0, false, 38));
     assert!(is_right(1, false, 50) && !is_right(1, true, 50) && is_right(1, true, 28));
-    assert!(!is_right(2, true, 50), "nobody ever wrote it");
+    assert!(!is_right(2, true, 50), "the key was never written");
 }

@@ -1,68 +1,74 @@
-//! Whoever may be told of an old state is told of none before what the same connection has written, or was told of.
+//! Checks session guarantees: a stale read must not return state older than what the same
+//! connection has written or read.
 //!
-//! Every text that clients write ends with a full stop and is written once, so the last part of a value names the write
-//! that made it what it is; but for those of visitors, who ask again if nobody answers, and such a text says nothing.
-//! Numbers do not say whose they are; but they only grow until they are deleted.
+//! Every text that clients write is unique and ends with a full stop, so the last token of a value
+//! identifies the write that produced it. The exception is a probe client's retry, which repeats a
+//! text; such texts are ignored. Numbers do not identify their writer, but they only grow until the
+//! key is deleted.
 
 use std::collections::HashMap;
 
-use super::{Breach, Entry, Ledger, describe};
+use super::{Entry, History, Violation, describe};
 use crate::checkers::model::{Action, Answer};
 
 /// An object and one of its keys.
-type Place = (usize, usize);
+type KeyId = (usize, usize);
 
-/// What an answer says of a key.
+/// What an answer reveals about a key.
 #[derive(Clone, Copy)]
 enum State<'a> {
-    /// Nothing that could be held against anything.
+    /// Nothing that can be checked.
     Unknown,
-    /// It is not there, says this entry.
+    /// According to this entry, the key does not exist.
     Absent(&'a Entry),
-    /// It is as this write has left it.
-    Left(&'a Entry),
-    /// It is this number, says this entry.
-    Counts(i64, &'a Entry),
+    /// The key has the value that this write produced.
+    WrittenBy(&'a Entry),
+    /// According to this entry, the key holds this number.
+    Number(i64, &'a Entry),
 }
 
-/// What all entries together say of writes.
+/// An index of all writes in the history.
 struct Writes<'a> {
-    /// By the last part of a value; `None`: it was written twice.
-    writers: HashMap<(Place, &'a str), Option<&'a Entry>>,
-    /// By when those had ended that may have taken a key away; `None`: nobody knows.
-    deletes: HashMap<Place, Vec<Option<u64>>>,
+    /// The writer of each last token; `None` if it was written twice.
+    writers: HashMap<(KeyId, &'a str), Option<&'a Entry>>,
+    /// The completion times of operations that may have deleted each key; `None` if unknown.
+    deletes: HashMap<KeyId, Vec<Option<u64>>>,
 }
 
-impl Ledger {
-    pub(super) fn check_sessions(&self) -> Result<(), Breach> {
+impl History {
+    pub(super) fn check_sessions(&self) -> Result<(), Violation> {
         if self.entries.iter().all(|entry| entry.staleness_ns == 0) {
             return Ok(());
         }
         let writes = Writes::of(&self.entries);
-        // Each entry's connection, by the number of its first entry; and what each connection knows of a key.
+        // Each entry's connection, identified by its first entry, and the last state that each
+        // connection saw of each key.
         let mut connections: Vec<usize> = Vec::with_capacity(self.entries.len());
-        let mut known: HashMap<(usize, Place), (State<'_>, &Entry)> = HashMap::new();
+        let mut known: HashMap<(usize, KeyId), (State<'_>, &Entry)> = HashMap::new();
         for (index, entry) in self.entries.iter().enumerate() {
             let connection = entry.after.map_or(index, |after| connections[after.0]);
             connections.push(connection);
             let Some(answers) = &entry.operation.output else { continue };
             for ((key, action), answer) in entry.operation.input.iter().zip(answers) {
-                let place = (entry.object, *key);
-                let state = writes.state(entry, place, action, answer);
+                let key_id = (entry.object, *key);
+                let state = writes.state(entry, key_id, action, answer);
                 if matches!(state, State::Unknown) {
                     continue;
                 }
-                let last = known.insert((connection, place), (state, entry));
-                let Some((last, told)) = last.filter(|_| entry.staleness_ns != 0) else { continue };
-                if let Some(contradicted) = writes.contradiction(place, state, last) {
+                let last = known.insert((connection, key_id), (state, entry));
+                let Some((last, previous)) = last.filter(|_| entry.staleness_ns != 0) else {
+                    continue;
+                };
+                if let Some(contradicted) = writes.contradiction(key_id, state, last) {
                     let claim = format!(
-                        "object {}: client {} is told what was there before a change that it knows of",
+                        "object {}: client {} is told what was there before a change that it \
+                         knows of",
                         entry.object, entry.operation.client
                     );
-                    let mut lines = [contradicted, told, entry].map(describe).to_vec();
+                    let mut lines = [contradicted, previous, entry].map(describe).to_vec();
                     lines.dedup();
                     let (history, known) = (Vec::new(), entry.known());
-                    return Err(Breach { oracle: "sessions", claim, lines, history, known });
+                    return Err(Violation { oracle: "sessions", claim, lines, history, known });
                 }
             }
         }
@@ -75,18 +81,18 @@ impl<'a> Writes<'a> {
         let mut writes = Writes { writers: HashMap::new(), deletes: HashMap::new() };
         for entry in entries.iter().filter(|entry| !entry.is_refused) {
             for (index, (key, action)) in entry.operation.input.iter().enumerate() {
-                let place = (entry.object, *key);
+                let key_id = (entry.object, *key);
                 let answer = entry.operation.output.as_ref().and_then(|output| output.get(index));
                 match action {
                     Action::Set(value)
                     | Action::SetIfAbsent(value)
                     | Action::CompareAndSet(_, value)
                     | Action::Append(value) => {
-                        let writer = writes.writers.entry((place, last_part(value)));
+                        let writer = writes.writers.entry((key_id, last_part(value)));
                         writer.and_modify(|writer| *writer = None).or_insert(Some(entry));
                     }
                     Action::Delete if answer != Some(&Answer::Happened(false)) => {
-                        writes.deletes.entry(place).or_default().push(entry.operation.returned);
+                        writes.deletes.entry(key_id).or_default().push(entry.operation.returned);
                     }
                     Action::Get | Action::Delete | Action::Increment(_) => (),
                 }
@@ -98,43 +104,44 @@ impl<'a> Writes<'a> {
     fn state(
         &self,
         entry: &'a Entry,
-        place: Place,
+        key_id: KeyId,
         action: &Action,
         answer: &'a Answer,
     ) -> State<'a> {
         match answer {
             Answer::Holds(None) => State::Absent(entry),
             Answer::Holds(Some(value)) => match value.parse() {
-                Ok(number) => State::Counts(number, entry),
+                Ok(number) => State::Number(number, entry),
                 Err(_) => {
-                    let writer = self.writers.get(&(place, last_part(value))).copied().flatten();
-                    writer.map_or(State::Unknown, State::Left)
+                    let writer = self.writers.get(&(key_id, last_part(value))).copied().flatten();
+                    writer.map_or(State::Unknown, State::WrittenBy)
                 }
             },
             Answer::Happened(true) if *action == Action::Delete => State::Absent(entry),
-            Answer::Done | Answer::Size(_) | Answer::Happened(true) => State::Left(entry),
-            Answer::Number(number) => State::Counts(*number, entry),
+            Answer::Done | Answer::Size(_) | Answer::Happened(true) => State::WrittenBy(entry),
+            Answer::Number(number) => State::Number(*number, entry),
             Answer::Happened(false) | Answer::NotANumber => State::Unknown,
         }
     }
 
-    /// The entry from which the connection knows better, if the state is from before what it knew last.
-    fn contradiction(&self, place: Place, now: State<'a>, last: State<'a>) -> Option<&'a Entry> {
+    /// If `now` is older than the state that the connection saw last, returns the entry that shows
+    /// this.
+    fn contradiction(&self, key_id: KeyId, now: State<'a>, last: State<'a>) -> Option<&'a Entry> {
         let may_be_gone_since = |entry: &Entry| {
-            let deletes = self.deletes.get(&place).into_iter().flatten();
+            let deletes = self.deletes.get(&key_id).into_iter().flatten();
             let since = entry.operation.invoked;
             deletes.copied().any(|ended| ended.is_none_or(|ended| since <= ended))
         };
         match (now, last) {
-            // Whoever has seen that a key is gone has seen it later than it was written.
-            (State::Left(writer), State::Left(last) | State::Absent(last)) => {
+            // A key is observed as absent only after the write that it is compared with.
+            (State::WrittenBy(writer), State::WrittenBy(last) | State::Absent(last)) => {
                 let ended = writer.operation.returned;
                 ended.is_some_and(|ended| ended < last.operation.invoked).then_some(last)
             }
-            (State::Counts(now, _), State::Counts(before, last)) => {
+            (State::Number(now, _), State::Number(before, last)) => {
                 (now < before && !may_be_gone_since(last)).then_some(last)
             }
-            (State::Absent(_), State::Left(last) | State::Counts(_, last)) => {
+            (State::Absent(_), State::WrittenBy(last) | State::Number(_, last)) => {
                 (!may_be_gone_since(last)).then_some(last)
             }
             _ => None,

@@ -1,13 +1,16 @@
-//! The claims about one shard, each where what it is about is reported.
+//! The invariants of one shard. Each method handles one kind of observation.
 
 use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
 
-use super::{Broken, INSTALLS_IN_A_ROW_MAX, Replica, SLOTS_REMEMBERED, Shard, Vote, broken};
+use super::{
+    Acceptance, INDEXES_RETAINED, INSTALLS_IN_A_ROW_MAX, InvariantViolation, Replica, Shard,
+    violation,
+};
 use crate::environment::fault::NodeIndex;
 
 impl Shard {
     pub(super) fn replica(&mut self, id: ReplicaId) -> &mut Replica {
-        self.replicas.get_mut(&id).expect("note has made it")
+        self.replicas.get_mut(&id).expect("`note` inserted the replica")
     }
 
     pub(super) fn role(
@@ -15,40 +18,47 @@ impl Shard {
         id: ReplicaId,
         role: &Role,
         ballot: Ballot,
-    ) -> Result<(), Broken> {
-        let Replica { life, promised, .. } = *self.replica(id);
+    ) -> Result<(), InvariantViolation> {
+        let Replica { process_run, promised, .. } = *self.replica(id);
         self.replica(id).role = Some(*role);
         if matches!(role, Role::Follower { leader: Some(_) }) && ballot < promised {
             let claim = format!("replica {} promised {promised:?} and follows in {ballot:?}", id.0);
-            return broken("promises-are-kept", claim);
+            return violation("promises-are-kept", claim);
         }
         if *role != Role::Leader {
             return Ok(());
         }
-        let (leader, led) = *self.leaders.entry(ballot).or_insert((id, life));
+        let (leader, led) = *self.leaders.entry(ballot).or_insert((id, process_run));
         if leader != id {
             let claim = format!("replicas {} and {} lead in ballot {ballot:?}", leader.0, id.0);
-            return broken("one-leader-per-ballot", claim);
+            return violation("one-leader-per-ballot", claim);
         }
-        if led != life {
+        if led != process_run {
             let claim = format!("replica {} leads in {ballot:?} again after a restart", id.0);
-            return broken("ballot-used-once", claim);
+            return violation("ballot-used-once", claim);
         }
         self.check_promises(id, ballot)
     }
 
-    /// Whoever leads was promised so by a majority of disks.
-    pub(super) fn check_promises(&self, id: ReplicaId, ballot: Ballot) -> Result<(), Broken> {
+    /// Checks that a majority of the voters has durably promised the leader's ballot.
+    pub(super) fn check_promises(
+        &self,
+        id: ReplicaId,
+        ballot: Ballot,
+    ) -> Result<(), InvariantViolation> {
         let has = |voter: &&ReplicaId| {
-            // Who does not know what it has accepted can have promised only before that.
-            let promised =
-                |its: &Replica| if its.is_forgetful() { its.forgot } else { its.promised };
+            // A replica in log repair counts only with the promises that it made before losing
+            // data.
+            let promised = |replica: &Replica| {
+                if replica.is_in_repair() { replica.may_have_lost } else { replica.promised }
+            };
             self.replicas.get(voter).is_some_and(|replica| ballot <= promised(replica))
         };
         let is_quorum = |voters: &Configuration| {
             voters.voters.iter().filter(has).count() * 2 > voters.voters.len()
         };
-        // Of the voters that it knew, or of later ones that the promises brought to light.
+        // The quorum may be of the voters that the leader knew, or of later ones that it learned of
+        // from the promises.
         let applied = self.replicas[&id].applied;
         let known = self.as_of(applied).into_iter();
         let later = self.configurations.range(applied.next()..).map(|(_, voters)| voters);
@@ -58,14 +68,18 @@ impl Shard {
         let promised: Vec<_> =
             self.replicas.iter().map(|(id, replica)| (id.0, replica.promised)).collect();
         let claim = format!("replica {} leads in {ballot:?}; on disks are {promised:?}", id.0);
-        broken("leads-by-a-quorum-of-disks", claim)
+        violation("leads-by-a-quorum-of-disks", claim)
     }
 
-    pub(super) fn promise(&mut self, id: ReplicaId, ballot: Ballot) -> Result<(), Broken> {
+    pub(super) fn promise(
+        &mut self,
+        id: ReplicaId,
+        ballot: Ballot,
+    ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
         if ballot < replica.promised {
             let claim = format!("replica {} promised {:?}, now {ballot:?}", id.0, replica.promised);
-            return broken("promises-never-regress", claim);
+            return violation("promises-never-regress", claim);
         }
         replica.promise(ballot);
         Ok(())
@@ -74,192 +88,218 @@ impl Shard {
     pub(super) fn accept(
         &mut self,
         id: ReplicaId,
-        slot: Slot,
+        index: Slot,
         ballot: Ballot,
         digest: u64,
-    ) -> Result<(), Broken> {
-        let chosen = self.chosen.get(slot.0).copied();
-        // What is chosen may be learned under the ballot in which it was chosen, however old.
-        if ballot < self.replica(id).promised && chosen != Some(digest) {
+    ) -> Result<(), InvariantViolation> {
+        let committed = self.committed.get(index.0).copied();
+        // A committed entry may be learned under the ballot in which it was committed, however old.
+        if ballot < self.replica(id).promised && committed != Some(digest) {
             let promised = self.replica(id).promised;
             let claim = format!(
                 "replica {} promised {promised:?} and accepted slot {} in {ballot:?}",
-                id.0, slot.0
+                id.0, index.0
             );
-            return broken("promises-are-kept", claim);
+            return violation("promises-are-kept", claim);
         }
-        self.vote(id, slot, ballot, digest);
+        self.record_acceptance(id, index, ballot, digest);
         Ok(())
     }
 
-    pub(super) fn vote(&mut self, id: ReplicaId, slot: Slot, ballot: Ballot, digest: u64) {
-        let votes = self.accepted.or_insert(slot.0, Vec::new());
-        votes.retain(|vote| (vote.voter, vote.ballot) != (id, ballot));
-        votes.push(Vote { voter: id, ballot, digest });
+    pub(super) fn record_acceptance(
+        &mut self,
+        id: ReplicaId,
+        index: Slot,
+        ballot: Ballot,
+        digest: u64,
+    ) {
+        let acceptances = self.accepted.or_insert(index.0, Vec::new());
+        acceptances.retain(|acceptance| (acceptance.voter, acceptance.ballot) != (id, ballot));
+        acceptances.push(Acceptance { voter: id, ballot, digest });
     }
 
-    pub(super) fn choose(&mut self, id: ReplicaId, slot: Slot, digest: u64) -> Result<(), Broken> {
+    pub(super) fn commit(
+        &mut self,
+        id: ReplicaId,
+        index: Slot,
+        digest: u64,
+    ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
-        replica.chosen = replica.chosen.max(slot);
-        match self.chosen.get(slot.0) {
+        replica.committed = replica.committed.max(index);
+        match self.committed.get(index.0) {
             Some(&other) if other != digest => {
                 let claim = format!(
                     "slot {} was chosen as {other:016x}; replica {} says {digest:016x}",
-                    slot.0, id.0
+                    index.0, id.0
                 );
-                return broken("chosen-stays-chosen", claim);
+                return violation("chosen-stays-chosen", claim);
             }
             Some(_) => return Ok(()),
             None => (),
         }
-        self.check_quorum(id, slot, digest)?;
-        self.chosen.insert(slot.0, digest);
-        self.accepted.forget_below(slot.0.saturating_sub(SLOTS_REMEMBERED));
+        self.check_quorum(id, index, digest)?;
+        self.committed.insert(index.0, digest);
+        self.accepted.forget_below(index.0.saturating_sub(INDEXES_RETAINED));
         Ok(())
     }
 
-    /// Whoever is the first to believe a slot chosen must be right: a majority of the disks of its
-    /// voters has accepted it in one ballot.
+    /// Checks the first report that an entry is committed: a majority of its voters must have
+    /// durably accepted it in one ballot.
     pub(super) fn check_quorum(
         &self,
         id: ReplicaId,
-        slot: Slot,
+        index: Slot,
         digest: u64,
-    ) -> Result<(), Broken> {
-        let accepted = self.accepted.get(slot.0).map_or(&[][..], Vec::as_slice);
+    ) -> Result<(), InvariantViolation> {
+        let accepted = self.accepted.get(index.0).map_or(&[][..], Vec::as_slice);
         let is_quorum = |voters: &Configuration| {
-            accepted.iter().any(|&Vote { ballot, .. }| {
+            accepted.iter().any(|&Acceptance { ballot, .. }| {
                 let has = |&&voter: &&ReplicaId| {
-                    accepted.contains(&Vote { voter, ballot, digest })
-                        || self.has_applied(voter, slot)
+                    accepted.contains(&Acceptance { voter, ballot, digest })
+                        || self.has_applied(voter, index)
                 };
                 voters.voters.iter().filter(has).count() * 2 > voters.voters.len()
             })
         };
-        // A change of voters needs those before it as well.
-        let before = Slot(slot.0.saturating_sub(1));
-        let needed = [before, slot].map(|slot| self.as_of(slot));
-        let changes = self.configurations.contains_key(&slot);
+        // A membership change also needs a quorum of the previous voters.
+        let before = Slot(index.0.saturating_sub(1));
+        let needed = [before, index].map(|index| self.as_of(index));
+        let changes = self.configurations.contains_key(&index);
         let needed = if changes { &needed[..] } else { &needed[1..] };
         if needed.iter().flatten().all(|voters| is_quorum(voters)) {
             return Ok(());
         }
         let claim = format!(
             "replica {} believes slot {} chosen as {digest:016x}; on disks are {:?}",
-            id.0, slot.0, accepted
+            id.0, index.0, accepted
         );
-        broken("chosen-on-a-quorum-of-disks", claim)
+        violation("chosen-on-a-quorum-of-disks", claim)
     }
 
-    /// The voters from this slot on.
-    pub(super) fn as_of(&self, slot: Slot) -> Option<&Configuration> {
-        self.configurations.range(..=slot).next_back().map(|(_, voters)| voters)
+    /// Returns the voters in effect at this log index.
+    pub(super) fn as_of(&self, index: Slot) -> Option<&Configuration> {
+        self.configurations.range(..=index).next_back().map(|(_, voters)| voters)
     }
 
-    /// A replica says who votes: from this slot on or, after a snapshot, as of this slot. For one slot
-    /// there is one answer.
+    /// Handles a replica's report of the voters from this index on or, after a snapshot, as of this
+    /// index. All replicas must agree.
     pub(super) fn voters(
         &mut self,
         id: ReplicaId,
-        slot: Slot,
+        index: Slot,
         voters: &Configuration,
-    ) -> Result<(), Broken> {
-        let is_known = slot.0 < self.chosen.last().unwrap_or(0);
-        match self.as_of(slot) {
+    ) -> Result<(), InvariantViolation> {
+        let is_known = index.0 < self.committed.last().unwrap_or(0);
+        match self.as_of(index) {
             Some(known) if is_known && known != voters => {
                 let claim = format!(
                     "as of slot {} replica {} thinks that {voters:?} vote, others {known:?}",
-                    slot.0, id.0
+                    index.0, id.0
                 );
-                broken("one-electorate-per-slot", claim)
+                violation("one-electorate-per-slot", claim)
             }
             Some(known) if known == voters => Ok(()),
             _ => {
-                self.configurations.insert(slot, voters.clone());
+                self.configurations.insert(index, voters.clone());
                 Ok(())
             }
         }
     }
 
-    /// What a replica has applied it has, be it from a snapshot.
-    pub(super) fn has_applied(&self, id: ReplicaId, slot: Slot) -> bool {
-        self.replicas.get(&id).is_some_and(|replica| slot <= replica.applied)
+    /// Returns true if the replica has applied this index, possibly through a snapshot.
+    pub(super) fn has_applied(&self, id: ReplicaId, index: Slot) -> bool {
+        self.replicas.get(&id).is_some_and(|replica| index <= replica.applied)
     }
 
-    /// What died with it unreported may be on its disk, and counts from now on; what it reported must be.
+    /// Handles the entries recovered after a restart. They must include all that were reported as
+    /// durable; unreported ones count from now on.
     pub(super) fn recovered(
         &mut self,
         id: ReplicaId,
         entries: &[(Slot, Ballot, u64)],
-    ) -> Result<(), Broken> {
-        let Replica { applied, forgot, .. } = *self.replica(id);
-        for (slot, votes) in self.accepted.since(applied.next().0) {
-            let slot = Slot(*slot);
-            let last = votes.iter().filter(|vote| vote.voter == id).max_by_key(|vote| vote.ballot);
-            let Some(&Vote { ballot, digest, .. }) = last.filter(|vote| forgot < vote.ballot)
+    ) -> Result<(), InvariantViolation> {
+        let Replica { applied, may_have_lost, .. } = *self.replica(id);
+        for (index, acceptances) in self.accepted.since(applied.next().0) {
+            let index = Slot(*index);
+            let last = acceptances
+                .iter()
+                .filter(|acceptance| acceptance.voter == id)
+                .max_by_key(|acceptance| acceptance.ballot);
+            let Some(&Acceptance { ballot, digest, .. }) =
+                last.filter(|acceptance| may_have_lost < acceptance.ballot)
             else {
                 continue;
             };
-            let found = entries.iter().find(|(found, ..)| *found == slot);
+            let found = entries.iter().find(|(found, ..)| *found == index);
             let is_kept = found.is_some_and(|&(_, newer, value)| {
                 ballot < newer || (ballot, digest) == (newer, value)
             });
             if !is_kept {
                 let claim = format!(
                     "replica {} had accepted slot {} in {ballot:?} and came back with {found:?}",
-                    id.0, slot.0
+                    id.0, index.0
                 );
-                return broken("accepted-stays-accepted", claim);
+                return violation("accepted-stays-accepted", claim);
             }
         }
-        for &(slot, ballot, digest) in entries {
-            self.vote(id, slot, ballot, digest);
+        for &(index, ballot, digest) in entries {
+            self.record_acceptance(id, index, ballot, digest);
         }
         Ok(())
     }
 
-    pub(super) fn apply(&mut self, id: ReplicaId, slot: Slot, state: u64) -> Result<(), Broken> {
+    pub(super) fn apply(
+        &mut self,
+        id: ReplicaId,
+        index: Slot,
+        state: u64,
+    ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
-        if slot < replica.applied {
+        if index < replica.applied {
             let claim =
-                format!("replica {} has applied {}, and now {}", id.0, replica.applied.0, slot.0);
-            return broken("applied-in-order", claim);
+                format!("replica {} has applied {}, and now {}", id.0, replica.applied.0, index.0);
+            return violation("applied-in-order", claim);
         }
-        (replica.applied, replica.state) = (slot, state);
+        (replica.applied, replica.state) = (index, state);
         replica.installs_in_a_row = 0;
-        if self.chosen.get(slot.0).is_none() {
-            let claim = format!("replica {} has applied slot {}, which nobody chose", id.0, slot.0);
-            return broken("only-chosen-is-applied", claim);
+        if self.committed.get(index.0).is_none() {
+            let claim =
+                format!("replica {} has applied slot {}, which nobody chose", id.0, index.0);
+            return violation("only-chosen-is-applied", claim);
         }
-        self.same_state(id, slot, state)
+        self.same_state(id, index, state)
     }
 
     pub(super) fn same_state(
         &mut self,
         id: ReplicaId,
-        slot: Slot,
+        index: Slot,
         state: u64,
-    ) -> Result<(), Broken> {
-        let other = *self.states.or_insert(slot.0, state);
+    ) -> Result<(), InvariantViolation> {
+        let other = *self.states.or_insert(index.0, state);
         if other != state {
             let claim = format!(
                 "after slot {} replica {} is in state {state:016x}, others in {other:016x}",
-                slot.0, id.0
+                index.0, id.0
             );
-            return broken("same-slot-same-state", claim);
+            return violation("same-slot-same-state", claim);
         }
         Ok(())
     }
 
-    pub(super) fn lease(&mut self, id: ReplicaId, ballot: Ballot) -> Result<(), Broken> {
-        // A leader that was voted out lets go in the very step in which it learns so.
+    pub(super) fn lease(
+        &mut self,
+        id: ReplicaId,
+        ballot: Ballot,
+    ) -> Result<(), InvariantViolation> {
+        // A removed leader must stop serving in the same step in which it learns of its removal.
         let applied = self.replica(id).applied;
         if self.as_of(applied).is_some_and(|voters| !voters.contains(id)) {
             let claim = format!(
                 "replica {} serves in {ballot:?}, and as of slot {} it has no vote",
                 id.0, applied.0
             );
-            return broken("only-voters-serve", claim);
+            return violation("only-voters-serve", claim);
         }
         let newer = self.leaders.range(ballot..).find(|(_, (leader, _))| *leader != id);
         if let Some((newer, (leader, _))) = newer {
@@ -267,7 +307,7 @@ impl Shard {
                 "replica {} serves on its lease of {ballot:?} while replica {} leads in {newer:?}",
                 id.0, leader.0
             );
-            return broken("one-lease-at-a-time", claim);
+            return violation("one-lease-at-a-time", claim);
         }
         Ok(())
     }
@@ -277,7 +317,7 @@ impl Shard {
         id: ReplicaId,
         applied: Slot,
         state: u64,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
         (replica.applied, replica.state, replica.installed) = (applied, state, applied);
         replica.installs += 1;
@@ -287,73 +327,100 @@ impl Shard {
                 "replica {} was sent the whole state {} times in a row, and no entry between",
                 id.0, replica.installs_in_a_row
             );
-            return broken("one-state-is-enough", claim);
+            return violation("one-state-is-enough", claim);
         }
         self.same_state(id, applied, state)
     }
 
-    /// What a lost disk held counts for nothing from now on.
+    /// If the replica's disk was wiped, discards its promises and acceptances.
     pub(super) fn forget_if_wiped(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
         if replica.is_wiped {
-            (replica.promised, replica.owed) = Default::default();
+            (replica.promised, replica.promised_to_peer) = Default::default();
             self.forget(id);
         }
     }
 
-    /// All that a replica had is gone, but for its promise.
+    /// Discards all of a replica's state except its promise.
     pub(super) fn forget(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
-        let Replica { node, life, promised, owed, installs, forgetful_in, forgot, .. } = *replica;
-        *replica =
-            Replica { life, promised, owed, installs, forgetful_in, forgot, ..Replica::new(node) };
-        for votes in self.accepted.values_mut() {
-            votes.retain(|vote| vote.voter != id);
+        let Replica {
+            node,
+            process_run,
+            promised,
+            promised_to_peer,
+            installs,
+            in_repair_during,
+            may_have_lost,
+            ..
+        } = *replica;
+        *replica = Replica {
+            process_run,
+            promised,
+            promised_to_peer,
+            installs,
+            in_repair_during,
+            may_have_lost,
+            ..Replica::new(node)
+        };
+        for acceptances in self.accepted.values_mut() {
+            acceptances.retain(|acceptance| acceptance.voter != id);
         }
     }
 
-    /// Another node leads; this one has promised no more than that, and vouched for nothing that is open; a majority
-    /// of other disks has all that is chosen, in that leader's ballot; and the voters are who they were at slot `since`,
-    /// or those of old could be a quorum once more.
-    pub(super) fn can_do_without(&self, node: NodeIndex, since: Slot) -> bool {
-        let (Some((&ballot, (leader, _))), Some(chosen)) =
-            (self.leaders.last_key_value(), self.chosen.last())
+    /// Returns true if this node's data can be lost safely. That requires all of the following:
+    /// - Another node leads, and this node has promised no higher ballot.
+    /// - This node has acknowledged no uncommitted entry.
+    /// - A majority of the voters, excluding this node, has durably accepted the last committed
+    ///   entry in the leader's ballot.
+    /// - The voters have not changed since index `since`; otherwise the old voters could form a
+    ///   quorum again.
+    pub(super) fn is_safe_to_lose(&self, node: NodeIndex, since: Slot) -> bool {
+        let (Some((&ballot, (leader, _))), Some(committed)) =
+            (self.leaders.last_key_value(), self.committed.last())
         else {
             return false;
         };
-        let is_its = |id: &ReplicaId| self.replicas.get(id).is_some_and(|its| its.node == node);
-        let has_promised_more = |its: &Replica| its.node == node && ballot < its.promised;
-        let mut open = self.accepted.since(chosen + 1).flat_map(|(_, votes)| votes);
-        let is_awaited = open.any(|vote| is_its(&vote.voter));
-        let votes = self.accepted.get(chosen).map_or(&[][..], Vec::as_slice);
+        let is_on_node =
+            |id: &ReplicaId| self.replicas.get(id).is_some_and(|replica| replica.node == node);
+        let has_promised_more =
+            |replica: &Replica| replica.node == node && ballot < replica.promised;
+        let mut open = self.accepted.since(committed + 1).flat_map(|(_, acceptances)| acceptances);
+        let is_awaited = open.any(|acceptance| is_on_node(&acceptance.voter));
+        let acceptances = self.accepted.get(committed).map_or(&[][..], Vec::as_slice);
         let is_quorum = |voters: &Configuration| {
-            let counts = |vote: &&Vote| {
-                vote.ballot == ballot && voters.contains(vote.voter) && !is_its(&vote.voter)
+            let counts = |acceptance: &&Acceptance| {
+                acceptance.ballot == ballot
+                    && voters.contains(acceptance.voter)
+                    && !is_on_node(&acceptance.voter)
             };
-            voters.majority() <= votes.iter().filter(counts).count()
+            voters.majority() <= acceptances.iter().filter(counts).count()
         };
-        !is_its(leader)
+        !is_on_node(leader)
             && !self.replicas.values().any(has_promised_more)
             && !is_awaited
             && self.configurations.range(since.next()..).next().is_none()
-            && self.as_of(Slot(chosen)).is_some_and(is_quorum)
+            && self.as_of(Slot(committed)).is_some_and(is_quorum)
     }
 
-    /// Nothing that a node has said binds it any more.
+    /// Releases a node from all its promises and acceptances.
     pub(super) fn release(&mut self, node: NodeIndex) {
-        let lives = self.replicas.iter().filter(|(_, its)| its.node == node && !its.is_wiped);
-        for id in lives.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let incarnations =
+            self.replicas.iter().filter(|(_, replica)| replica.node == node && !replica.is_wiped);
+        for id in incarnations.map(|(id, _)| *id).collect::<Vec<_>>() {
             let replica = self.replica(id);
-            (replica.promised, replica.owed) = Default::default();
+            (replica.promised, replica.promised_to_peer) = Default::default();
             self.forget(id);
         }
     }
 
-    /// It may come back with less. What it has promised to anybody binds it as before.
-    pub(super) fn excuse(&mut self, id: ReplicaId) {
+    /// Allows the replica to restart with missing entries. Its promises to other replicas still
+    /// bind it.
+    pub(super) fn begin_repair(&mut self, id: ReplicaId) {
         let replica = self.replica(id);
-        (replica.forgetful_in, replica.forgot) = (Some(replica.life + 1), replica.promised);
-        (replica.promised, replica.installed) = (replica.owed, Slot(0));
+        (replica.in_repair_during, replica.may_have_lost) =
+            (Some(replica.process_run + 1), replica.promised);
+        (replica.promised, replica.installed) = (replica.promised_to_peer, Slot(0));
     }
 
     pub(super) fn restart(
@@ -362,25 +429,25 @@ impl Shard {
         applied: Slot,
         state: u64,
         promised: Ballot,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
-        replica.life += 1;
+        replica.process_run += 1;
         replica.role = None;
         let promised =
-            if replica.is_forgetful() { promised.max(replica.promised) } else { promised };
+            if replica.is_in_repair() { promised.max(replica.promised) } else { promised };
         if promised < replica.promised {
             let claim = format!(
                 "replica {} had promised {:?} and remembers {promised:?}",
                 id.0, replica.promised
             );
-            return broken("promises-never-regress", claim);
+            return violation("promises-never-regress", claim);
         }
         if applied < replica.installed {
             let claim = format!(
                 "replica {} had installed a snapshot up to {} and came back with {}",
                 id.0, replica.installed.0, applied.0
             );
-            return broken("snapshots-stay-installed", claim);
+            return violation("snapshots-stay-installed", claim);
         }
         replica.promise(promised);
         (replica.applied, replica.state) = (applied, state);

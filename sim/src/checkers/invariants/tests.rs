@@ -20,50 +20,50 @@ fn promises(replica: u64) -> (u64, Fact) {
     (replica, Fact::PromiseDurable(ballot(2, 2)))
 }
 
-fn accepts(slot: u64, round: u64, digest: u64) -> Fact {
-    Fact::AcceptDurable { slot: Slot(slot), ballot: ballot(round, 1), digest }
+fn accepts(index: u64, round: u64, digest: u64) -> Fact {
+    Fact::AcceptDurable { slot: Slot(index), ballot: ballot(round, 1), digest }
 }
 
-fn chosen(slot: u64, digest: u64) -> Fact {
-    Fact::Chosen { slot: Slot(slot), digest }
+fn committed(index: u64, digest: u64) -> Fact {
+    Fact::Chosen { slot: Slot(index), digest }
 }
 
-fn applied(slot: u64, state: u64) -> Fact {
-    Fact::Applied { slot: Slot(slot), state }
+fn applied(index: u64, state: u64) -> Fact {
+    Fact::Applied { slot: Slot(index), state }
 }
 
 fn restarted(applied: u64, state: u64, round: u64) -> Fact {
     Fact::Restarted { applied: Slot(applied), state, promised: ballot(round, 1) }
 }
 
-/// The first invariant that these facts, each of a replica, break.
-fn first_broken(facts: Vec<(u64, Fact)>) -> Option<&'static str> {
+/// Returns the first invariant violated by these facts, each given with its replica.
+fn first_violation(facts: Vec<(u64, Fact)>) -> Option<&'static str> {
     let mut invariants = Invariants::default();
     facts.into_iter().find_map(|(replica, fact)| {
         let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
         let node = replica as usize - 1;
-        invariants.note(node, &observation).err().map(|broken| broken.invariant)
+        invariants.note(node, &observation).err().map(|violation| violation.invariant)
     })
 }
 
-/// One slot, chosen and applied everywhere, in ballot 1 of replica 1.
+/// Facts for one entry that is committed and applied in ballot 1 of replica 1.
 fn one_write() -> Vec<(u64, Fact)> {
     let mut facts: Vec<_> = (1..=3).map(|replica| (replica, voters())).collect();
     facts.extend([1, 3].map(|replica| (replica, Fact::PromiseDurable(ballot(1, 1)))));
     facts.push((1, leads(1, 1)));
-    facts.extend([(1, accepts(1, 1, 7)), (2, accepts(1, 1, 7)), (1, chosen(1, 7))]);
+    facts.extend([(1, accepts(1, 1, 7)), (2, accepts(1, 1, 7)), (1, committed(1, 7))]);
     facts.extend([(1, applied(1, 70)), (1, Fact::LeaseServed { ballot: ballot(1, 1) })]);
-    facts.extend([(3, accepts(1, 1, 7)), (2, chosen(1, 7)), (2, applied(1, 70))]);
+    facts.extend([(3, accepts(1, 1, 7)), (2, committed(1, 7)), (2, applied(1, 70))]);
     facts
 }
 
 fn after_one_write(more: Vec<(u64, Fact)>) -> Option<&'static str> {
-    first_broken([one_write(), more].concat())
+    first_violation([one_write(), more].concat())
 }
 
-/// Goal: an ordinary life breaks nothing. Method: a write, a restart, a new leader, another write.
+/// A write, a restart, a new leader and another write.
 #[test]
-fn an_ordinary_life_is_fine() {
+fn a_normal_run_violates_nothing() {
     let more = vec![
         (1, restarted(1, 70, 1)),
         (2, Fact::PromiseDurable(ballot(2, 2))),
@@ -71,34 +71,33 @@ fn an_ordinary_life_is_fine() {
         (2, leads(2, 2)),
         (2, Fact::AcceptDurable { slot: Slot(2), ballot: ballot(2, 2), digest: 8 }),
         (3, Fact::AcceptDurable { slot: Slot(2), ballot: ballot(2, 2), digest: 8 }),
-        (2, chosen(2, 8)),
+        (2, committed(2, 8)),
         (2, applied(2, 80)),
         (2, Fact::LeaseServed { ballot: ballot(2, 2) }),
-        (3, chosen(1, 7)),
+        (3, committed(1, 7)),
         (3, applied(2, 80)),
     ];
     assert_eq!(after_one_write(more), None);
 }
 
-/// Goal: a value is chosen by those who voted for it in one ballot, though one of them has voted for it
-/// again since, in the ballot of another leader. (Seed 991098: the word of the first vote was late.)
+/// An acceptance counts for its ballot even if the replica has since accepted the entry in another
+/// leader's ballot, because the first ack may arrive late.
 #[test]
-fn a_vote_counts_for_its_ballot_after_a_later_one() {
+fn an_acceptance_counts_for_its_ballot_after_a_later_one() {
     let more = |first: u64| {
         vec![
             (1, accepts(2, 1, 9)),
             (2, accepts(2, first, 9)),
             (2, accepts(2, 2, 9)),
-            (1, chosen(2, 9)),
+            (1, committed(2, 9)),
         ]
     };
     assert_eq!(after_one_write(more(1)), None);
     assert_eq!(after_one_write(more(2)), Some("chosen-on-a-quorum-of-disks"));
 }
 
-/// Goal: each invariant can be broken. Method: after an ordinary write, one fact that breaks it.
 #[test]
-fn each_invariant_notices_its_breach() {
+fn each_invariant_detects_its_violation() {
     let cases = [
         ("one-leader-per-ballot", vec![(2, leads(1, 1))]),
         ("ballot-used-once", vec![(1, restarted(1, 70, 1)), (1, leads(1, 1))]),
@@ -112,15 +111,15 @@ fn each_invariant_notices_its_breach() {
         ),
         ("promises-are-kept", vec![(2, Fact::PromiseDurable(ballot(5, 3))), (2, accepts(2, 4, 9))]),
         ("leads-by-a-quorum-of-disks", vec![(2, leads(2, 2))]),
-        ("chosen-stays-chosen", vec![(3, chosen(1, 9))]),
+        ("chosen-stays-chosen", vec![(3, committed(1, 9))]),
         (
             "chosen-on-a-quorum-of-disks",
-            vec![(1, accepts(2, 1, 9)), (2, accepts(2, 2, 9)), (1, chosen(2, 9))],
+            vec![(1, accepts(2, 1, 9)), (2, accepts(2, 2, 9)), (1, committed(2, 9))],
         ),
-        ("chosen-on-a-quorum-of-disks", vec![(1, accepts(2, 1, 9)), (1, chosen(2, 9))]),
+        ("chosen-on-a-quorum-of-disks", vec![(1, accepts(2, 1, 9)), (1, committed(2, 9))]),
         (
             "chosen-on-a-quorum-of-disks",
-            vec![(1, accepts(2, 1, 9)), (2, accepts(2, 1, 8)), (1, chosen(2, 9))],
+            vec![(1, accepts(2, 1, 9)), (2, accepts(2, 1, 8)), (1, committed(2, 9))],
         ),
         ("applied-in-order", vec![(1, applied(0, 70))]),
         ("only-chosen-is-applied", vec![(1, applied(2, 80))]),
@@ -141,9 +140,8 @@ fn each_invariant_notices_its_breach() {
     }
 }
 
-/// Goal: convergence means that all voters have all. Method: one that lags, then does not.
 #[test]
-fn a_voter_that_lags_is_no_convergence() {
+fn a_lagging_voter_prevents_convergence() {
     let mut invariants = Invariants::default();
     let mut note = |replica, fact| {
         let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
@@ -157,10 +155,10 @@ fn a_voter_that_lags_is_no_convergence() {
     assert_eq!(invariants.leader(1), Some(0));
 }
 
-/// Goal: a lost disk excuses a forgotten promise only if nobody can have counted it.
+/// A wiped disk excuses a lost promise only if no member can have counted it.
 #[test]
-fn only_a_life_that_nobody_met_may_begin_again_without_its_promises() {
-    let reborn = |was_met: bool| {
+fn only_an_unknown_incarnation_may_restart_without_its_promises() {
+    let restart_wiped = |was_known: bool| {
         let mut invariants = Invariants::default();
         let mut note = |replica: u64, fact: Fact| {
             let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
@@ -171,20 +169,20 @@ fn only_a_life_that_nobody_met_may_begin_again_without_its_promises() {
         }
         let (replica, promise) = promises(3);
         note(replica, promise).unwrap();
-        if was_met {
+        if was_known {
             note(1, Fact::Met(ReplicaId(3))).unwrap();
         }
         invariants.wiped(2);
         let begun = Observation { replica: ReplicaId(3), shard: 1, fact: restarted(0, 0, 0) };
-        invariants.note(2, &begun).err().map(|broken| broken.invariant)
+        invariants.note(2, &begun).err().map(|violation| violation.invariant)
     };
-    assert_eq!(reborn(false), None);
-    assert_eq!(reborn(true), Some("promises-never-regress"));
+    assert_eq!(restart_wiped(false), None);
+    assert_eq!(restart_wiped(true), Some("promises-never-regress"));
 }
 
-/// Goal: what a lost disk had accepted is on no disk any more, even if its next life has the same name.
+/// This holds even if the next incarnation has the same id.
 #[test]
-fn a_lost_disk_has_no_vote() {
+fn acceptances_on_a_wiped_disk_do_not_count() {
     let mut invariants = Invariants::default();
     let mut note = |replica: u64, fact: Fact| {
         let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
@@ -201,31 +199,31 @@ fn a_lost_disk_has_no_vote() {
         invariants.note(replica as usize - 1, &observation)
     };
     note(3, restarted(0, 0, 0)).unwrap();
-    let broken = note(1, chosen(1, 7)).unwrap_err();
-    assert_eq!(broken.invariant, "chosen-on-a-quorum-of-disks");
+    let violation = note(1, committed(1, 7)).unwrap_err();
+    assert_eq!(violation.invariant, "chosen-on-a-quorum-of-disks");
 }
 
-/// Goal: who gives up what it had keeps its promise, and has no part in what is chosen from then on.
+/// Its earlier acceptances no longer count towards a quorum.
 #[test]
-fn who_gives_up_what_it_had_keeps_its_promise() {
+fn a_replica_that_drops_its_data_keeps_its_promise() {
     let restart = |promised| vec![(1, Fact::GivenUp), (1, restarted(0, 0, promised))];
     assert_eq!(after_one_write(restart(1)), None);
     assert_eq!(after_one_write(restart(0)), Some("promises-never-regress"));
     let vote = vec![(1, accepts(2, 1, 8)), (2, accepts(2, 1, 8)), (1, Fact::GivenUp)];
-    let chosen = [vote, vec![(2, chosen(2, 8))]].concat();
-    assert_eq!(after_one_write(chosen), Some("chosen-on-a-quorum-of-disks"));
+    let committed = [vote, vec![(2, committed(2, 8))]].concat();
+    assert_eq!(after_one_write(committed), Some("chosen-on-a-quorum-of-disks"));
 }
 
-/// Goal: what a disk held is what counts after a restart: more than was reported, never less.
+/// A replica may recover more entries than it reported, but never fewer.
 #[test]
-fn a_restart_tells_what_was_accepted() {
+fn recovered_entries_count_as_accepted() {
     let entry = |round: u64, digest: u64| (Slot(2), ballot(round, 1), digest);
     let restart = |found: Vec<(Slot, Ballot, u64)>| {
         let begun = [(2, restarted(1, 70, 1)), (2, Fact::Recovered(found))];
-        let then = [(1, accepts(2, 1, 8)), (1, chosen(2, 8))];
+        let then = [(1, accepts(2, 1, 8)), (1, committed(2, 8))];
         after_one_write(begun.into_iter().chain(then).collect())
     };
-    assert_eq!(restart(vec![entry(1, 8)]), None, "it died before it could report");
+    assert_eq!(restart(vec![entry(1, 8)]), None, "it crashed before it could report");
     assert_eq!(restart(vec![]), Some("chosen-on-a-quorum-of-disks"));
     let reported = |found: Vec<(Slot, Ballot, u64)>| {
         let facts =
@@ -237,60 +235,70 @@ fn a_restart_tells_what_was_accepted() {
     assert_eq!(reported(vec![entry(1, 9)]), Some("accepted-stays-accepted"));
 }
 
-/// From this slot on these vote.
-fn vote_from(slot: u64, voters: [u64; 3]) -> Fact {
+/// Returns the fact that these are the voters from `index` on.
+fn voters_from(index: u64, voters: [u64; 3]) -> Fact {
     let voters = Configuration { voters: voters.map(ReplicaId).to_vec() };
-    Fact::Voters { slot: Slot(slot), voters }
+    Fact::Voters { slot: Slot(index), voters }
 }
 
-/// After the write, replica 1 is voted out at slot 2; these have accepted that.
+/// Facts that remove replica 1 at index 2, accepted by the given replicas.
 fn voted_out(accepted_by: &[u64]) -> Vec<(u64, Fact)> {
     let mut facts: Vec<_> =
         accepted_by.iter().map(|replica| (*replica, accepts(2, 1, 8))).collect();
-    facts.extend([(1, vote_from(2, [2, 3, 4])), (1, chosen(2, 8)), (1, applied(2, 80))]);
+    facts.extend([(1, voters_from(2, [2, 3, 4])), (1, committed(2, 8)), (1, applied(2, 80))]);
     facts
 }
 
-/// Goal: voters change, and whoever has no vote counts for nothing. Method: a change that is accepted by
-/// the old voters and the new ones is fine; by the old ones alone it is not; nor is the next write on
-/// the strength of the one that left, nor a read at it, nor another idea of who votes since then.
+/// A membership change needs quorums of both the old and the new voters. Afterwards the removed
+/// replica neither counts towards a quorum nor serves reads, and all replicas agree on the voters.
 #[test]
-fn voters_change_and_who_has_left_counts_no_more() {
+fn a_removed_voter_no_longer_counts() {
     let with = |more: Vec<(u64, Fact)>| after_one_write([voted_out(&[1, 2, 3]), more].concat());
     let next = |by: [u64; 2]| {
         let accepted = by.map(|replica| (replica, accepts(3, 1, 9))).to_vec();
-        [accepted, vec![(1, chosen(3, 9))]].concat()
+        [accepted, vec![(1, committed(3, 9))]].concat()
     };
     assert_eq!(with(next([2, 3])), None);
     assert_eq!(after_one_write(voted_out(&[1, 2])), Some("chosen-on-a-quorum-of-disks"));
     assert_eq!(with(next([1, 2])), Some("chosen-on-a-quorum-of-disks"));
     let lease = Fact::LeaseServed { ballot: ballot(1, 1) };
     assert_eq!(with(vec![(1, lease)]), Some("only-voters-serve"));
-    let other = |voters| with([next([2, 3]), vec![(3, vote_from(2, voters))]].concat());
+    let other = |voters| with([next([2, 3]), vec![(3, voters_from(2, voters))]].concat());
     assert_eq!(other([2, 3, 4]), None);
     assert_eq!(other([1, 2, 3]), Some("one-electorate-per-slot"));
 }
 
-/// Goal: a disk may break its word only when nothing depends on that. Method: one write that all three have, and each
-/// thing that could be missing.
+/// Starts from one write that all three replicas have, and breaks each condition in turn.
 #[test]
-fn a_node_can_be_done_without_when_the_others_have_all() {
-    let spared = |facts: Vec<(u64, Fact)>| {
+fn a_node_is_safe_to_lose_only_when_the_others_have_everything() {
+    let safe_to_lose = |facts: Vec<(u64, Fact)>| {
         let mut invariants = Invariants::default();
         for (replica, fact) in facts {
             let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
             invariants.note(replica as usize - 1, &observation).unwrap();
         }
-        [0, 1, 2].map(|node| invariants.can_do_without(node, &[(1, Slot(1))].into()))
+        [0, 1, 2].map(|node| invariants.is_safe_to_lose(node, &[(1, Slot(1))].into()))
     };
     let and = |fact| [one_write(), vec![fact]].concat();
-    assert_eq!(spared(one_write()), [false, true, true], "all but the leader");
-    assert_eq!(spared(and(promises(2))), [false, false, true], "a candidate may count on that");
-    assert_eq!(spared(and((3, accepts(2, 1, 8)))), [false, true, false], "the leader may");
+    assert_eq!(safe_to_lose(one_write()), [false, true, true], "all but the leader");
+    assert_eq!(
+        safe_to_lose(and(promises(2))),
+        [false, false, true],
+        "a candidate may count on the promise"
+    );
+    assert_eq!(
+        safe_to_lose(and((3, accepts(2, 1, 8)))),
+        [false, true, false],
+        "the leader may count on the ack"
+    );
     let fewer = Configuration::new(vec![ReplicaId(1), ReplicaId(2)]);
     let moved = (1, Fact::Voters { slot: Slot(2), voters: fewer });
-    assert_eq!(spared(and(moved)), [false; 3], "voters have changed meanwhile");
+    assert_eq!(safe_to_lose(and(moved)), [false; 3], "voters have changed meanwhile");
     let mut without_third = one_write();
-    without_third.retain(|said| *said != (3, accepts(1, 1, 7)));
-    assert_eq!(spared(without_third), [false, false, true], "the second is half of its quorum");
+    without_third.retain(|fact| *fact != (3, accepts(1, 1, 7)));
+    assert_eq!(
+        safe_to_lose(without_third),
+        [false, false, true],
+        "replica 2 is part of the only quorum"
+    );
 }

@@ -1,6 +1,6 @@
-//! A list from which elements leave and to which they come back, last out first in.
+//! A list whose elements can be removed and then restored in reverse order of removal.
 
-/// Doubly linked over element numbers; Knuth's "dancing links". Every operation is O(1).
+/// A doubly linked list of element numbers (Knuth's "dancing links"). Every operation is O(1).
 #[derive(Debug)]
 pub(super) struct Chain {
     next: Vec<usize>,
@@ -8,9 +8,9 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// `elements`, in their order, out of the numbers below `count`.
+    /// Creates a list of `elements`, in order. All must be below `count`.
     pub(super) fn new(count: usize, elements: &[usize]) -> Chain {
-        // The number `count` stands for both ends.
+        // The number `count` is the sentinel for both ends.
         let mut chain = Chain { next: vec![count; count + 1], previous: vec![count; count + 1] };
         let mut last = count;
         for &element in elements {
@@ -39,7 +39,7 @@ impl Chain {
         self.previous[next] = previous;
     }
 
-    /// Undoes `remove`, provided that everything removed since is back.
+    /// Undoes `remove`. All elements removed later must already have been restored.
     pub(super) fn restore(&mut self, element: usize) {
         let (previous, next) = (self.previous[element], self.next[element]);
         self.next[previous] = element;

@@ -1,26 +1,26 @@
-//! Where the search has been, and what it had left when it was there.
+//! The set of search positions already visited.
 //!
-//! **Invariant.** Two positions that agree in everything but the operations of unknown outcome that
-//! they have used up differ in their future only by what is left: whoever used up no more than the
-//! other can do all that the other can. So a position is new only if no earlier one dominates it.
+//! **Invariant.** If two positions differ only in which unknown-outcome operations they have used,
+//! the one that has used no more of any class can do everything that the other can. A position is
+//! therefore new only if no earlier one dominates it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use crate::random::mix;
 
-/// How many operations of each class have been used up.
+/// Number of operations used from each class.
 pub(super) type Used = Box<[u16]>;
 
-/// For each position, the smallest ways to have reached it; none contains another.
+/// For each position, the minimal usage vectors with which it was reached. None dominates another.
 #[derive(Default)]
 pub(super) struct Memo {
     seen: HashMap<u128, Vec<Used>, BuildHasherDefault<Folded>>,
 }
 
 impl Memo {
-    /// Takes note of a position, named by a hash of what was placed and of the state; whether it
-    /// leads anywhere new.
+    /// Records a position, identified by a hash of the placed operations and the state. Returns
+    /// true if no earlier visit dominates it.
     pub(super) fn is_new(&mut self, position: u128, used: &[u16]) -> bool {
         let ways = self.seen.entry(position).or_default();
         if ways.iter().any(|way| is_within(way, used)) {
@@ -36,7 +36,7 @@ fn is_within(less: &[u16], more: &[u16]) -> bool {
     less.iter().zip(more).all(|(less, more)| less <= more)
 }
 
-/// 128 bits of any value, so that two positions of the search never share a name in practice.
+/// Returns a 128-bit hash, so that two search positions never collide in practice.
 pub(super) fn wide_hash(value: &impl Hash) -> u128 {
     let mut wide = Wide { high: 0x6c62_272e_07bb_0142, low: 0x62b8_2175_6295_c58d };
     value.hash(&mut wide);
@@ -78,13 +78,13 @@ impl Hasher for Wide {
     }
 }
 
-/// A key that is a good hash already only needs to be folded.
+/// A hasher for keys that are already good hashes: it only folds them to 64 bits.
 #[derive(Default)]
 struct Folded(u64);
 
 impl Hasher for Folded {
     fn write(&mut self, _: &[u8]) {
-        unreachable!("only u128 keys are hashed so");
+        unreachable!("only u128 keys use this hasher");
     }
 
     fn write_u128(&mut self, value: u128) {

@@ -1,47 +1,48 @@
-//! A register whose writes all write different values: each read names the write it saw, and then
-//! sorting decides (Gibbons and Korach, "Testing shared memories", 1997).
+//! Checks a register whose writes all have distinct values. Each read identifies the write that it
+//! saw, so sorting decides linearizability (Gibbons and Korach, "Testing shared memories", 1997).
 //!
-//! The write of a value and its reads stand next to each other in any order: a *cluster*. A cluster
-//! must come before another if one of its operations ends before one of the other's begins.
+//! The write of a value and its reads are adjacent in every valid order and form a *cluster*. A
+//! cluster must precede another if one of its operations ends before one of the other's begins.
 //!
 //! ```text
 //! cluster of a   |--set a--|     |-get a-|        ended: the first end      begun: the last begin
 //! cluster of b        |--set b--|     |-get b-|   a before b:  a.ended < b.begun
 //! ```
 //!
-//! **Invariant.** There is an order unless a read comes before its write, or two clusters must each
-//! come before the other. (A longer circle contains such a pair: let `a` be the cluster of the circle
-//! that ends first. Whoever precedes a cluster ends before it begins, so all of them begin after
-//! `a.ended`: `a` must come before each, and one of them before `a`.)
+//! **Invariant.** A valid order exists unless a read precedes its write or two clusters must each
+//! precede the other. Any longer cycle contains such a pair. Let `a` be the cluster in the cycle
+//! that ends first. Each cluster begins after its predecessor ends, so all of them begin after
+//! `a.ended`. Then `a` must precede each of them, and one of them must precede `a`.
 
 /// A read or a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Access {
-    /// When it was asked.
+    /// Invocation time.
     pub invoked: u64,
-    /// When it had certainly taken effect; `u64::MAX` if only its value says that it did.
+    /// The time by which it had certainly taken effect; `u64::MAX` if that is known only from a
+    /// read of its value.
     pub returned: u64,
-    /// Which value: 0 is the one before all writes, the others are numbered from 1.
+    /// The value: 0 is the initial value, and written values are numbered from 1.
     pub value: usize,
-    /// Whether it wrote the value, or read it.
+    /// True for a write, false for a read.
     pub is_write: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Cluster {
     write: Option<usize>,
-    /// The first end, as an operation.
+    /// The operation that ends first.
     ended: Option<usize>,
-    /// The last begin.
+    /// The operation that begins last.
     begun: Option<usize>,
 }
 
-/// The operations that no order explains, by their index in `accesses`; `None` if there is an order.
-/// Writes that nobody read and that may not have happened are to be left out. Cost: one sort of the
-/// values.
+/// Returns the indexes in `accesses` of operations that cannot be ordered, or `None` if a valid
+/// order exists. The caller must omit writes with unknown outcome that were never read. Costs one
+/// sort of the values.
 ///
 /// # Panics
-/// If a value is written twice, or the first one at all.
+/// If a value is written twice, or the initial value is written.
 pub fn contradiction(accesses: &[Access]) -> Option<Vec<usize>> {
     let value_count = accesses.iter().map(|access| access.value + 1).max().unwrap_or(1);
     let mut clusters = vec![Cluster::default(); value_count];
@@ -61,7 +62,7 @@ pub fn contradiction(accesses: &[Access]) -> Option<Vec<usize>> {
     misread(accesses, &clusters).or_else(|| crossed(accesses, &clusters))
 }
 
-/// A read of what nobody wrote, or wrote too late.
+/// Finds a read of a value that was never written, or written only later.
 fn misread(accesses: &[Access], clusters: &[Cluster]) -> Option<Vec<usize>> {
     accesses.iter().enumerate().find_map(|(index, access)| match clusters[access.value].write {
         _ if access.is_write || access.value == 0 => None,
@@ -71,9 +72,9 @@ fn misread(accesses: &[Access], clusters: &[Cluster]) -> Option<Vec<usize>> {
     })
 }
 
-/// Two clusters that must each come before the other.
+/// Finds two clusters that must each precede the other.
 fn crossed(accesses: &[Access], clusters: &[Cluster]) -> Option<Vec<usize>> {
-    // Every time one later, so that the first value's write, which nobody asked for, ends at zero.
+    // Shift all times by one, so that the implicit write of the initial value ends at zero.
     let ended = |cluster: &Cluster, is_first: bool| match cluster.ended {
         Some(index) if !is_first => accesses[index].returned.saturating_add(1),
         _ => 0,
@@ -87,7 +88,7 @@ fn crossed(accesses: &[Access], clusters: &[Cluster]) -> Option<Vec<usize>> {
         .map(|(value, cluster)| (ended(cluster, value == 0), begun(cluster), value))
         .collect();
     sorted.sort_unstable();
-    // For each beginning of the list, the two clusters that begin last.
+    // For each prefix of the list, the two clusters that begin last.
     let mut latest: Vec<[Option<usize>; 2]> = Vec::with_capacity(sorted.len());
     let mut best: [Option<usize>; 2] = [None, None];
     for index in 0..sorted.len() {
@@ -111,11 +112,11 @@ fn crossed(accesses: &[Access], clusters: &[Cluster]) -> Option<Vec<usize>> {
     None
 }
 
-/// What shows that two clusters cross: at most three operations of each.
+/// Returns the operations that show the conflict between two clusters: at most three of each.
 fn witnesses(clusters: &[Cluster], values: [usize; 2]) -> Vec<usize> {
     let of_value = |value: usize| {
         let Cluster { write, ended, begun } = clusters[value];
-        // The first value was there before anything ended.
+        // The initial value existed before any operation ended.
         [write, ended.filter(|_| value > 0), begun].into_iter().flatten()
     };
     let mut all: Vec<usize> = values.into_iter().flat_map(of_value).collect();

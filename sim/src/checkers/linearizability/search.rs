@@ -1,11 +1,11 @@
 //! Wing and Gong's search ("Testing and verifying concurrent objects", 1993) with Lowe's memo
-//! ("Testing for linearizability", 2017), and dominance for operations of unknown outcome.
+//! ("Testing for linearizability", 2017), and dominance for operations with unknown outcome.
 //!
 //! ```text
-//! answered   |--a--|   |----c----|        placed one after the other, each before the first return
-//!               |--b--|      |-d-|        of what is left; by return: see `after`
-//! open       o1 ......  o2 ............   unknown outcome: grouped by what they ask, oldest first,
-//!                                         placed only right before something that notices
+//! answered   |--a--|   |----c----|        placed one at a time, each before the earliest remaining
+//!               |--b--|      |-d-|        return; tried in return order, see `after`
+//! open       o1 ......  o2 ............   unknown outcome: grouped by input, oldest first,
+//!                                         placed only just before an operation that observes them
 //! ```
 
 use std::collections::HashMap;
@@ -15,49 +15,49 @@ use super::memo::{Memo, wide_hash};
 use super::{Footprint, Found, Model, Operation};
 use crate::random::mix;
 
-/// Where the search stands on one level: which operation it tried last.
+/// The operation that was tried last on one level of the search.
 #[derive(Debug, Clone, Copy)]
 enum Cursor {
     /// An operation that certainly took effect.
     Answered(usize),
-    /// The oldest one left of a class of operations without outcome.
+    /// The oldest unused member of a class of open operations.
     Open(usize),
 }
 
 struct Frame<S> {
     cursor: Cursor,
     state: S,
-    idle: Vec<u64>,
+    unobserved: Vec<u64>,
 }
 
-/// Operations without outcome that ask the same: only how many of them were used matters.
+/// Open operations with the same input. Only the number of them that were used matters.
 struct Class {
-    /// By invocation.
+    /// In invocation order.
     members: Vec<usize>,
     footprint: Footprint,
 }
 
-/// Operations are numbered by invocation. Two chains hold the answered ones that are not yet in the
-/// order: by invocation, and by return.
+/// The search state. Operations are numbered in invocation order. Two chains hold the answered
+/// operations that are not placed yet, one in invocation order and one in return order.
 pub(super) struct Search<'a, M: Model> {
     model: &'a M,
     operations: Vec<&'a Operation<M::Input, M::Output>>,
     footprints: Vec<Footprint>,
     needs: Vec<Vec<usize>>,
-    /// How many answered operations that are left need each passing thing.
+    /// For each transient value, the number of unplaced answered operations that need it.
     needed: Vec<u32>,
     answered: Chain,
     returns: Chain,
     classes: Vec<Class>,
-    /// Of each class.
+    /// Number of operations used from each class.
     used: Vec<u16>,
     placed_hash: u128,
     memo: Memo,
     state: M::State,
-    /// What the open operations touched that were placed since the last answered one, and that
-    /// nothing has had to do with yet. See `meet`.
-    idle: Vec<u64>,
-    /// The latest return for which everything that had returned before was in an order.
+    /// The footprints of open operations placed since the last answered one that no later operation
+    /// has accessed yet. See `unobserved_after`.
+    unobserved: Vec<u64>,
+    /// The latest return time before which all returned operations could be ordered.
     reached: u64,
 }
 
@@ -66,7 +66,10 @@ impl<'a, M: Model> Search<'a, M> {
         let mut operations: Vec<_> = history.iter().collect();
         operations.sort_by_key(|operation| (operation.invoked, operation.returned));
         for operation in &operations {
-            assert!(operation.output.is_none() || operation.returned.is_some(), "answer and time");
+            assert!(
+                operation.output.is_none() || operation.returned.is_some(),
+                "an answer implies a return time"
+            );
             assert!(operation.returned.is_none_or(|returned| returned > operation.invoked));
         }
         let count = operations.len();
@@ -80,7 +83,7 @@ impl<'a, M: Model> Search<'a, M> {
             .map(|operation| model.needs(&operation.input, operation.output.as_ref()))
             .collect();
         let mut needed = Vec::new();
-        needs.iter().flatten().for_each(|&thing| change(&mut needed, thing, 1));
+        needs.iter().flatten().for_each(|&value| change(&mut needed, value, 1));
         Search {
             needs,
             needed,
@@ -93,7 +96,7 @@ impl<'a, M: Model> Search<'a, M> {
             placed_hash: 0,
             memo: Memo::default(),
             state: model.initial(),
-            idle: Vec::new(),
+            unobserved: Vec::new(),
             reached: 0,
             operations,
         }
@@ -103,40 +106,41 @@ impl<'a, M: Model> Search<'a, M> {
         let mut frames: Vec<Frame<M::State>> = Vec::new();
         let mut cursor = None;
         loop {
-            // Open operations may stay out for ever: the order is complete without them.
+            // Open operations need never take effect, so the order is complete without them.
             if self.answered.first().is_none() {
                 return Found::Order;
             }
             if let Some((at, state)) = self.next(cursor, steps) {
-                let idle = self.idle.clone();
-                frames.push(Frame { cursor: at, state: self.place(at, state), idle });
+                let unobserved = self.unobserved.clone();
+                frames.push(Frame { cursor: at, state: self.place(at, state), unobserved });
                 cursor = None;
             } else if *steps == 0 {
                 return Found::GaveUp;
             } else if let Some(frame) = frames.pop() {
                 cursor = Some(match frame.cursor {
-                    // There was no choice.
+                    // The search had no choice here.
                     Cursor::Answered(index) if self.only_looks(index) => {
                         Cursor::Open(self.classes.len())
                     }
                     other => other,
                 });
-                self.take_back(frame);
+                self.undo(frame);
             } else {
                 return Found::Nothing(self.reached);
             }
         }
     }
 
-    /// The next operation after `cursor` that may come now and leads somewhere new.
+    /// Returns the next operation after `cursor` that can be placed now and leads to a new
+    /// position.
     fn next(&mut self, cursor: Option<Cursor>, steps: &mut u64) -> Option<(Cursor, M::State)> {
         let deadline = self.returns.first().and_then(|index| self.operations[index].returned);
         let deadline = deadline.expect("there are answered operations left");
         self.reached = self.reached.max(deadline);
         if cursor.is_none()
-            && let Some(look) = self.right_look(deadline, steps)
+            && let Some(read) = self.valid_read(deadline, steps)
         {
-            return self.try_place(look).map(|state| (look, state));
+            return self.try_place(read).map(|state| (read, state));
         }
         let mut in_reach = None;
         let mut at = match cursor {
@@ -165,20 +169,20 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// Something that may come now, only looks, and sees what is there. Where it is right it may as well be: an
-    /// order in which it comes later stays one if it is moved here. So there is no choice to come back to, and
-    /// many looks that may come at many places do not multiply.
-    fn right_look(&self, deadline: u64, steps: &mut u64) -> Option<Cursor> {
+    /// Finds a read-only operation that can be placed now and is valid in the current state. Any
+    /// valid order that has it later stays valid if it is moved here, so no backtracking is needed
+    /// and many such operations do not multiply the search.
+    fn valid_read(&self, deadline: u64, steps: &mut u64) -> Option<Cursor> {
         let mut at = self.answered.first();
         while let Some(index) = at.filter(|&index| self.operations[index].invoked <= deadline) {
-            let look = Cursor::Answered(index);
+            let read = Cursor::Answered(index);
             if self.only_looks(index) {
                 *steps = steps.saturating_sub(1).max(1);
                 let operation = self.operations[index];
                 let output = operation.output.as_ref();
-                let is_right = self.model.step(&self.state, &operation.input, output).is_some();
-                if is_right && self.meet(look, index).is_some() {
-                    return Some(look);
+                let is_valid = self.model.step(&self.state, &operation.input, output).is_some();
+                if is_valid && self.unobserved_after(read, index).is_some() {
+                    return Some(read);
                 }
             }
             at = self.answered.after(index);
@@ -191,13 +195,13 @@ impl<'a, M: Model> Search<'a, M> {
         self.model.only_looks(&operation.input, operation.output.as_ref())
     }
 
-    /// The next one to be tried. Of those that may come now, whoever returns first comes first: what was held up for
-    /// long while others went on has hundreds of places, and mostly came last.
+    /// Returns the next candidate. Candidates are tried in return order, because a long-delayed
+    /// operation has hundreds of possible positions and usually took effect last.
     fn after(&self, cursor: Cursor, deadline: u64) -> Option<Cursor> {
         match cursor {
             Cursor::Answered(index) => {
                 let order = |index: usize| (self.operations[index].returned, index);
-                // Whoever was asked after somebody else's return cannot come before it.
+                // An operation invoked after another's return cannot precede it.
                 let is_available = |index: &usize| self.operations[*index].invoked <= deadline;
                 let first = self.answered.first().filter(is_available);
                 let next = |index: &usize| self.answered.after(*index).filter(is_available);
@@ -216,7 +220,7 @@ impl<'a, M: Model> Search<'a, M> {
         (!self.classes.is_empty()).then_some(Cursor::Open(0))
     }
 
-    /// Of an open class, the oldest member that is left, if one is.
+    /// Returns the operation at `cursor`; for an open class, its oldest unused member, if any.
     fn operation_at(&self, cursor: Cursor) -> Option<usize> {
         match cursor {
             Cursor::Answered(index) => Some(index),
@@ -226,8 +230,9 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// What the answered operations that may come now have to do with, and whatever open operations
-    /// connect it to: no other open operation can matter to them.
+    /// Returns the parts of the state that the currently placeable answered operations access,
+    /// extended transitively through open operations. No open operation outside this set can affect
+    /// them.
     fn reach(&self, deadline: u64) -> u64 {
         let mut reach = 0;
         let is_available = |index: &usize| self.operations[*index].invoked <= deadline;
@@ -253,18 +258,18 @@ impl<'a, M: Model> Search<'a, M> {
     fn try_place(&mut self, cursor: Cursor) -> Option<M::State> {
         let index = self.operation_at(cursor)?;
         let operation = self.operations[index];
-        let idle = self.meet(cursor, index)?;
+        let unobserved = self.unobserved_after(cursor, index)?;
         let state = self.model.step(&self.state, &operation.input, operation.output.as_ref())?;
-        if self.strands(index, &state) {
+        if self.removes_needed_value(index, &state) {
             return None;
         }
         let (mark, class) = match cursor {
             Cursor::Answered(_) => (label(index), None),
-            // Without effect it says nothing.
+            // An open operation without effect need not be placed.
             Cursor::Open(_) if state == self.state => return None,
             Cursor::Open(class) => (0, Some(class)),
         };
-        let position = self.placed_hash ^ mark ^ wide_hash(&(&state, &idle));
+        let position = self.placed_hash ^ mark ^ wide_hash(&(&state, &unobserved));
         if let Some(class) = class {
             self.used[class] += 1;
         }
@@ -275,71 +280,75 @@ impl<'a, M: Model> Search<'a, M> {
         is_new.then_some(state)
     }
 
-    /// Whether somebody who is left needs what this operation takes away for ever.
-    fn strands(&self, index: usize, after: &M::State) -> bool {
-        let own = |thing: usize| self.needs[index].iter().filter(|&&own| own == thing).count();
+    /// Returns true if this operation removes a transient value that an unplaced operation needs.
+    fn removes_needed_value(&self, index: usize, after: &M::State) -> bool {
+        let own = |value: usize| self.needs[index].iter().filter(|&&own| own == value).count();
         let is_needed =
-            |thing: usize| self.needed.get(thing).is_some_and(|count| *count as usize > own(thing));
+            |value: usize| self.needed.get(value).is_some_and(|count| *count as usize > own(value));
         self.model.leaves(&self.state, after, is_needed)
     }
 
-    /// What is idle once this operation is placed; `None` if it may not come now.
+    /// Returns the value of `unobserved` after placing this operation, or `None` if it must not be
+    /// placed now.
     ///
-    /// An open operation may always come later, so it is placed only where it matters: before the
-    /// next answered one, something has to do with what it touched, and does not just overwrite it.
-    fn meet(&self, cursor: Cursor, index: usize) -> Option<Vec<u64>> {
+    /// An open operation can always be postponed, so it is placed only where it matters: by the
+    /// next answered operation, something must access what it touched without merely overwriting
+    /// it.
+    fn unobserved_after(&self, cursor: Cursor, index: usize) -> Option<Vec<u64>> {
         let footprint = self.footprints[index];
-        let is_pointless = |idle: &u64| idle & !footprint.overwritten == 0;
-        let is_apart = |idle: &u64| idle & footprint.touched == 0;
-        if self.idle.iter().any(is_pointless) {
+        let is_pointless = |unobserved: &u64| unobserved & !footprint.overwritten == 0;
+        let is_apart = |unobserved: &u64| unobserved & footprint.touched == 0;
+        if self.unobserved.iter().any(is_pointless) {
             return None;
         }
         match cursor {
-            Cursor::Answered(_) => (!self.idle.iter().any(is_apart)).then(Vec::new),
+            Cursor::Answered(_) => (!self.unobserved.iter().any(is_apart)).then(Vec::new),
             Cursor::Open(_) => {
-                let mut idle: Vec<u64> = self.idle.iter().copied().filter(is_apart).collect();
-                idle.push(footprint.touched);
-                Some(idle)
+                let mut unobserved: Vec<u64> =
+                    self.unobserved.iter().copied().filter(is_apart).collect();
+                unobserved.push(footprint.touched);
+                Some(unobserved)
             }
         }
     }
 
-    /// Puts the operation next in the order, and gives back the state before it.
+    /// Appends the operation to the order and returns the previous state.
     fn place(&mut self, cursor: Cursor, state: M::State) -> M::State {
-        let index = self.operation_at(cursor).expect("try_place has found it");
-        self.idle = self.meet(cursor, index).expect("try_place has asked");
+        let index = self.operation_at(cursor).expect("`try_place` found the operation");
+        self.unobserved = self.unobserved_after(cursor, index).expect("`try_place` checked this");
         match cursor {
             Cursor::Answered(index) => {
                 self.answered.remove(index);
                 self.returns.remove(index);
                 self.placed_hash ^= label(index);
-                self.needs[index].iter().for_each(|&thing| change(&mut self.needed, thing, -1));
+                self.needs[index].iter().for_each(|&value| change(&mut self.needed, value, -1));
             }
             Cursor::Open(class) => self.used[class] += 1,
         }
         std::mem::replace(&mut self.state, state)
     }
 
-    fn take_back(&mut self, frame: Frame<M::State>) {
+    fn undo(&mut self, frame: Frame<M::State>) {
         match frame.cursor {
             Cursor::Answered(index) => {
                 self.returns.restore(index);
                 self.answered.restore(index);
                 self.placed_hash ^= label(index);
-                self.needs[index].iter().for_each(|&thing| change(&mut self.needed, thing, 1));
+                self.needs[index].iter().for_each(|&value| change(&mut self.needed, value, 1));
             }
             Cursor::Open(class) => self.used[class] -= 1,
         }
         self.state = frame.state;
-        self.idle = frame.idle;
+        self.unobserved = frame.unobserved;
     }
 }
 
-fn change(counts: &mut Vec<u32>, thing: usize, by: i32) {
-    if counts.len() <= thing {
-        counts.resize(thing + 1, 0);
+fn change(counts: &mut Vec<u32>, value: usize, by: i32) {
+    if counts.len() <= value {
+        counts.resize(value + 1, 0);
     }
-    counts[thing] = counts[thing].checked_add_signed(by).expect("what is counted was counted in");
+    counts[value] =
+        counts[value].checked_add_signed(by).expect("the count includes this operation");
 }
 
 fn classes<M: Model>(
@@ -361,7 +370,7 @@ fn classes<M: Model>(
     classes
 }
 
-/// A random-looking number for each operation: their exclusive-or names a set of operations.
+/// Returns a pseudorandom label for an operation. The XOR of labels identifies a set of operations.
 fn label(index: usize) -> u128 {
     let index = index as u64;
     u128::from(mix(index ^ 0x6c62_272e_07bb_0142)) << 64

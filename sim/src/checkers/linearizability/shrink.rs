@@ -1,44 +1,45 @@
-//! From a broken history to a small part of it that is broken for the same reason.
+//! Reduces a non-linearizable history to a small counterexample that fails for the same reason.
 
 use std::collections::BTreeSet;
 
 use super::Operation;
 
-/// What the shrinking has to know of a history.
+/// The model-specific operations that shrinking needs.
 pub(crate) trait Subject {
-    /// What is asked.
+    /// An operation's request.
     type Input: Clone;
-    /// What is answered.
+    /// An operation's response.
     type Output: Clone;
 
-    /// Whether it may still cost a look at so many operations. If not, what is left is small enough.
+    /// Returns true if the budget allows checking this many more operations. Otherwise shrinking
+    /// stops.
     fn affords(&mut self, operations: usize) -> bool;
 
-    /// Whether certainly no order explains these operations.
+    /// Returns true if these operations are certainly not linearizable.
     fn is_broken(&mut self, history: &[Operation<Self::Input, Self::Output>]) -> bool;
 
-    /// Whether a history without this operation could be a real one, if nothing else shows it: it is
-    /// a read, a blind write, or of unknown outcome.
+    /// Returns true if the history is still plausible without this operation, provided that no
+    /// other operation observes it. That holds for reads, blind writes and unknown outcomes.
     fn is_removable(&self, operation: &Operation<Self::Input, Self::Output>) -> bool;
 
-    /// Numbers for what the operation brings into the world and for what its answer shows of it. They
-    /// keep the shrinking honest: the write of a value that something still shows stays.
+    /// Returns ids of the values that the operation writes and that its answer shows. They prevent
+    /// removing the write of a value that is still read.
     fn names(&self, operation: &Operation<Self::Input, Self::Output>) -> Names;
 }
 
 /// See `Subject::names`.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Names {
-    /// Brought by the operation, if it takes effect.
+    /// Values written if the operation takes effect.
     pub(crate) provided: Vec<u64>,
-    /// Shown by its answer.
+    /// Values shown by its answer.
     pub(crate) shown: Vec<u64>,
 }
 
 type History<S> = Vec<Operation<<S as Subject>::Input, <S as Subject>::Output>>;
 
-/// First the shortest broken beginning, see `first_broken`; then without ever smaller pieces that are not needed, until
-/// none can be spared.
+/// Takes the shortest failing prefix (see `first_broken`), then removes ever smaller pieces until
+/// none can be removed.
 pub(crate) fn shrink<S: Subject>(
     subject: &mut S,
     history: &[Operation<S::Input, S::Output>],
@@ -56,7 +57,7 @@ pub(crate) fn shrink<S: Subject>(
     }
 }
 
-/// Tries to spare each piece of so many operations; whether any could be.
+/// Tries to remove each piece of `size` operations. Returns true if any was removed.
 fn remove_pieces<S: Subject>(
     subject: &mut S,
     small: &mut History<S>,
@@ -64,7 +65,7 @@ fn remove_pieces<S: Subject>(
     unexplained_before: &BTreeSet<u64>,
 ) -> bool {
     let before = small.len();
-    // From the end: what is late explains nothing that is early.
+    // Start from the end, because a later operation cannot explain an earlier one.
     let mut end = small.len();
     while end > 0 {
         let begin = end.saturating_sub(size);
@@ -76,16 +77,17 @@ fn remove_pieces<S: Subject>(
             return false;
         }
         let candidate: Vec<_> = [&small[..begin], &small[piece.end..]].concat();
-        let is_fair = unexplained(subject, &candidate).is_subset(unexplained_before);
-        if is_fair && subject.is_broken(&candidate) {
+        let is_plausible = unexplained(subject, &candidate).is_subset(unexplained_before);
+        if is_plausible && subject.is_broken(&candidate) {
             *small = candidate;
         }
     }
     small.len() < before
 }
 
-/// The end of the first answer with which a broken history was broken: every beginning of a linearizable one is
-/// linearizable. What had returned before `reached` is known to be, and it mostly is that very answer.
+/// Returns the return time of the first answer that makes the history non-linearizable; every
+/// prefix of a linearizable history is linearizable. The operations that returned before `reached`
+/// are known to be valid, and the answer at `reached` is usually the one sought.
 pub(crate) fn first_broken<S: Subject>(
     subject: &mut S,
     history: &[Operation<S::Input, S::Output>],
@@ -93,18 +95,18 @@ pub(crate) fn first_broken<S: Subject>(
 ) -> u64 {
     let mut returns: Vec<u64> = history.iter().filter_map(|operation| operation.returned).collect();
     returns.sort_unstable();
-    let mut is_well = |end: &u64| !subject.is_broken(&until(history, *end));
+    let mut is_ok = |end: &u64| !subject.is_broken(&until(history, *end));
     let mut low = returns.partition_point(|end| *end < reached);
     let (mut high, mut stride) = (low, 1);
-    while returns.get(high).is_some_and(&mut is_well) {
+    while returns.get(high).is_some_and(&mut is_ok) {
         (low, high, stride) = (high + 1, high + stride, 2 * stride);
     }
     let between = &returns[low..high.min(returns.len())];
-    let first_broken = low + between.partition_point(is_well);
+    let first_broken = low + between.partition_point(is_ok);
     returns.get(first_broken).copied().unwrap_or(u64::MAX)
 }
 
-/// What was known at `end`: later invocations had not happened, later answers had not come.
+/// Returns the history as it was known at `end`, without later invocations and answers.
 fn until<I: Clone, O: Clone>(history: &[Operation<I, O>], end: u64) -> Vec<Operation<I, O>> {
     let begun = history.iter().filter(|operation| operation.invoked < end).cloned();
     begun
@@ -118,7 +120,7 @@ fn until<I: Clone, O: Clone>(history: &[Operation<I, O>], end: u64) -> Vec<Opera
         .collect()
 }
 
-/// What answers show and no operation provides.
+/// Returns the values that some answer shows but no operation writes.
 fn unexplained<S: Subject>(
     subject: &S,
     history: &[Operation<S::Input, S::Output>],

@@ -1,8 +1,8 @@
 use super::{Found, STEPS_MAX, Verdict, decide};
 use crate::checkers::history_text::{KeysOperation, key_count, parse, print};
-use crate::checkers::model::verdict::judge;
+use crate::checkers::model::verdict::verify;
 use crate::checkers::model::{Action, Answer, Keys, Step, Value};
-use crate::checkers::synthetic::{Asked, Execution, execute, falsify};
+use crate::checkers::synthetic::{Execution, RequestMix, execute, falsify};
 use crate::random::Random;
 use crate::scenarios::plan::ObjectKind;
 
@@ -10,14 +10,13 @@ mod corpus;
 mod independent;
 
 fn verdict(history: &[KeysOperation]) -> Verdict<Vec<Step>, Vec<Answer>> {
-    judge(key_count(history), history)
+    verify(key_count(history), history)
 }
 
 fn text(history: &[KeysOperation]) -> String {
     history.iter().map(print).collect::<Vec<_>>().join("\n")
 }
 
-/// Goal: the text format loses nothing. Method: print what was parsed, and parse that.
 #[test]
 fn a_printed_history_reads_back_the_same() {
     let lines = "1  0..10  set x a; get y -> ok; nil\n2  5..?  append x b.\n\
@@ -26,8 +25,8 @@ fn a_printed_history_reads_back_the_same() {
     assert_eq!(parse("# x\n\n1 0..5 get x").unwrap_err().line, 3);
 }
 
-/// Goal: a counter-example shows the contradiction and nothing else, on either way to the verdict.
-/// Method: a stale read after a hundred innocent operations; once more with a key that is deleted.
+/// A stale read follows a hundred valid operations. The second case adds a delete, which forces the
+/// search algorithm instead of sorting.
 #[test]
 fn a_counter_example_is_small() {
     for extra in ["", "6  0..1  del x -> no\n"] {
@@ -48,11 +47,11 @@ fn a_counter_example_is_small() {
     }
 }
 
-/// A history that was executed for real, with each operation taking effect at a moment of its own;
-/// and then perhaps one answer is falsified. Values are few, so that they repeat.
+/// Generates a history by executing random actions on few distinct values, so that values repeat.
+/// Some operations get an unknown outcome.
 fn few_values(random: &mut Random) -> Vec<KeysOperation> {
     let asked = Execution {
-        kind: Asked::Workload(*random.pick(&[
+        kind: RequestMix::Workload(*random.pick(&[
             ObjectKind::Register,
             ObjectKind::Counter,
             ObjectKind::Text,
@@ -61,7 +60,7 @@ fn few_values(random: &mut Random) -> Vec<KeysOperation> {
         operation_count: random.between(2, 7) as usize,
         unknown_ppm: 0,
     };
-    // Take the shape of a real history, and give it other actions.
+    // Keep the timing of a generated history and replace its actions.
     let mut history = execute(&random.child("shape"), &asked);
     random.next_u64();
     let mut state: Vec<Option<Value>> = vec![None; 3];
@@ -92,13 +91,13 @@ fn few_values_step(random: &mut Random) -> Step {
     (random.below(2) as usize, action)
 }
 
-/// A history of the simulator's own workload, with many outcomes unknown.
+/// Generates a history of the simulator's own workload, with many unknown outcomes.
 fn own_workload(random: &mut Random) -> Vec<KeysOperation> {
     let kind = match random.below(4) {
-        0 => Asked::ReadsAndWrites,
-        1 => Asked::Workload(ObjectKind::Counter),
-        2 => Asked::Workload(ObjectKind::Text),
-        _ => Asked::Workload(ObjectKind::Register),
+        0 => RequestMix::ReadsAndWrites,
+        1 => RequestMix::Workload(ObjectKind::Counter),
+        2 => RequestMix::Workload(ObjectKind::Text),
+        _ => RequestMix::Workload(ObjectKind::Register),
     };
     let execution = Execution {
         kind,
@@ -114,9 +113,9 @@ fn own_workload(random: &mut Random) -> Vec<KeysOperation> {
     history
 }
 
-/// Goal: our search, its memo, its short cuts and the sorting agree with two searches that others
-/// wrote. Method: random small histories of two kinds, many with a falsified answer, many operations
-/// without effect or answer; every counter-example is held against theirs too.
+/// Our search, its optimizations and the sorting algorithm agree with two third-party checkers on
+/// random small histories. Many histories have a falsified answer or operations without effect or
+/// reply. Counterexamples are cross-checked too.
 #[test]
 fn independent_checkers_agree() {
     let mut random = Random::new(20_240_817, "histories");
@@ -135,7 +134,11 @@ fn independent_checkers_agree() {
         let ours = verdict(&history);
         assert_eq!(ours == Verdict::Linearizable, theirs, "round {round}:\n{}\n{ours:?}", lines());
         if let Verdict::Broken(example) = &ours {
-            assert!(!independent::stateright(example), "round {round}: no example\n{}", lines());
+            assert!(
+                !independent::stateright(example),
+                "round {round}: invalid counterexample\n{}",
+                lines()
+            );
         }
         *(if theirs { &mut good } else { &mut bad }) += 1;
         sorted += u32::from(crate::checkers::model::is_sorted(key_count(&history), &history));
@@ -144,15 +147,13 @@ fn independent_checkers_agree() {
     assert!(sorted > 200, "{sorted} were decided by sorting");
 }
 
-/// Goal: what nobody learned the end of costs little. Method: of each kind of object, histories of the
-/// simulator's workload with some fifty operations of unknown outcome, as many as a client ever leaves
-/// on one object.
+/// About fifty is the most unknown outcomes that clients leave on one object.
 #[test]
-fn fifty_unknown_outcomes_leave_the_verdict_in_reach() {
+fn fifty_unknown_outcomes_stay_within_the_step_limit() {
     for seed in 0..12 {
         for kind in [ObjectKind::Register, ObjectKind::Counter, ObjectKind::Text] {
             let execution = Execution {
-                kind: Asked::Workload(kind),
+                kind: RequestMix::Workload(kind),
                 client_count: 3,
                 operation_count: 600,
                 unknown_ppm: 90_000,
@@ -165,10 +166,10 @@ fn fifty_unknown_outcomes_leave_the_verdict_in_reach() {
     }
 }
 
-/// Goal: what was held up and found nothing to do costs no more than a look. Method: deletions that found no key,
-/// while others set it, append to it, and delete it; and writes that may come anywhere.
+/// Long-delayed deletes that found no key, and long-delayed writes, overlap hundreds of other
+/// operations on the key.
 #[test]
-fn what_did_nothing_may_be_held_up_for_long() {
+fn long_delayed_no_ops_stay_within_the_step_limit() {
     let mut lines: Vec<String> =
         (0..12).map(|client| format!("{client}  {client}..9000  del x -> no")).collect();
     lines
@@ -187,12 +188,12 @@ fn what_did_nothing_may_be_held_up_for_long() {
     assert_eq!(verdict(&history), Verdict::Linearizable);
 }
 
-/// Goal: a long history costs little. Method: eight clients at once on each of a hundred keys.
+/// Eight concurrent clients on each of a hundred keys.
 #[test]
-fn two_hundred_thousand_operations_take_no_time() {
+fn two_hundred_thousand_operations_are_decided() {
     for seed in 0..100 {
         let execution = Execution {
-            kind: Asked::ReadsAndWrites,
+            kind: RequestMix::ReadsAndWrites,
             client_count: 8,
             operation_count: 2_000,
             unknown_ppm: 20_000,

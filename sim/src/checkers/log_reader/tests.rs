@@ -1,4 +1,5 @@
-//! The real engine writes on a disk in memory; the reader must find what was appended, or say why not.
+//! The real engine writes to an in-memory disk. The reader must return what was appended, or the
+//! expected error.
 
 use std::task::{Context, Poll, Waker};
 
@@ -11,22 +12,22 @@ use crate::random::Random;
 
 type Files = BTreeMap<Area, Vec<u8>>;
 
-/// An engine, and what it was given since its last checkpoint began.
-struct Life {
+/// An engine and the records appended since its last checkpoint began.
+struct Fixture {
     disk: MemoryDisk,
     options: Options,
     engine: Engine,
     appended: Vec<Record>,
 }
 
-struct Unheard;
+struct IgnoreReplay;
 
-impl Replay for Unheard {
+impl Replay for IgnoreReplay {
     fn record(&mut self, _: &evenkeel_engine::Record<'_>, _: Location) {}
 }
 
-impl Life {
-    fn new(compress: bool, encrypt: bool) -> Life {
+impl Fixture {
+    fn new(compress: bool, encrypt: bool) -> Fixture {
         let (root, seed) = (RootKey::new([1; KEY_SIZE]), Seed::new([2; KEY_SIZE]));
         let encryption = encrypt.then_some(Encryption { root, seed });
         let (segment_size, chunk_size) = (48 << 10, 8 << 10);
@@ -35,21 +36,21 @@ impl Life {
         let disk = MemoryDisk::new();
         let identity = Identity { cluster: 7, node: 3, name: "node-3".to_owned() };
         let engine = finish(Engine::create(Box::new(disk.clone()), options.clone(), identity));
-        Life { disk, options, engine: engine.unwrap(), appended: Vec::new() }
+        Fixture { disk, options, engine: engine.unwrap(), appended: Vec::new() }
     }
 
     /// Plain, compressed, encrypted, and both.
-    fn of_each_sort() -> impl Iterator<Item = Life> {
-        (0..4).map(|sort| Life::new(sort & 1 != 0, sort & 2 != 0))
+    fn all_variants() -> impl Iterator<Item = Fixture> {
+        (0..4).map(|sort| Fixture::new(sort & 1 != 0, sort & 2 != 0))
     }
 
-    /// So many commits of three records, of which every other one is worth compressing; where the
-    /// first of each lies.
+    /// Makes `count` commits of three records, half of them compressible. Returns the location of
+    /// each commit's first record.
     fn commit(&mut self, count: usize) -> Vec<Location> {
         let mut commit = |_| {
             let places = [RecordKind::Entry, RecordKind::State, RecordKind::Item]
                 .map(|kind| self.append(kind));
-            self.settle();
+            self.poll_until_idle();
             places[0]
         };
         (0..count).map(&mut commit).collect()
@@ -70,7 +71,7 @@ impl Life {
         place
     }
 
-    fn settle(&mut self) {
+    fn poll_until_idle(&mut self) {
         let mut context = Context::from_waker(Waker::noop());
         while let Poll::Ready(result) = self.engine.poll(&mut context, &mut Vec::new()) {
             result.unwrap();
@@ -83,21 +84,21 @@ impl Life {
         self.commit(1);
         let (upto, aside_upto) = (self.engine.durable(), self.engine.aside_appended());
         self.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
-        self.settle();
+        self.poll_until_idle();
     }
 
-    /// After a clean stop, or a power cut.
-    fn restart(self, is_clean: bool) -> Life {
+    /// Reopens the engine after a clean shutdown or a power loss.
+    fn restart(self, is_clean: bool) -> Fixture {
         if is_clean {
             finish(self.engine.close()).unwrap();
         }
         let disk = self.disk.power_cut(|_, _| false);
         let opened =
-            finish(Engine::open(Box::new(disk.clone()), self.options.clone(), &mut Unheard));
-        Life { disk, engine: opened.unwrap().0, options: self.options, appended: self.appended }
+            finish(Engine::open(Box::new(disk.clone()), self.options.clone(), &mut IgnoreReplay));
+        Fixture { disk, engine: opened.unwrap().0, options: self.options, appended: self.appended }
     }
 
-    /// The last commit has lost its second sector, as if the power had failed on it.
+    /// Makes a commit and zeroes its second sector, as a power loss could.
     fn tear(&mut self) {
         let place = self.commit(1)[0];
         let offset = place.offset as usize - HEADER_SIZE + 512;
@@ -113,68 +114,68 @@ impl Life {
     fn check(&self) {
         let log = read(&self.files()).unwrap();
         assert_eq!(log.last_sequence, self.engine.durable().0);
-        assert!(log.records == self.appended, "other records than were appended");
+        assert!(log.records == self.appended, "the records differ from those appended");
     }
 }
 
 #[test]
-fn what_was_appended_is_read_over_segments_and_restarts() {
-    for mut life in Life::of_each_sort() {
-        life.check();
+fn appended_records_are_read_across_segments_and_restarts() {
+    for mut fixture in Fixture::all_variants() {
+        fixture.check();
         for is_clean in [true, false, false, true] {
-            let places = life.commit(20);
+            let places = fixture.commit(20);
             assert!(places[0].segment < places[19].segment);
-            life.check();
-            assert_eq!(life.engine.status().compressed > 0, life.options.compress);
-            life = life.restart(is_clean);
-            life.check();
+            fixture.check();
+            assert_eq!(fixture.engine.status().compressed > 0, fixture.options.compress);
+            fixture = fixture.restart(is_clean);
+            fixture.check();
         }
     }
 }
 
 #[test]
-fn a_torn_tail_ends_the_log_and_is_passed_over_in_later_lives() {
-    for mut life in Life::of_each_sort() {
+fn a_torn_tail_ends_the_log_and_is_skipped_after_a_restart() {
+    for mut fixture in Fixture::all_variants() {
         for commit_count in [0, 5, 0, 5] {
-            life.commit(commit_count);
-            life.tear();
-            assert!(read(&life.files()).unwrap().records == life.appended);
-            life = life.restart(false);
-            life.check();
+            fixture.commit(commit_count);
+            fixture.tear();
+            assert!(read(&fixture.files()).unwrap().records == fixture.appended);
+            fixture = fixture.restart(false);
+            fixture.check();
         }
-        life.commit(5);
-        life.check();
+        fixture.commit(5);
+        fixture.check();
     }
 }
 
 #[test]
 fn reading_begins_at_the_checkpoint_and_goes_through_recycled_segments() {
-    for mut life in Life::of_each_sort() {
+    for mut fixture in Fixture::all_variants() {
         let mut is_recycled = false;
         for _ in 0..6 {
-            let places = life.commit(30);
-            life.check();
-            let flags = |place: &Location| life.disk.bytes(Area::Segment(place.segment))[10];
+            let places = fixture.commit(30);
+            fixture.check();
+            let flags = |place: &Location| fixture.disk.bytes(Area::Segment(place.segment))[10];
             is_recycled |= places.iter().any(|place| flags(place) & 1 != 0);
-            life.checkpoint((places[0].segment..places[29].segment).collect());
-            life.check();
+            fixture.checkpoint((places[0].segment..places[29].segment).collect());
+            fixture.check();
         }
         assert!(is_recycled);
     }
 }
 
-/// What the reader says of a log of several segments when `spoil` has had the chunk of
-/// the records 4 to 6, with the rest of its segment.
-fn verdict(spoil: impl Fn(&mut [u8])) -> String {
-    let mut life = Life::new(true, false);
-    let place = life.commit(30)[1];
-    let mut files = life.files();
+/// Returns the reader's error for a multi-segment log after `corrupt` has modified it. `corrupt`
+/// gets the chunk of records 4 to 6 and the rest of its segment.
+fn verdict(corrupt: impl Fn(&mut [u8])) -> String {
+    let mut fixture = Fixture::new(true, false);
+    let place = fixture.commit(30)[1];
+    let mut files = fixture.files();
     let segment = files.get_mut(&Area::Segment(place.segment)).unwrap();
-    spoil(&mut segment[place.offset as usize - HEADER_SIZE..]);
+    corrupt(&mut segment[place.offset as usize - HEADER_SIZE..]);
     read(&files).map(|log| log.last_sequence).unwrap_err().to_string()
 }
 
-/// Makes the chunk's two checksums right again: a writer's mistake, not a disk's.
+/// Recomputes the chunk's two checksums, to simulate a writer bug instead of a disk fault.
 fn seal(chunk: &mut [u8]) {
     let checksum = crc32fast::hash(&chunk[HEADER_SIZE..][..integer(chunk, 12, 4) as usize]);
     chunk[16..20].copy_from_slice(&checksum.to_le_bytes());
@@ -213,10 +214,10 @@ fn a_chunk_that_was_written_wrongly_is_rejected() {
 
 #[test]
 fn one_copy_of_the_superblock_is_enough_and_none_is_not() {
-    let mut life = Life::new(false, false);
-    life.commit(3);
+    let mut fixture = Fixture::new(false, false);
+    fixture.commit(3);
     let without = |copies: &[usize]| {
-        let mut files = life.files();
+        let mut files = fixture.files();
         let superblock = files.get_mut(&Area::Super).unwrap();
         copies.iter().for_each(|copy| superblock[copy * BLOCK_SIZE + 99] ^= 1);
         read(&files).map(|log| log.last_sequence)

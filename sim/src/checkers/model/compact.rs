@@ -1,16 +1,17 @@
-//! The same keys as `Keys`, small enough to be copied and hashed a million times a second.
+//! A compact equivalent of `Keys`, whose state can be copied and hashed a million times per second.
 //!
-//! **Invariant.** Two values are equal here exactly if they are equal there, but for a chance below
-//! 2^-100: texts are kept as two polynomial hashes modulo the prime 2^61 - 1 and their size, and the
-//! hash of a text with another appended follows from the hashes of both (Karp and Rabin, 1987).
+//! **Invariant.** Two values are equal here exactly if they are equal in `Keys`, except with a
+//! probability below 2^-100. A text is stored as its size and two polynomial hashes modulo the
+//! prime 2^61 - 1. The hash of a concatenation follows from the hashes of its parts (Karp and
+//! Rabin, 1987).
 
 use super::HashMap;
 use crate::checkers::linearizability::{Footprint, Model};
 
-/// Objects with more keys are left to `Keys`.
+/// Objects with more keys are checked with `Keys`.
 pub(super) const KEY_COUNT_MAX: usize = 4;
 
-/// What a key holds.
+/// The value of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) enum Held {
     #[default]
@@ -19,19 +20,19 @@ pub(super) enum Held {
     Text(Text),
 }
 
-/// A text, without its characters.
+/// The fingerprint of a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Text {
     lanes: [u64; 2],
-    /// In bytes; zero on keys whose sizes nobody asks for.
+    /// Size in bytes; zero for keys whose size no operation observes.
     size: u64,
 }
 
-/// What is put at the end of a text.
+/// A text to append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Suffix {
     text: Text,
-    /// What the lanes of the text before it are multiplied with.
+    /// The factors by which the hashes of the preceding text are multiplied.
     shifts: [u64; 2],
 }
 
@@ -44,7 +45,7 @@ pub(super) enum Change {
     Delete,
     Increment(i64),
     Append(Suffix),
-    /// An append of which others saw to what it was appended.
+    /// An append whose preceding value is known from a read.
     Grow {
         before: Held,
         after: Text,
@@ -64,18 +65,18 @@ pub(super) enum Reply {
 const PRIME: u64 = (1 << 61) - 1;
 const BASES: [u64; 2] = [0x0123_4567_89ab_cdef % PRIME, 0x1f83_d9ab_fb41_bd6b % PRIME];
 
-/// The product of two numbers below the prime.
+/// Multiplies two numbers modulo the prime.
 const fn times(left: u64, right: u64) -> u64 {
     reduced(left as u128 * right as u128)
 }
 
-/// The rest of a number below 2^122.
+/// Reduces a number below 2^122 modulo the prime.
 const fn reduced(product: u128) -> u64 {
     let folded = (product >> 61) as u64 + (product as u64 & PRIME);
     if folded >= PRIME { folded - PRIME } else { folded }
 }
 
-/// `base` to so high a power.
+/// Raises `base` to `exponent` modulo the prime.
 const fn power(base: u64, mut exponent: u64) -> u64 {
     let (mut square, mut result) = (base, 1);
     while exponent != 0 {
@@ -88,9 +89,9 @@ const fn power(base: u64, mut exponent: u64) -> u64 {
     result
 }
 
-/// How many characters are taken at a time: products of so many fit together into 128 bits.
+/// Number of bytes hashed at a time. The sum of this many products fits in 128 bits.
 const STRIDE: usize = 16;
-/// What each of them is multiplied with, by lane.
+/// The factor for each byte of a stride, per lane.
 const WEIGHTS: [[u64; STRIDE]; 2] = {
     let mut weights = [[0; STRIDE]; 2];
     let mut place = 0;
@@ -102,11 +103,12 @@ const WEIGHTS: [[u64; STRIDE]; 2] = {
     weights
 };
 
-/// The polynomial of these characters, the last one alone.
+/// Evaluates the polynomial whose coefficients are these bytes, with the last byte as the constant
+/// term.
 fn polynomial(value: &[u8], lane: usize) -> u64 {
     let (strides, rest) = value.as_chunks::<STRIDE>();
     let shift = times(WEIGHTS[lane][0], BASES[lane]);
-    // Most of a long value is padding: one stride like the other.
+    // Most of a long value is padding, so consecutive strides are often identical.
     let whole = strides.chunk_by(PartialEq::eq).fold(0, |hash, alike| {
         let products = alike[0].iter().zip(&WEIGHTS[lane]);
         let sum: u128 =
@@ -122,7 +124,7 @@ fn plus(left: u64, right: u64) -> u64 {
 }
 
 impl Held {
-    /// What a key holds that was set to this; `counts_size` unless nobody asks for sizes.
+    /// Converts a value. `counts_size` is false if no operation observes the key's size.
     pub(super) fn new(value: &str, counts_size: bool) -> Held {
         match value.parse() {
             Ok(number) if is_canonical(value, number) => Held::Number(number),
@@ -131,7 +133,7 @@ impl Held {
     }
 }
 
-/// Whether printing the number gives the value again.
+/// Returns true if formatting `number` yields `value`.
 pub(super) fn is_canonical(value: &str, number: i64) -> bool {
     number.to_string() == value
 }
@@ -142,7 +144,7 @@ impl Text {
         Text { lanes, size: if counts_size { value.len() as u64 } else { 0 } }
     }
 
-    /// See `Text::size`.
+    /// Returns the size in bytes, or zero if sizes are not tracked.
     pub(super) fn size(&self) -> u64 {
         self.size
     }
@@ -161,17 +163,18 @@ impl Suffix {
     }
 }
 
-/// The model; see `Keys`.
+/// The compact model; see `Keys`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Compact {
-    /// What a key holds once at most, because a part of it was written once only: numbered.
-    pub(super) passing: HashMap<(u8, Held), usize>,
+    /// Numbers the transient values: those that a key holds at most once, because part of them was
+    /// written only once.
+    pub(super) transient: HashMap<(u8, Held), usize>,
 }
 
 impl Model for Compact {
     type State = [Held; KEY_COUNT_MAX];
     type Input = Vec<(u8, Change)>;
-    /// An answer that nobody knows may be any.
+    /// An unknown answer matches anything.
     type Output = Vec<Option<Reply>>;
 
     fn initial(&self) -> Self::State {
@@ -223,7 +226,7 @@ impl Model for Compact {
                 (Change::Grow { before, .. }, _) => *before,
                 _ => return None,
             };
-            self.passing.get(&(*key, held)).copied()
+            self.transient.get(&(*key, held)).copied()
         };
         input.iter().enumerate().filter_map(held).collect()
     }
@@ -237,7 +240,7 @@ impl Model for Compact {
         let pairs = (0..).zip(before.iter().zip(after));
         let mut gone = pairs.filter(|(_, (before, after))| before != after);
         gone.any(|(key, (held, _))| {
-            self.passing.get(&(key, *held)).is_some_and(|&thing| is_needed(thing))
+            self.transient.get(&(key, *held)).is_some_and(|&id| is_needed(id))
         })
     }
 }
@@ -265,7 +268,7 @@ fn act(held: &mut Held, change: &Change) -> Reply {
         Change::Grow { before, after } => {
             let fits = held == before;
             *held = if fits { Held::Text(*after) } else { *held };
-            // Nothing that an append could answer: it does not happen here.
+            // Otherwise return a reply that no append can have, which rejects this position.
             if fits { Reply::Size(after.size) } else { Reply::Happened(false) }
         }
         Change::Append(suffix) => {
@@ -292,7 +295,7 @@ fn set_if(held: &mut Held, value: Held, expected: Held) -> Reply {
 mod tests {
     use super::*;
 
-    /// Goal: many characters at a time are the same as one after the other.
+    /// Hashing in strides gives the same result as hashing byte by byte.
     #[test]
     fn a_text_hashes_as_the_sum_of_its_parts() {
         let text: String =

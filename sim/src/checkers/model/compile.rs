@@ -1,15 +1,15 @@
-//! From what clients saw to what the checker wants: parts that can be judged alone, each as small and
-//! as definite as the answers allow.
+//! Converts a client history into parts that can be checked independently, each as small and as
+//! constrained as the answers allow.
 //!
 //! ```text
-//! set x a    ?            get x -> a proves that it landed: by then, certainly
-//! set x b    ?            nobody saw b, nobody would notice: left out
-//! set y c    ?            nobody saw c, but `setnx y` might notice: any value, as long as it is one
-//! incr z 1   ?            as any other `incr z 1` of unknown outcome
+//! set x a    ?            get x -> a proves that it had taken effect by then
+//! set x b    ?            b was never read, and nothing could observe it: omitted
+//! set y c    ?            c was never read, but `setnx y` could observe it: a placeholder value
+//! incr z 1   ?            equivalent to any other `incr z 1` with unknown outcome
 //! ```
-//! Keys that no operation connects are judged apart.
+//! Keys that no operation connects are checked separately.
 //!
-//! **Invariant.** A part has an order exactly if the operations it was made of have one.
+//! **Invariant.** A part is linearizable exactly if the operations that it was built from are.
 
 use super::compact::{Change, Compact, Held, KEY_COUNT_MAX, Reply, Suffix, Text, is_canonical};
 use super::evidence::{Evidence, answered, seen, written};
@@ -20,10 +20,10 @@ use crate::checkers::linearizability::{Found, Operation, decide};
 
 type Compiled = Operation<Vec<(u8, Change)>, Vec<Option<Reply>>>;
 
-/// Keys that belong together, and what was done to them.
+/// A group of connected keys and the operations on them.
 pub(super) struct Part {
     kind: Kind,
-    /// Of each operation of the part, which one of the history it is.
+    /// The history index of each operation in the part.
     origins: Vec<usize>,
 }
 
@@ -32,42 +32,44 @@ enum Kind {
     Other(Compact, Vec<Compiled>),
 }
 
-/// What was found, and if nothing was, where to look for the reason.
-pub(super) enum Judgement {
+/// The result of checking a part, with the location of a violation.
+pub(super) enum SearchResult {
     Order,
-    /// These operations of the history have none; those of them that had returned before this moment have.
+    /// The operations at these history indexes have no valid order. Those that returned before this
+    /// time do.
     Nothing(Vec<usize>, u64),
     GaveUp,
 }
 
 impl Part {
-    pub(super) fn judge(&self, steps: &mut u64) -> Judgement {
+    pub(super) fn verify(&self, steps: &mut u64) -> SearchResult {
         match &self.kind {
             Kind::Register(accesses) => match contradiction(accesses) {
-                None => Judgement::Order,
+                None => SearchResult::Order,
                 Some(few) => {
-                    Judgement::Nothing(few.iter().map(|&index| self.origins[index]).collect(), 0)
+                    SearchResult::Nothing(few.iter().map(|&index| self.origins[index]).collect(), 0)
                 }
             },
             Kind::Other(model, operations) => match decide(model, operations, steps) {
-                Found::Order => Judgement::Order,
-                Found::Nothing(reached) => Judgement::Nothing(self.origins.clone(), reached),
-                Found::GaveUp => Judgement::GaveUp,
+                Found::Order => SearchResult::Order,
+                Found::Nothing(reached) => SearchResult::Nothing(self.origins.clone(), reached),
+                Found::GaveUp => SearchResult::GaveUp,
             },
         }
     }
 }
 
-/// The parts of a history; `None` if it does things that only `Keys` understands.
+/// Splits a history into parts. Returns `None` if it uses operations that only `Keys` supports.
 pub(super) fn compile(key_count: usize, history: &[KeysOperation]) -> Option<Vec<Part>> {
     let evidence = Evidence::of(history);
     let traits = Traits::of(key_count, history, &evidence)?;
     let mut kept: Vec<(usize, Vec<usize>)> = Vec::new();
     for (index, operation) in history.iter().enumerate() {
         let is_open = evidence.returned[index].is_none();
-        // Nobody learns what it would have read.
-        let says = |step: &usize| !is_open || !matches!(operation.input[*step].1, Action::Get);
-        let steps: Vec<usize> = (0..operation.input.len()).filter(says).collect();
+        // The reads of an operation with unknown outcome are never observed.
+        let is_relevant =
+            |step: &usize| !is_open || !matches!(operation.input[*step].1, Action::Get);
+        let steps: Vec<usize> = (0..operation.input.len()).filter(is_relevant).collect();
         let is_noticed = |step: &usize| {
             let (key, action) = &operation.input[*step];
             let value = written(action);
@@ -92,11 +94,11 @@ pub(super) fn compile(key_count: usize, history: &[KeysOperation]) -> Option<Vec
     Some(parts)
 }
 
-/// What is done with each key, on the whole.
+/// How each key is used across the history.
 struct Traits {
-    /// Somebody would notice whether it holds anything, whatever that is.
+    /// Some operation can observe whether the key exists, regardless of its value.
     notices: Vec<bool>,
-    /// Somebody was told the size of what it holds.
+    /// Some answer contains the size of the key's value.
     counts_size: Vec<bool>,
 }
 
@@ -107,7 +109,7 @@ impl Traits {
         let (mut grows, mut counts) = (vec![false; key_count], vec![false; key_count]);
         for (operation, returned) in history.iter().zip(&evidence.returned) {
             for ((key, action), answer) in answered(operation) {
-                // What may never happen notices nothing.
+                // An operation that may never take effect observes nothing.
                 let is_plain = matches!(action, Action::Get | Action::Set(_));
                 traits.notices[*key] |= !is_plain && returned.is_some();
                 traits.counts_size[*key] |= matches!(answer, Some(Answer::Size(_)));
@@ -127,7 +129,7 @@ impl Traits {
     }
 }
 
-/// Keys that some operation touches together, or that are reached so one from the other.
+/// Groups the keys that are connected, directly or transitively, by multi-key operations.
 fn groups(
     key_count: usize,
     history: &[KeysOperation],
@@ -166,7 +168,7 @@ impl Compiler<'_> {
         Some(Part { kind, origins })
     }
 
-    /// The model, which knows the values that were seen and that never come back.
+    /// Builds the model, with the observed transient values.
     fn model(&self, keys: &[usize], own: &[&(usize, Vec<usize>)]) -> Compact {
         let mut model = Compact::default();
         let steps = own.iter().flat_map(|(index, _)| answered(&self.history[*index]));
@@ -183,17 +185,18 @@ impl Compiler<'_> {
                 _ => None,
             };
             for value in [compared, before, seen(action, answer)].into_iter().flatten() {
-                if self.evidence.is_passing(*key, value) {
-                    let thing = model.passing.len();
+                if self.evidence.is_transient(*key, value) {
+                    let id = model.transient.len();
                     let held = self.held(*key, value);
-                    model.passing.entry((place(keys, *key), held)).or_insert(thing);
+                    model.transient.entry((key_index(keys, *key), held)).or_insert(id);
                 }
             }
         }
         model
     }
 
-    /// If all that was done is to read one key and to write it, each time another value.
+    /// Converts the part to register accesses if it only reads one key and writes distinct values
+    /// to it.
     fn register(&self, keys: &[usize], own: &[&(usize, Vec<usize>)]) -> Option<Vec<Access>> {
         if keys.len() != 1 {
             return None;
@@ -215,7 +218,7 @@ impl Compiler<'_> {
             if is_write && !written.insert(value) {
                 return None;
             }
-            // That somebody saw it says that it happened; the reader itself says by when.
+            // A read of the value proves that the write took effect, and itself bounds when.
             self.evidence.returned[*index]?;
             let returned = operation.returned.unwrap_or(u64::MAX);
             accesses.push(Access { invoked: operation.invoked, returned, value, is_write });
@@ -228,7 +231,7 @@ impl Compiler<'_> {
         let change = |&step: &usize| {
             let (key, action) = &operation.input[step];
             let grown = self.growth(index, step);
-            (place(keys, *key), grown.unwrap_or_else(|| self.change(*key, action)))
+            (key_index(keys, *key), grown.unwrap_or_else(|| self.change(*key, action)))
         };
         let reply = |&step: &usize| self.reply(index, step);
         let returned = self.evidence.returned[index];
@@ -241,7 +244,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// An append that certainly happened, and whose result others saw, has but one place.
+    /// An append that certainly took effect and whose result was read has only one possible
+    /// position.
     fn growth(&self, index: usize, step: usize) -> Option<Change> {
         self.evidence.returned[index]?;
         let (key, Action::Append(value)) = &self.history[index].input[step] else { return None };
@@ -265,26 +269,27 @@ impl Compiler<'_> {
             Action::Delete => Change::Delete,
             Action::Increment(by) => Change::Increment(*by),
             Action::Append(value) => {
-                let blurred = self.blurred(key, value);
-                let value = blurred.as_deref().unwrap_or(value);
+                let placeholder = self.placeholder(key, value);
+                let value = placeholder.as_deref().unwrap_or(value);
                 Change::Append(Suffix::new(value, self.counts_size[key]))
             }
         }
     }
 
     fn held(&self, key: usize, value: &str) -> Held {
-        let blurred = self.blurred(key, value);
-        Held::new(blurred.as_deref().unwrap_or(value), self.counts_size[key])
+        let placeholder = self.placeholder(key, value);
+        Held::new(placeholder.as_deref().unwrap_or(value), self.counts_size[key])
     }
 
-    /// Values that nobody was shown are told apart by their size alone, and only where sizes count:
-    /// it spares the search trying each of them where any would do.
-    fn blurred(&self, key: usize, value: &str) -> Option<String> {
+    /// Replaces a value that was never read with a placeholder that keeps only its size, and only
+    /// where sizes are observed. The search then need not try each such value separately.
+    fn placeholder(&self, key: usize, value: &str) -> Option<String> {
         let size = if self.counts_size[key] { value.len() } else { 1 };
         self.evidence.is_unseen(value).then(|| "~".repeat(size))
     }
 
-    /// The answer to a step: the one that was heard, or the one that others saw the effect of.
+    /// Returns the answer to a step: the one received, or the one implied by other operations'
+    /// reads.
     fn reply(&self, index: usize, step: usize) -> Option<Reply> {
         let operation = &self.history[index];
         let (key, action) = &operation.input[step];
@@ -311,12 +316,12 @@ impl Compiler<'_> {
     }
 }
 
-/// A key's number among those of its part.
-fn place(keys: &[usize], key: usize) -> u8 {
+/// Returns a key's index within its part.
+fn key_index(keys: &[usize], key: usize) -> u8 {
     keys.iter().position(|&other| other == key).expect("a part has all keys of its steps") as u8
 }
 
-/// Whether sorting alone decides about a history.
+/// Returns true if sorting alone decides the history.
 #[cfg(test)]
 pub(crate) fn is_sorted(key_count: usize, history: &[KeysOperation]) -> bool {
     let parts = compile(key_count, history).unwrap_or_default();

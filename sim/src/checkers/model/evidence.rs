@@ -1,7 +1,9 @@
-//! What answers give away about *other* operations: a value that somebody read was written.
+//! Infers facts about operations from the answers to *other* operations: a value that was read must
+//! have been written.
 //!
-//! **Invariant.** Only what has a single possible source is concluded from: a token that two operations
-//! wrote, or a number, which an increment may have made, proves nothing about either.
+//! **Invariant.** Only tokens with a single possible source are used. A token that two operations
+//! wrote proves nothing about either, and neither does a number, which an increment may have
+//! produced.
 
 use super::{Action, Answer, HashMap, HashSet, Step};
 use crate::checkers::history_text::KeysOperation;
@@ -9,12 +11,13 @@ use crate::checkers::history_text::KeysOperation;
 /// A part of a value, and the key that holds it.
 pub(super) type Token<'a> = (usize, &'a str);
 
-/// Appended values end with a full stop, so a grown value shows what it grew from.
+/// Splits a value into tokens. Appended values end with a full stop, so the tokens show how a value
+/// grew.
 pub(super) fn tokens(key: usize, value: &str) -> impl Iterator<Item = Token<'_>> {
     value.split_inclusive('.').map(move |token| (key, token))
 }
 
-/// The value that a step writes, should it write.
+/// Returns the value that a step writes if it takes effect.
 pub(super) fn written(action: &Action) -> Option<&str> {
     match action {
         Action::Set(value)
@@ -25,7 +28,7 @@ pub(super) fn written(action: &Action) -> Option<&str> {
     }
 }
 
-/// What a step's answer says that the key held before or after it.
+/// Returns the value that the key held before or after a step, according to its answer.
 pub(super) fn seen<'a>(action: &'a Action, answer: Option<&'a Answer>) -> Option<&'a str> {
     match (action, answer) {
         (_, Some(Answer::Holds(Some(value)))) => Some(value),
@@ -34,7 +37,7 @@ pub(super) fn seen<'a>(action: &'a Action, answer: Option<&'a Answer>) -> Option
     }
 }
 
-/// The steps of an operation, each with its answer if there is one.
+/// Returns the steps of an operation, each with its answer if there is one.
 pub(super) fn answered(
     operation: &KeysOperation,
 ) -> impl Iterator<Item = (&Step, Option<&Answer>)> {
@@ -43,30 +46,31 @@ pub(super) fn answered(
     operation.input.iter().enumerate().map(move |(index, step)| (step, answer(index)))
 }
 
-/// A text, which no increment can have made.
+/// Returns true if the value is not a number, so that no increment can have produced it.
 pub(super) fn is_text(value: &str) -> bool {
     value.parse::<i64>().is_err()
 }
 
-/// What the answers of a history prove.
+/// The facts that the answers of a history prove.
 pub(super) struct Evidence<'a> {
-    /// Of each operation, when it was asked at the earliest.
+    /// For each operation, the earliest time at which it can have taken effect.
     pub(super) invoked: Vec<u64>,
-    /// And when it had certainly taken effect, if it certainly did.
+    /// For each operation, the time by which it had certainly taken effect, if it did.
     pub(super) returned: Vec<Option<u64>>,
-    /// The conditional steps that certainly took effect: operation and step.
+    /// The conditional steps that certainly took effect, as operation and step indexes.
     pub(super) happened: HashSet<(usize, usize)>,
-    /// Shown by an answer, or compared with: these tokens have to be told apart.
+    /// Tokens that appear in an answer or a comparison, and so must be distinguished.
     shown: HashSet<&'a str>,
-    /// Where each token can have come from.
+    /// The possible source of each token.
     sources: Sources<'a>,
-    /// Of such a token, everything up to and with it in the values that show it; `None` if they differ.
+    /// For each token with a single source, the prefix up to and including it in the values that
+    /// contain it; `None` if those prefixes differ.
     prefixes: HashMap<Token<'a>, Option<&'a str>>,
     is_tokenised: bool,
 }
 
 impl<'a> Evidence<'a> {
-    /// Reads a history.
+    /// Analyzes a history.
     pub(super) fn of(history: &'a [KeysOperation]) -> Evidence<'a> {
         let mut evidence = Evidence {
             invoked: history.iter().map(|operation| operation.invoked).collect(),
@@ -83,25 +87,26 @@ impl<'a> Evidence<'a> {
         evidence
     }
 
-    /// Whether this value may be taken for any other that nobody saw.
+    /// Returns true if this value is interchangeable with any other value that was never read.
     pub(super) fn is_unseen(&self, value: &str) -> bool {
         self.is_tokenised
             && is_text(value)
             && value.split_inclusive('.').all(|token| !self.shown.contains(token))
     }
 
-    /// Whether a key holds this value once at most: some part of it was written by one step only.
-    pub(super) fn is_passing(&self, key: usize, value: &str) -> bool {
+    /// Returns true if the key holds this value at most once, because part of it was written by
+    /// only one step.
+    pub(super) fn is_transient(&self, key: usize, value: &str) -> bool {
         tokens(key, value).any(|token| self.sources.get(&token).is_some_and(Option::is_some))
     }
 
-    /// What a key held after this was appended to it, if that was seen.
+    /// Returns the key's value right after this append, if a read revealed it.
     pub(super) fn grown(&self, key: usize, appended: &str) -> Option<&'a str> {
         *self.prefixes.get(&(key, appended))?
     }
 
-    /// A write took effect before whoever saw it was answered, and who saw it did so after it was
-    /// asked for.
+    /// Tightens the intervals: a write took effect before any read of it returned, and such a read
+    /// took effect after the write was invoked.
     fn conclude(&mut self, history: &'a [KeysOperation]) {
         let sources = sources(history);
         for (reader, operation) in history.iter().enumerate() {
@@ -115,7 +120,7 @@ impl<'a> Evidence<'a> {
                     let prefix = self.prefixes.entry(token).or_insert(Some(&value[..size]));
                     *prefix = prefix.filter(|prefix| *prefix == &value[..size]);
                     let asked = history[writer].invoked;
-                    // Else the history is broken, and the search will say so.
+                    // Such a history is invalid, which the search will report.
                     if writer == reader || answer_time <= asked {
                         continue;
                     }
@@ -128,7 +133,8 @@ impl<'a> Evidence<'a> {
             }
         }
         self.sources = sources;
-        // Conclusions of conclusions may leave no time at all; then those drawn first must do.
+        // Combined inferences can leave an empty interval. In that case keep the original
+        // invocation time.
         for (index, operation) in history.iter().enumerate() {
             if self.returned[index].is_some_and(|returned| returned <= self.invoked[index]) {
                 self.invoked[index] = operation.invoked;
@@ -137,7 +143,8 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// For each token, the only operation and step that can have brought it; `None` if there are several.
+/// For each token, the only operation and step that can have written it; `None` if there are
+/// several.
 type Sources<'a> = HashMap<Token<'a>, Option<(usize, usize)>>;
 
 fn sources(history: &[KeysOperation]) -> Sources<'_> {
@@ -169,7 +176,7 @@ fn shown(history: &[KeysOperation]) -> HashSet<&str> {
     shown
 }
 
-/// Whether a value that something was appended to can be told into its parts again.
+/// Returns true if every value that was appended to can be split back into its parts.
 fn is_tokenised(history: &[KeysOperation]) -> bool {
     let mut actions = history.iter().flat_map(|operation| &operation.input).map(|step| &step.1);
     let grows = actions.clone().any(|action| matches!(action, Action::Append(_)));

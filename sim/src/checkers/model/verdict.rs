@@ -1,27 +1,27 @@
-//! The verdict about one object, and the few operations that show why.
+//! Checks the history of one object and produces a small counterexample.
 
 use std::hash::BuildHasher as _;
 
-use super::compile::{Judgement, compile};
+use super::compile::{SearchResult, compile};
 use super::evidence::{Token, answered, seen, tokens, written};
 use super::{Action, Answer, Keys, Step};
 use crate::checkers::history_text::KeysOperation;
 use crate::checkers::linearizability::shrink::{Names, Subject, first_broken, shrink};
 use crate::checkers::linearizability::{Found, Model, STEPS_MAX, Verdict, decide};
 
-/// What shrinking a counter-example may cost: steps of the search, and operations looked at. What
-/// is left then is merely less small.
+/// Budget for shrinking a counterexample, in search steps and in operations examined. When it runs
+/// out, the counterexample is only less minimal.
 const SHRINK_STEPS_MAX: u64 = 4_000_000;
 const SHRINK_OPERATIONS_MAX: u64 = 4_000_000;
-/// So many bytes of values take as long to look at as an operation itself.
+/// Processing this many bytes of values costs about as much as one operation.
 const TEXT_SIZE: u64 = 16;
 
-/// Judges the history of one object with keys below `key_count`.
-pub fn judge(key_count: usize, history: &[KeysOperation]) -> Verdict<Vec<Step>, Vec<Answer>> {
+/// Checks the history of one object whose key indexes are below `key_count`.
+pub fn verify(key_count: usize, history: &[KeysOperation]) -> Verdict<Vec<Step>, Vec<Answer>> {
     match search(key_count, history, STEPS_MAX) {
-        Judgement::Order => Verdict::Linearizable,
-        Judgement::GaveUp => Verdict::Undecided(STEPS_MAX),
-        Judgement::Nothing(few, reached) => {
+        SearchResult::Order => Verdict::Linearizable,
+        SearchResult::GaveUp => Verdict::Undecided(STEPS_MAX),
+        SearchResult::Nothing(few, reached) => {
             let few: Vec<KeysOperation> = few.iter().map(|&index| history[index].clone()).collect();
             let mut attempt = Attempt {
                 key_count,
@@ -33,13 +33,16 @@ pub fn judge(key_count: usize, history: &[KeysOperation]) -> Verdict<Vec<Step>, 
     }
 }
 
-/// The same verdict. Instead of an example, which takes longer to find than all the rest: the operation with whose
-/// answer it could be known.
-pub fn glance(key_count: usize, history: &[KeysOperation]) -> Verdict<Vec<Step>, Vec<Answer>> {
+/// Like `verify`, but skips the expensive shrinking. Instead of a counterexample it returns the
+/// operation whose answer first made the violation visible.
+pub fn verify_brief(
+    key_count: usize,
+    history: &[KeysOperation],
+) -> Verdict<Vec<Step>, Vec<Answer>> {
     match search(key_count, history, STEPS_MAX) {
-        Judgement::Order => Verdict::Linearizable,
-        Judgement::GaveUp => Verdict::Undecided(STEPS_MAX),
-        Judgement::Nothing(few, reached) => {
+        SearchResult::Order => Verdict::Linearizable,
+        SearchResult::GaveUp => Verdict::Undecided(STEPS_MAX),
+        SearchResult::Nothing(few, reached) => {
             let few: Vec<KeysOperation> = few.iter().map(|&index| history[index].clone()).collect();
             let mut attempt = Attempt { key_count, steps: STEPS_MAX, operations: 0 };
             let end = first_broken(&mut attempt, &few, reached);
@@ -49,27 +52,27 @@ pub fn glance(key_count: usize, history: &[KeysOperation]) -> Verdict<Vec<Step>,
     }
 }
 
-/// Whether some order certainly explains the history.
-pub fn is_explained(key_count: usize, history: &[KeysOperation]) -> bool {
-    matches!(search(key_count, history, STEPS_MAX), Judgement::Order)
+/// Returns true if the history is certainly linearizable.
+pub fn is_linearizable(key_count: usize, history: &[KeysOperation]) -> bool {
+    matches!(search(key_count, history, STEPS_MAX), SearchResult::Order)
 }
 
-/// A contradiction anywhere is a contradiction, whatever remains undecided elsewhere.
-fn search(key_count: usize, history: &[KeysOperation], steps_max: u64) -> Judgement {
-    let mut result = Judgement::Order;
+/// A violation in any part decides the result, even if other parts are undecided.
+fn search(key_count: usize, history: &[KeysOperation], steps_max: u64) -> SearchResult {
+    let mut result = SearchResult::Order;
     let Some(parts) = compile(key_count, history) else {
         let mut steps = steps_max;
         return match decide(&Keys { count: key_count }, history, &mut steps) {
-            Found::Order => Judgement::Order,
-            Found::Nothing(reached) => Judgement::Nothing((0..history.len()).collect(), reached),
-            Found::GaveUp => Judgement::GaveUp,
+            Found::Order => SearchResult::Order,
+            Found::Nothing(reached) => SearchResult::Nothing((0..history.len()).collect(), reached),
+            Found::GaveUp => SearchResult::GaveUp,
         };
     };
     for part in parts {
-        match part.judge(&mut steps_max.clone()) {
-            Judgement::Order => (),
-            Judgement::GaveUp => result = Judgement::GaveUp,
-            broken @ Judgement::Nothing(..) => return broken,
+        match part.verify(&mut steps_max.clone()) {
+            SearchResult::Order => (),
+            SearchResult::GaveUp => result = SearchResult::GaveUp,
+            broken @ SearchResult::Nothing(..) => return broken,
         }
     }
     result
@@ -96,7 +99,7 @@ impl Subject for Attempt {
             let keys = Keys { count: self.key_count };
             return matches!(decide(&keys, history, &mut self.steps), Found::Nothing(_));
         };
-        parts.iter().any(|part| matches!(part.judge(&mut self.steps), Judgement::Nothing(..)))
+        parts.iter().any(|part| matches!(part.verify(&mut self.steps), SearchResult::Nothing(..)))
     }
 
     fn is_removable(&self, operation: &KeysOperation) -> bool {
@@ -129,20 +132,20 @@ impl Subject for Attempt {
     }
 }
 
-/// Two tokens hardly ever have the same, and then an example is merely less small, or less telling.
+/// Hashes a token. A collision only makes a counterexample less minimal or less clear.
 fn name(token: Token<'_>) -> u64 {
     foldhash::fast::FixedState::default().hash_one(token)
 }
 
-/// What an operation says on average, in bytes.
+/// Returns the average size of an operation's values in bytes.
 fn text_size(history: &[KeysOperation]) -> u64 {
     let steps = history.iter().flat_map(answered);
-    let said = steps.flat_map(|(step, answer)| [written(&step.1), seen(&step.1, answer)]);
-    let size: usize = said.flatten().map(str::len).sum();
+    let values = steps.flat_map(|(step, answer)| [written(&step.1), seen(&step.1, answer)]);
+    let size: usize = values.flatten().map(str::len).sum();
     (size / history.len().max(1)) as u64
 }
 
-/// Whether the key is afterwards as it was before.
+/// Returns true if the step left the key unchanged.
 fn is_read(action: &Action, answer: Option<&Answer>) -> bool {
     match answer {
         Some(Answer::Happened(false) | Answer::NotANumber | Answer::Holds(_)) => true,

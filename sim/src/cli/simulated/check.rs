@@ -1,4 +1,4 @@
-//! The checker by itself: over files of histories, and against the clock.
+//! Runs the linearizability checker on its own: on history files, and as a benchmark.
 
 use std::fs;
 use std::process::ExitCode;
@@ -6,33 +6,34 @@ use std::time::{Duration, Instant};
 
 use evenkeel_sim::checkers::history_text::{KeysOperation, key_count, parse, print};
 use evenkeel_sim::checkers::linearizability::Verdict;
-use evenkeel_sim::checkers::model::verdict::judge;
-use evenkeel_sim::checkers::synthetic::{Asked, Execution, execute};
+use evenkeel_sim::checkers::model::verdict::verify;
+use evenkeel_sim::checkers::synthetic::{Execution, RequestMix, execute};
 use evenkeel_sim::random::Random;
 use evenkeel_sim::scenarios::plan::ObjectKind;
 
-/// Judges files, each one history or several that begin with a line `# good: ..` or `# bad: ..`.
+/// Checks history files. A file holds one history, or several that each begin with a line
+/// `# good: ..` or `# bad: ..`.
 pub(crate) fn check_files(files: &[String]) -> ExitCode {
-    let mut all_is_well = !files.is_empty();
+    let mut all_ok = !files.is_empty();
     for file in files {
         match fs::read_to_string(file) {
-            Ok(text) => all_is_well &= check(file, &text),
+            Ok(text) => all_ok &= check(file, &text),
             Err(error) => {
                 eprintln!("{file} cannot be read: {error}");
-                all_is_well = false;
+                all_ok = false;
             }
         }
     }
-    if all_is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Says of each history in a text what it is; whether all can be explained.
+/// Prints the verdict of each history in a text. Returns true if all are linearizable.
 fn check(file: &str, text: &str) -> bool {
     let is_label = |line: &str| line.starts_with("# good:") || line.starts_with("# bad:");
     let lines: Vec<&str> = text.lines().collect();
     let mut begins: Vec<usize> = (1..lines.len()).filter(|&at| is_label(lines[at])).collect();
     begins.insert(0, 0);
-    let mut all_is_well = true;
+    let mut all_ok = true;
     for (number, &begin) in begins.iter().enumerate() {
         let end = begins.get(number + 1).copied().unwrap_or(lines.len());
         let place = format!("{file}:{}", begin + 1);
@@ -43,8 +44,8 @@ fn check(file: &str, text: &str) -> bool {
                 return false;
             }
         };
-        let verdict = judge(key_count(&history), &history);
-        all_is_well &= verdict == Verdict::Linearizable;
+        let verdict = verify(key_count(&history), &history);
+        all_ok &= verdict == Verdict::Linearizable;
         match verdict {
             Verdict::Linearizable => {
                 println!("{place}  {} operations, linearizable", history.len())
@@ -56,10 +57,11 @@ fn check(file: &str, text: &str) -> bool {
             }
         }
     }
-    all_is_well
+    all_ok
 }
 
-/// A million operations on a thousand keys; the same on one key; and the simulator's own workload.
+/// Benchmarks a million operations on a thousand keys, the same on one key, and the simulator's own
+/// workloads.
 pub(crate) fn bench() -> ExitCode {
     let of = |kind, client_count, operation_count, unknown_ppm| Execution {
         kind,
@@ -67,10 +69,10 @@ pub(crate) fn bench() -> ExitCode {
         operation_count,
         unknown_ppm,
     };
-    let mixed = |kind| of(Asked::Workload(kind), 3, 500, 50_000);
+    let mixed = |kind| of(RequestMix::Workload(kind), 3, 500, 50_000);
     let rows = [
-        ("reads and writes, 1,000 keys", 1_000, of(Asked::ReadsAndWrites, 8, 1_000, 20_000)),
-        ("reads and writes, one key", 1, of(Asked::ReadsAndWrites, 8, 1_000_000, 20_000)),
+        ("reads and writes, 1,000 keys", 1_000, of(RequestMix::ReadsAndWrites, 8, 1_000, 20_000)),
+        ("reads and writes, one key", 1, of(RequestMix::ReadsAndWrites, 8, 1_000_000, 20_000)),
         ("two keys with transactions", 200, mixed(ObjectKind::Register)),
         ("counters", 200, mixed(ObjectKind::Counter)),
         ("growing texts", 200, mixed(ObjectKind::Text)),
@@ -94,10 +96,10 @@ pub(crate) fn bench() -> ExitCode {
     if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a bench takes real time, outside of any simulation")]
+#[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 fn time(histories: &[Vec<KeysOperation>]) -> (Duration, usize, usize) {
     let begun = Instant::now();
-    let verdicts: Vec<_> = histories.iter().map(|history| judge(2, history)).collect();
+    let verdicts: Vec<_> = histories.iter().map(|history| verify(2, history)).collect();
     let took = begun.elapsed();
     let is = |kind: fn(&&_) -> bool| verdicts.iter().filter(kind).count();
     let undecided = is(|verdict| matches!(verdict, Verdict::Undecided(_)));

@@ -1,4 +1,4 @@
-//! One run, in this process, and what it leaves behind.
+//! Executes one run in this process and writes its outputs.
 
 use std::fs;
 use std::panic;
@@ -10,41 +10,41 @@ use evenkeel_runtime::simulated;
 use evenkeel_sim::environment::buggify;
 use evenkeel_sim::reports::coverage::Coverage;
 use evenkeel_sim::reports::failure::{self, Failure, Summary};
-use evenkeel_sim::reports::repro::{self, Asked, Capsule};
+use evenkeel_sim::reports::repro::{self, DecisionRecord, Repro};
 use evenkeel_sim::reports::timeline;
-use evenkeel_sim::simulation::{self, Report, Telling};
+use evenkeel_sim::simulation::{self, Report, RunOptions};
 
-/// Files to write.
+/// The outputs to write.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outputs {
-    /// Every event, a line each.
+    /// File for all events, one per line.
     pub(super) record: Option<String>,
-    /// The page.
+    /// File for the timeline page.
     pub(super) timeline: Option<String>,
-    /// If the run fails.
-    pub(super) capsule: Option<String>,
-    /// The decision log goes into the capsule.
+    /// Repro file, written if the run fails.
+    pub(super) repro: Option<String>,
+    /// Include the decision log in the repro file.
     pub(super) with_requests: bool,
-    /// The same, unless the failure would not replay by it.
+    /// Include the decision log unless the failure cannot be replayed from it.
     pub(super) is_for_replay: bool,
-    /// The sites of planted bugs that were passed are listed.
+    /// Print the planted bug sites that the run reached.
     pub(super) with_sites: bool,
 }
 
-/// What to run.
+/// A run to execute.
 pub(super) struct Job {
-    pub(super) capsule: Capsule,
-    pub(super) telling: Telling,
+    pub(super) repro: Repro,
+    pub(super) run_options: RunOptions,
     pub(super) log: bool,
     pub(super) outputs: Outputs,
-    /// What a person types to see it again.
+    /// The command that reproduces the run.
     pub(super) command: String,
 }
 
-/// What the panic hook found out, for the main thread.
-static EVIDENCE: Mutex<Option<(Failure, Vec<Asked>)>> = Mutex::new(None);
+/// The failure that the panic hook recorded, for the main thread.
+static PANIC_REPORT: Mutex<Option<(Failure, Vec<DecisionRecord>)>> = Mutex::new(None);
 
-/// How it ended.
+/// The result of a run, with its events.
 struct Ended {
     report: Report,
     summary: Summary,
@@ -52,28 +52,28 @@ struct Ended {
     names: Vec<(String, String)>,
 }
 
-/// Runs it and tells; fails if the run does.
+/// Executes a job and prints its results. Fails if the run fails.
 pub(super) fn run(job: &Job) -> ExitCode {
-    let ended = match live(job) {
+    let ended = match execute(job) {
         Ok(ended) => ended,
         Err(reason) => return usage(&reason),
     };
     let failed = ended.report.failure.is_some();
-    tell(job, ended);
+    write_outputs(job, ended);
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs it, tells, and says whether it went as recorded; fails if the run does.
+/// Like `run`, and also prints whether the result matches the repro file.
 pub(super) fn replay(job: &Job) -> ExitCode {
-    let ended = match live(job) {
+    let ended = match execute(job) {
         Ok(ended) => ended,
         Err(reason) => return usage(&reason),
     };
-    let (was, commit) = (&job.capsule.oracle, &job.capsule.commit);
+    let (was, commit) = (&job.repro.oracle, &job.repro.commit);
     let is = ended.report.failure.as_ref().map(|failure| failure.oracle.clone());
-    let same_hash = job.capsule.hash.as_ref() == Some(&ended.summary.hash);
+    let same_hash = job.repro.hash.as_ref() == Some(&ended.summary.hash);
     let failed = is.is_some();
-    tell(job, ended);
+    write_outputs(job, ended);
     let name = |oracle: &Option<String>| oracle.as_deref().unwrap_or("nothing").to_owned();
     println!(
         "replay: recorded was {}, found is {}; {} events as at {commit}",
@@ -84,44 +84,44 @@ pub(super) fn replay(job: &Job) -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// An error says what this build does not know.
-fn live(job: &Job) -> Result<Ended, String> {
-    let capsule = &job.capsule;
-    if let Some(bug) = capsule.planted.as_deref().filter(|bug| *bug != CANARY)
+/// Runs the simulation. Fails if the job names an unknown bug or buggify point.
+fn execute(job: &Job) -> Result<Ended, String> {
+    let repro = &job.repro;
+    if let Some(bug) = repro.planted.as_deref().filter(|bug| *bug != CANARY)
         && !simulation::plant(bug)
     {
         return Err(format!("no bug is called `{bug}`"));
     }
-    buggify::have(&capsule.plan.knobs.whims)?;
+    buggify::enable(repro.plan.knobs.buggify_points())?;
     if job.log {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
-    let usual = panic::take_hook();
+    let default_hook = panic::take_hook();
     panic::set_hook(Box::new(|panic| {
         let place = panic.location().map_or(String::new(), |location| format!(" ({location})"));
         let message = panic.payload_as_str().unwrap_or("no words");
-        if let Some(found) = simulation::evidence(format!("panic: {message}{place}"))
-            && let Ok(mut evidence) = EVIDENCE.lock()
+        if let Some(found) = simulation::panic_report(format!("panic: {message}{place}"))
+            && let Ok(mut panic_report) = PANIC_REPORT.lock()
         {
-            evidence.get_or_insert(found);
+            panic_report.get_or_insert(found);
         }
     }));
-    let telling = Telling {
-        canary: capsule.planted.as_deref() == Some(CANARY),
-        script: capsule.requests.clone(),
-        until_ms: capsule.until.map(|until| until.as_millis() as u64),
-        ..job.telling.clone()
+    let run_options = RunOptions {
+        canary: repro.planted.as_deref() == Some(CANARY),
+        script: repro.requests.clone(),
+        until_ms: repro.until.map(|until| until.as_millis() as u64),
+        ..job.run_options.clone()
     };
-    let plan = capsule.plan.clone();
+    let plan = repro.plan.clone();
     let Outputs { record, timeline, .. } = &job.outputs;
     let keep = if record.is_some() || timeline.is_some() { usize::MAX } else { 0 };
-    let run = simulated::run_keeping(plan.seed, keep, move || simulation::live(plan, telling));
-    panic::set_hook(usual);
+    let run = simulated::run_keeping(plan.seed, keep, move || simulation::run(plan, run_options));
+    panic::set_hook(default_hook);
     let mut report = run.outcome.unwrap_or_else(|_| after_panic(job));
     if let Some(failure) = &mut report.failure {
-        // Asking git takes as long as a small world does.
-        if !job.telling.briefly || job.outputs.capsule.is_some() {
+        // Running git takes as long as a small simulation.
+        if !job.run_options.briefly || job.outputs.repro.is_some() {
             failure.commit = failure::commit();
         }
         failure.command.clone_from(&job.command);
@@ -132,9 +132,9 @@ fn live(job: &Job) -> Result<Ended, String> {
 }
 
 fn after_panic(job: &Job) -> Report {
-    let plan = &job.capsule.plan;
-    let evidence = EVIDENCE.lock().ok().and_then(|mut evidence| evidence.take());
-    let (failure, asked) = evidence.unwrap_or_else(|| {
+    let plan = &job.repro.plan;
+    let panic_report = PANIC_REPORT.lock().ok().and_then(|mut panic_report| panic_report.take());
+    let (failure, asked) = panic_report.unwrap_or_else(|| {
         let failure = Failure {
             oracle: "panic".to_owned(),
             claim: "the simulation panicked outside of its world".to_owned(),
@@ -153,7 +153,7 @@ fn after_panic(job: &Job) -> Report {
     Report { summary, failure: Some(failure), asked, coverage: Coverage::default() }
 }
 
-fn tell(job: &Job, ended: Ended) {
+fn write_outputs(job: &Job, ended: Ended) {
     let Ended { report, summary, events, names } = ended;
     let coverage = &report.coverage;
     if let Some(path) = &job.outputs.record {
@@ -170,27 +170,29 @@ fn tell(job: &Job, ended: Ended) {
         });
         write(path, &page);
     }
-    if let (Some(path), Some(failure)) = (&job.outputs.capsule, &report.failure) {
-        let capsule = Capsule {
+    if let (Some(path), Some(failure)) = (&job.outputs.repro, &report.failure) {
+        let repro = Repro {
             oracle: Some(failure.oracle.clone()),
             says: failure.claim.clone(),
             commit: failure.commit.clone(),
             hash: Some(summary.hash.clone()),
-            requests: match job.capsule.requests.clone() {
+            requests: match job.repro.requests.clone() {
                 None if job.outputs.with_requests => Some(report.asked),
-                None if job.outputs.is_for_replay && !repro::is_of_silence(&failure.oracle) => {
+                None if job.outputs.is_for_replay
+                    && !repro::is_liveness_oracle(&failure.oracle) =>
+                {
                     Some(report.asked)
                 }
                 requests => requests,
             },
-            ..job.capsule.clone()
+            ..job.repro.clone()
         };
-        write(path, &capsule.print());
+        write(path, &repro.print());
     }
     if let Some(failure) = report.failure {
         println!("{failure}\n");
     }
-    println!("{coverage}{}", buggify::coverage(&job.capsule.plan.knobs.whims));
+    println!("{coverage}{}", buggify::coverage(job.repro.plan.knobs.buggify_points()));
     if job.outputs.with_sites {
         println!("sites: {}", simulation::passed_names().join(" "));
     }

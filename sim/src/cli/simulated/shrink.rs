@@ -1,23 +1,23 @@
-//! From a failing run to a small one that fails the same way: edits of its capsule, each tried in a
-//! process of its own.
+//! Shrinks a failing run to a small one that fails the same way. Each edit of the repro file is
+//! tried in its own process.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use std::{fs, io, iter};
 
-use self::candidates::leap;
+use self::candidates::sample_candidate;
 use self::edits::{
-    casts, forgetful, parts, promised_only_in, request_count, seeds, send_idlers_home,
-    shorter_pipelines, smaller_cluster, sooner, thinned, until, with_fair_promises,
-    with_small_values, without_promises,
+    disable_idle_workloads, parts, request_count, seeds, shorter_pipelines, smaller_cluster,
+    sooner, thinned, until, with_guarantees_of, with_short_log, with_small_values,
+    with_valid_guarantees, without_guarantees, workload_subsets,
 };
-use self::mutations::nudge;
+use self::mutations::mutate;
 use self::trials::{Good, Scratch, Trials, now};
 use super::Options;
-use evenkeel_sim::environment::fault::LinkWeather;
+use evenkeel_sim::environment::fault::LinkFaults;
 use evenkeel_sim::random::Random;
-use evenkeel_sim::reports::minimize::{Try, ending, endings, minimise, sweep};
-use evenkeel_sim::reports::repro::{Asked, Capsule};
+use evenkeel_sim::reports::minimize::{Try, minimise, shortest_suffix, suffixes, sweep};
+use evenkeel_sim::reports::repro::{DecisionRecord, Repro};
 use evenkeel_sim::scenarios::plan::{Knobs, Plan, Planned};
 
 mod candidates;
@@ -25,28 +25,29 @@ mod edits;
 mod mutations;
 mod trials;
 
-/// How often the result must fail in the same way, with the same events.
+/// Number of replays in which the result must fail the same way, with the same events.
 const REPLAY_COUNT: usize = 10;
-/// A run that breaks early need not run on for long after that moment.
+/// How long a shortened run continues after the time of the failure.
 const GRACE: Duration = Duration::from_millis(1_500);
-/// What is small enough.
+/// The target size of the result.
 const FAULT_COUNT_AIM: usize = 10;
 const REQUEST_COUNT_AIM: usize = 20;
-/// A world of so many requests takes so little time that it can be nudged a thousand times.
+/// A run with this many requests is fast enough to be mutated a thousand times.
 const REQUEST_COUNT_NEAR: usize = 10 * REQUEST_COUNT_AIM;
-/// Where nodes keep so few entries, few requests make a snapshot necessary.
+/// If nodes retain only this many entries, a few requests are enough to require a snapshot.
 const RETAINED_FEW: u64 = 2;
-/// A world's end is looked for among so many parts of it, and once more among those of what is left.
+/// The earliest end of a run is searched among this many parts of its duration, then again within
+/// the result.
 const END_PARTS: u32 = 8;
-/// A world that takes longer than this in real time has lost its way.
+/// A run that takes longer than this in real time is considered stuck.
 const REAL_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// An edited world gets twice the time of the one that was found, and this.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Of the time, the rest is kept for the replays.
+/// An edited run may take twice as long as the original, plus this.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Share of the time budget for the search. The rest is reserved for the replays.
 const SEARCH_PERCENT: u32 = 94;
 
-/// Shrinks the failure of a seed, or of a capsule, and writes what is left.
+/// Shrinks the failure of a seed or a repro file, and writes the result.
 pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     let out = options.out.clone().ok_or("--out FILE: where to write what is left?")?;
     let begun = now();
@@ -56,15 +57,16 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     };
     let mut shrinker = Shrinker::new(options, (&found, &line), begun);
     let before = size(&found);
-    let (found, line) = shrinker.hand_to_finale(found, line);
-    let mut small = shrinker.search(with_fair_promises(found), &line);
+    let (found, line) = shrinker.convert_to_check_phase_failure(found, line);
+    let mut small = shrinker.search(with_valid_guarantees(found), &line);
     let (same, line) = shrinker.verify(&small).map_err(cannot_try)?;
     (small.hash, small.says) = (value(&line, "hash").map(str::to_owned), says(&line).to_owned());
     small.commit = evenkeel_sim::reports::failure::commit();
     fs::write(&out, small.print()).map_err(|error| format!("{out} cannot be written: {error}"))?;
     let after = size(&small);
     println!(
-        "shrink: oracle={} faults={} of {} requests={} of {} runs={} took_s={:.1} replayed={same}/{REPLAY_COUNT}",
+        "shrink: oracle={} faults={} of {} requests={} of {} runs={} took_s={:.1} \
+         replayed={same}/{REPLAY_COUNT}",
         small.oracle.as_deref().unwrap_or("none"),
         after.0,
         before.0,
@@ -76,8 +78,8 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     small.plan.faults.iter().for_each(|planned| {
         println!("  {:>9.3}s  {}", planned.at.as_secs_f64(), planned.fault);
     });
-    small.requests.iter().flatten().for_each(|asked| {
-        println!("  {:>9.3}s  {asked}", asked.at_ns as f64 / 1e9);
+    small.requests.iter().flatten().for_each(|record| {
+        println!("  {:>9.3}s  {record}", record.at_ns as f64 / 1e9);
     });
     if small.requests.is_none() {
         println!("  clients ask all the time, as they did: that nobody answers means nothing else");
@@ -86,17 +88,18 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     Ok(if same == REPLAY_COUNT { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Faults and requests.
-fn size(capsule: &Capsule) -> (usize, usize) {
-    (capsule.plan.faults.len(), request_count(capsule.requests.iter().flatten()))
+/// Returns the number of faults and of requests.
+fn size(repro: &Repro) -> (usize, usize) {
+    (repro.plan.faults.len(), request_count(repro.requests.iter().flatten()))
 }
 
-/// The failing run with its decision log, and its one line; `None` if nothing fails.
-fn find(options: &Options) -> Result<Option<(Capsule, String)>, String> {
+/// Runs the original and returns its repro with the decision log, and its summary line. Returns
+/// `None` if it passes.
+fn find(options: &Options) -> Result<Option<(Repro, String)>, String> {
     let mut arguments = vec![];
     if options.subject.parse::<u64>().is_ok() {
         arguments.extend(["run", &options.subject, "--scenario", options.scenario.name()]);
-        arguments.extend(options.narrowing.iter().map(String::as_str));
+        arguments.extend(options.filter_arguments.iter().map(String::as_str));
         arguments.extend(options.planted.iter().flat_map(|bug| ["--planted", bug]));
     } else {
         arguments.extend(["replay", &options.subject]);
@@ -106,33 +109,37 @@ fn find(options: &Options) -> Result<Option<(Capsule, String)>, String> {
     arguments.extend(["--brief", "--requests", "--capsule", &path]);
     let line = trials::line(&arguments, REAL_TIME_MAX).map_err(cannot_try)?;
     let Ok(text) = fs::read_to_string(&file.0) else { return Ok(None) };
-    Capsule::parse(&text).map(|found| Some((found, line)))
+    Repro::parse(&text).map(|found| Some((found, line)))
 }
 
 fn cannot_try(error: io::Error) -> String {
-    let folder = std::env::temp_dir();
-    format!("no world can be tried in {}: {error}; TMPDIR names another folder", folder.display())
+    let directory = std::env::temp_dir();
+    format!(
+        "no world can be tried in {}: {error}; TMPDIR names another folder",
+        directory.display()
+    )
 }
 
-fn is_small(capsule: &Capsule) -> bool {
-    let (faults, requests) = size(capsule);
+fn is_small(repro: &Repro) -> bool {
+    let (faults, requests) = size(repro);
     faults <= FAULT_COUNT_AIM && requests <= REQUEST_COUNT_AIM
 }
 
-fn is_near(capsule: &Capsule) -> bool {
-    capsule.requests.is_some() && size(capsule).1 <= REQUEST_COUNT_NEAR
+fn is_near(repro: &Repro) -> bool {
+    repro.requests.is_some() && size(repro).1 <= REQUEST_COUNT_NEAR
 }
 
 fn value<'a>(line: &'a str, key: &str) -> Option<&'a str> {
     line.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// What the oracle has said.
+/// Returns the failure message in a summary line from `trials`.
 fn says(line: &str) -> &str {
     line.split_once(" says=").map_or("", |(_, says)| says)
 }
 
-/// Failures are the same if this is: who noticed, and for a panic where in the code.
+/// Classifies a failure by its checker and, for a panic, its source location. Failures of one class
+/// count as the same.
 fn class(line: &str) -> Option<String> {
     let oracle = value(line, "oracle")?;
     let place = says(line).rsplit(' ').next().filter(|_| oracle == "panic");
@@ -144,7 +151,7 @@ fn broke_at(line: &str) -> Duration {
     Duration::from_secs_f64(at_s.min(1e6))
 }
 
-/// When clients had been told enough to notice, to the next millisecond.
+/// Returns when the violation became visible to clients, rounded up to a millisecond.
 fn known(line: &str) -> Option<Duration> {
     value(line, "known_ms")?.parse().ok().map(|ms: u64| Duration::from_millis(ms + 1))
 }
@@ -152,90 +159,91 @@ fn known(line: &str) -> Option<Duration> {
 struct Shrinker {
     /// See `class`.
     class: Option<String>,
-    /// The world that has failed.
+    /// The plan of the original failure.
     found: Plan,
     trials: Trials,
     begun: Instant,
     time_max: Duration,
-    /// See `Options`.
-    is_content: bool,
-    /// Nothing more is tried: what there is is enough, or no world can be.
+    /// See `Options::stops_when_small`.
+    stops_when_small: bool,
+    /// Set when the search stops: the result is small enough, or trials cannot run.
     ended: Option<io::Result<()>>,
-    /// See `known`, of the last run that failed in the same way.
+    /// The value of `known` for the last run that failed the same way.
     known: Option<Duration>,
 }
 
 impl Shrinker {
-    fn new(options: &Options, (found, line): (&Capsule, &str), begun: Instant) -> Shrinker {
-        let Options { jobs, time_max, is_content, .. } = *options;
-        let (patience, end) =
-            (2 * begun.elapsed() + PATIENCE, begun + time_max * SEARCH_PERCENT / 100);
-        let trials = Trials { jobs, patience, last_start: begun, end, count: 0 };
+    fn new(options: &Options, (found, line): (&Repro, &str), begun: Instant) -> Shrinker {
+        let Options { jobs, time_max, stops_when_small, .. } = *options;
+        let (timeout, end) =
+            (2 * begun.elapsed() + TIMEOUT, begun + time_max * SEARCH_PERCENT / 100);
+        let trials = Trials { jobs, timeout, last_start: begun, end, count: 0 };
         Shrinker {
             class: class(line),
             found: found.plan.clone(),
             trials,
             begun,
             time_max,
-            is_content,
+            stops_when_small,
             ended: None,
             known: None,
         }
     }
 
-    /// A silence, or a broken promise, means nothing unless clients ask all the time. If it lasts when all is healed, the
-    /// finale notices the same, whatever they have asked.
-    fn hand_to_finale(&mut self, found: Capsule, line: String) -> (Capsule, String) {
+    /// A liveness failure is meaningful only under continuous load. If it persists after healing,
+    /// the check phase detects it whatever the clients sent, so shrink that failure instead.
+    fn convert_to_check_phase_failure(&mut self, found: Repro, line: String) -> (Repro, String) {
         let is_silence = matches!(found.oracle.as_deref(), Some("silence" | "promises"));
-        let ended = || without_promises(until(&found, broke_at(&line)));
-        let is_noticed =
+        let ended = || without_guarantees(until(&found, broke_at(&line)));
+        let is_detected =
             |line: &str| matches!(value(line, "oracle"), Some("service" | "convergence"));
         self.allow(10);
-        match self.trials.first(is_silence.then(ended), is_noticed) {
-            Ok(Some(Good { capsule, line, .. })) => {
+        match self.trials.first(is_silence.then(ended), is_detected) {
+            Ok(Some(Good { repro, line, .. })) => {
                 self.class = class(&line);
-                (Capsule { oracle: self.class.clone(), ..capsule }, line)
+                (Repro { oracle: self.class.clone(), ..repro }, line)
             }
             Ok(None) | Err(_) => (found, line),
         }
     }
 
-    /// Steps take a little away and are sure; leaps are cheap and mostly miss. Nobody knows which will do, so they
-    /// take turns, and neither gets all the time.
-    fn search(&mut self, found: Capsule, line: &str) -> Capsule {
+    /// Alternates between incremental steps, which reliably remove a little, and random candidates,
+    /// which are cheap but usually pass. Either may be the one that works, so neither gets all the
+    /// time.
+    fn search(&mut self, found: Repro, line: &str) -> Repro {
         let mut random = Random::new(found.plan.seed, "leaps");
-        self.tell("found", &found);
+        self.print_progress("found", &found);
         self.allow(10);
         let mut small = self.shorten(found, line);
-        self.tell("shortened", &small);
+        self.print_progress("shortened", &small);
         let large = small.clone();
         self.allow(2);
-        small = self.leap(small, &mut random);
-        for step in [Shrinker::leave_alone, Shrinker::ask_little, Shrinker::end_early] {
+        small = self.sample_candidate(small, &mut random);
+        for step in [Shrinker::remove_workloads, Shrinker::select_requests, Shrinker::end_early] {
             self.allow(8);
             small = step(self, small);
         }
-        let mut spared = None;
+        let mut reduced_size = None;
         while !is_small(&small) && self.allow(12) {
-            small = self.leap(small, &mut random);
+            small = self.sample_candidate(small, &mut random);
             if small.plan.knobs.history == 0
                 && RETAINED_FEW < small.plan.knobs.retained
                 && self.allow(4)
             {
-                let candidates = seeds(&forgetful(&small, RETAINED_FEW), 3);
+                let candidates = seeds(&with_short_log(&small, RETAINED_FEW), 3);
                 small = self.prefer(small, candidates);
-                spared = spared.filter(|_| RETAINED_FEW < small.plan.knobs.retained);
+                reduced_size = reduced_size.filter(|_| RETAINED_FEW < small.plan.knobs.retained);
             }
             if is_near(&small) && self.allow(20) {
-                small = self.nudge(small, &large, &mut random);
+                small = self.mutate(small, &large, &mut random);
             }
-            // The same steps would come to the same.
-            if spared != Some(size(&small)) && self.allow(15) {
-                small = self.spare(small, 0);
-                spared = self.goes_on().then(|| size(&small));
+            // Repeating the same steps would give the same result.
+            if reduced_size != Some(size(&small)) && self.allow(15) {
+                small = self.remove_parts(small, 0);
+                reduced_size = self.has_time().then(|| size(&small));
             } else if self.allow(15) {
                 while let Some(other) =
-                    self.begin_anew(&large, &mut random).filter(|_| !is_small(&small))
+                    self.restart(&large, &mut random).filter(|_| !is_small(&small))
                 {
                     small = if size(&other).1 < size(&small).1 || is_small(&other) {
                         other
@@ -246,85 +254,87 @@ impl Shrinker {
             }
         }
         self.allow(100);
-        small = self.spare(small, 0);
+        small = self.remove_parts(small, 0);
         small = self.simplify(small);
-        self.tell("made plainer", &small);
-        self.spare(small, 1)
+        self.print_progress("made plainer", &small);
+        self.remove_parts(small, 1)
     }
 
-    /// Steps end where no single thing can be spared. From another seed, or other requests, they end elsewhere.
-    fn begin_anew(&mut self, large: &Capsule, random: &mut Random) -> Option<Capsule> {
+    /// Incremental steps stop at a local minimum. Restarts them with another seed and other
+    /// requests, to reach a different one.
+    fn restart(&mut self, large: &Repro, random: &mut Random) -> Option<Repro> {
         let other = || {
             let mut other = large.clone();
             other.plan.seed = random.next_u64() >> 20;
             other.requests.iter_mut().for_each(|all| all.retain(|_| random.below(4) != 0));
             other
         };
-        let other = self.first_good(iter::repeat_with(other))?.capsule;
-        let other = self.ask_little(other);
-        Some(self.spare(other, 0))
+        let other = self.first_good(iter::repeat_with(other))?.repro;
+        let other = self.select_requests(other);
+        Some(self.remove_parts(other, 0))
     }
 
-    /// What comes next may take so much of all the time; whether any is left.
+    /// Gives the next step `percent` of the total time budget. Returns true if any time is left.
     fn allow(&mut self, percent: u32) -> bool {
         self.trials.last_start = self.trials.end.min(now() + self.time_max * percent / 100);
-        self.goes_on()
+        self.has_time()
     }
 
-    fn goes_on(&self) -> bool {
+    fn has_time(&self) -> bool {
         self.ended.is_none() && now() < self.trials.last_start
     }
 
-    /// Whoever waits wants to see that it goes on.
-    fn tell(&self, what: &str, small: &Capsule) {
+    /// Prints progress.
+    fn print_progress(&self, what: &str, small: &Repro) {
         let (faults, requests) = size(small);
         let took_s = self.begun.elapsed().as_secs_f64();
         let lasts_s = small.until.unwrap_or(small.plan.duration).as_secs_f64();
         eprintln!(
-            "{took_s:>6.1}s  {what}: {faults} faults, {requests} requests in {lasts_s:.3}s ({} runs)",
+            "{took_s:>6.1}s  {what}: {faults} faults, {requests} requests in {lasts_s:.3}s ({} \
+             runs)",
             self.trials.count
         );
     }
 
-    /// The first of these that fails in the same way, several tried at a time.
-    fn first_good(&mut self, candidates: impl IntoIterator<Item = Capsule>) -> Option<Good> {
-        if !self.goes_on() {
+    /// Returns the first candidate that fails the same way. Several are tried in parallel.
+    fn first_good(&mut self, candidates: impl IntoIterator<Item = Repro>) -> Option<Good> {
+        if !self.has_time() {
             return None;
         }
         let is_good = |line: &str| class(line) == self.class;
-        let fair = candidates.into_iter().map(|capsule| promised_only_in(&self.found, capsule));
-        let tried = self.trials.first(fair, is_good);
+        let valid = candidates.into_iter().map(|repro| with_guarantees_of(&self.found, repro));
+        let tried = self.trials.first(valid, is_good);
         let good = tried.map_err(|error| self.ended = Some(Err(error))).ok()??;
         self.known = known(&good.line);
-        if self.is_content && is_small(&good.capsule) {
+        if self.stops_when_small && is_small(&good.repro) {
             self.ended = Some(Ok(()));
         }
         Some(good)
     }
 
-    /// The first candidate that fails in the same way; else what there was.
-    fn prefer(&mut self, current: Capsule, mut candidates: Vec<Capsule>) -> Capsule {
+    /// Returns the first candidate that fails the same way, or else `current`.
+    fn prefer(&mut self, current: Repro, mut candidates: Vec<Repro>) -> Repro {
         candidates.retain(|candidate| *candidate != current);
-        self.first_good(candidates).map_or(current, |good| good.capsule)
+        self.first_good(candidates).map_or(current, |good| good.repro)
     }
 
-    /// Without what came after the failure.
-    fn shorten(&mut self, found: Capsule, line: &str) -> Capsule {
+    /// Removes everything after the failure.
+    fn shorten(&mut self, found: Repro, line: &str) -> Repro {
         let at = broke_at(line) + GRACE;
         if found.plan.duration <= at {
             self.known = known(line);
-            return self.cut(found);
+            return self.truncate(found);
         }
-        // By the whole log, the run is the same up to then.
-        let short = Capsule { until: Some(at), ..until(&found, at) };
+        // With the complete decision log, the run is identical up to that time.
+        let short = Repro { until: Some(at), ..until(&found, at) };
         self.prefer(found, vec![short])
     }
 
-    /// Without what came after clients could know of the failure.
-    fn cut(&mut self, small: Capsule) -> Capsule {
+    /// Removes everything after the violation became visible to clients.
+    fn truncate(&mut self, small: Repro) -> Repro {
         match self.known.take() {
             Some(known) if known < small.plan.duration => {
-                let mut short = Capsule { until: Some(known), ..until(&small, known) };
+                let mut short = Repro { until: Some(known), ..until(&small, known) };
                 short.plan.duration += GRACE;
                 self.prefer(small, vec![short])
             }
@@ -332,80 +342,81 @@ impl Shrinker {
         }
     }
 
-    /// What shows only when a world is judged at its end may have gone wrong long before: in a world that ends just
-    /// behind it, there is less to spare, and each try takes less time.
-    fn end_early(&mut self, mut small: Capsule) -> Capsule {
+    /// A violation that is detected only in the check phase may have happened much earlier. Ending
+    /// the run soon after it leaves less to remove and makes each trial faster.
+    fn end_early(&mut self, mut small: Repro) -> Repro {
         if small.until.is_some() || small.requests.is_none() {
-            return small; // It broke earlier, and ends there; or time is what fails.
+            return small; // The run already ends early, or the failure is one of liveness.
         }
         for _ in 0..2 {
             let end = |part: u32| until(&small, small.plan.duration * part / END_PARTS);
             let parts = (1..END_PARTS).flat_map(|part| seeds(&end(part), 1));
             let Some(good) = self.first_good(parts) else { break };
-            small = good.capsule;
+            small = good.repro;
         }
-        self.tell("ended early", &small);
+        self.print_progress("ended early", &small);
         small
     }
 
-    /// With the clients alone, with one kind of company alone, or with both.
-    fn leave_alone(&mut self, small: Capsule) -> Capsule {
-        let casts = casts(&small).into_iter().filter(|few| *few != small);
-        let candidates = casts.flat_map(|few| seeds(&few, 1)).collect();
+    /// Tries the main clients alone, one auxiliary workload alone, and both together.
+    fn remove_workloads(&mut self, small: Repro) -> Repro {
+        let workload_subsets = workload_subsets(&small).into_iter().filter(|few| *few != small);
+        let candidates = workload_subsets.flat_map(|few| seeds(&few, 1)).collect();
         let small = self.prefer(small, candidates);
-        self.tell("left alone", &small);
+        self.print_progress("left alone", &small);
         small
     }
 
-    /// Only what was asked last, or about one object, or by one client, if that is enough: the fewest first, since
-    /// they take least time.
-    fn ask_little(&mut self, mut small: Capsule) -> Capsule {
+    /// Tries only the last requests, or those of one object or one client. Smaller sets come first,
+    /// because they run fastest.
+    fn select_requests(&mut self, mut small: Repro) -> Repro {
         loop {
             let before = size(&small);
             small = self.edit_requests(small, 1, |requests, attempt| {
-                let mut candidates = endings(&requests);
+                let mut candidates = suffixes(&requests);
                 candidates.extend([2, 4, 8, 16, 32, 64].map(|nth| thinned(&requests, nth)));
-                candidates.extend(parts(&requests, Asked::topic));
-                candidates.extend(parts(&requests, |asked| (asked.role(), asked.client)));
+                candidates.extend(parts(&requests, DecisionRecord::key_group));
+                candidates.extend(parts(&requests, |record| (record.role(), record.client)));
                 candidates.retain(|few| few.len() < requests.len());
                 candidates.sort_by_key(Vec::len);
                 attempt.first_good(&candidates);
             });
-            self.tell("asked little", &small);
+            self.print_progress("asked little", &small);
             if size(&small) == before {
                 return small;
             }
         }
     }
 
-    /// In a world in which nothing happens for long, each try takes long.
-    fn begin_sooner(&mut self, small: Capsule) -> Capsule {
+    /// Removes the idle time at the start of the run, which makes trials faster.
+    fn begin_sooner(&mut self, small: Repro) -> Repro {
         const STARTS: [Duration; 2] = [Duration::from_millis(400), Duration::from_millis(1_500)];
         const GAIN_MIN: Duration = Duration::from_millis(500);
-        let requests = small.requests.iter().flatten().filter(|asked| !asked.is_turn());
-        let asked = requests.map(|asked| Duration::from_nanos(asked.at_ns));
-        let struck = small.plan.faults.iter().map(|planned| planned.at);
-        let Some(first) = asked.chain(struck).min() else { return small };
+        let requests = small.requests.iter().flatten().filter(|record| !record.is_connect());
+        let record = requests.map(|record| Duration::from_nanos(record.at_ns));
+        let fault_times = small.plan.faults.iter().map(|planned| planned.at);
+        let Some(first) = record.chain(fault_times).min() else { return small };
         let starts = STARTS.iter().filter(|start| **start + GAIN_MIN < first);
         let candidates =
             starts.flat_map(|start| seeds(&sooner(&small, first - *start), 3)).collect();
         self.prefer(small, candidates)
     }
 
-    /// Spares faults and requests; each edit is tried in so many more worlds that differ in their seeds.
-    fn spare(&mut self, mut small: Capsule, more_seeds: u64) -> Capsule {
+    /// Removes faults and requests by delta debugging. Each edit is also tried with `more_seeds`
+    /// other seeds.
+    fn remove_parts(&mut self, mut small: Repro, more_seeds: u64) -> Repro {
         for _ in 0..2 {
             let before = size(&small);
             let faults = small.plan.faults.clone();
-            let put = |capsule: &mut Capsule, faults: &[Planned]| {
-                capsule.plan.faults = faults.to_vec();
+            let put = |repro: &mut Repro, faults: &[Planned]| {
+                repro.plan.faults = faults.to_vec();
             };
-            let mut attempt = Parts { shrinker: self, capsule: small, put, more_seeds };
-            minimise(ending(faults, &mut attempt), &mut attempt);
-            small = attempt.capsule;
-            small = self.cut(small);
-            self.tell("spared faults", &small);
-            small = self.spare_requests(small, more_seeds);
+            let mut attempt = Parts { shrinker: self, repro: small, put, more_seeds };
+            minimise(shortest_suffix(faults, &mut attempt), &mut attempt);
+            small = attempt.repro;
+            small = self.truncate(small);
+            self.print_progress("spared faults", &small);
+            small = self.remove_requests(small, more_seeds);
             if size(&small) == before {
                 break;
             }
@@ -413,10 +424,10 @@ impl Shrinker {
         small
     }
 
-    /// As `minimise` does, and what is left early on makes the rest take less time.
-    fn spare_requests(&mut self, mut small: Capsule, more_seeds: u64) -> Capsule {
+    /// Like `minimise`, but removes idle time after each pass so that later passes are faster.
+    fn remove_requests(&mut self, mut small: Repro, more_seeds: u64) -> Repro {
         let mut length = small.requests.as_ref().map_or(0, Vec::len).div_ceil(2);
-        while 1 < length && self.goes_on() {
+        while 1 < length && self.has_time() {
             small = self.edit_requests(small, more_seeds, |requests, attempt| {
                 sweep(requests, length, attempt);
             });
@@ -427,82 +438,83 @@ impl Shrinker {
             minimise(requests, attempt);
         });
         while let Some(good) = self.first_good(shorter_pipelines(&small)) {
-            small = good.capsule;
+            small = good.repro;
         }
-        self.tell("spared requests", &small);
+        self.print_progress("spared requests", &small);
         small
     }
 
     fn edit_requests(
         &mut self,
-        small: Capsule,
+        small: Repro,
         more_seeds: u64,
-        edit: impl FnOnce(Vec<Asked>, &mut Parts<'_, Asked>),
-    ) -> Capsule {
+        edit: impl FnOnce(Vec<DecisionRecord>, &mut Parts<'_, DecisionRecord>),
+    ) -> Repro {
         let requests = small.requests.clone().unwrap_or_default();
-        let put = |capsule: &mut Capsule, requests: &[Asked]| {
-            capsule.requests = Some(requests.to_vec());
+        let put = |repro: &mut Repro, requests: &[DecisionRecord]| {
+            repro.requests = Some(requests.to_vec());
         };
-        let mut attempt = Parts { shrinker: self, capsule: small, put, more_seeds };
+        let mut attempt = Parts { shrinker: self, repro: small, put, more_seeds };
         edit(requests, &mut attempt);
-        let small = attempt.capsule;
-        self.cut(small)
+        let small = attempt.repro;
+        self.truncate(small)
     }
 
-    /// Far smaller worlds of the same stuff, at random: see `leaps`.
-    fn leap(&mut self, mut small: Capsule, random: &mut Random) -> Capsule {
+    /// Tries random, much smaller runs built from the same parts; see `candidates`.
+    fn sample_candidate(&mut self, mut small: Repro, random: &mut Random) -> Repro {
         while !is_small(&small)
-            && let Some(good) = self.first_good(iter::repeat_with(|| leap(&small, random)))
+            && let Some(good) =
+                self.first_good(iter::repeat_with(|| sample_candidate(&small, random)))
         {
-            let plain = with_small_values(&good.capsule);
-            small = self.prefer(good.capsule, seeds(&plain, 1));
-            small = self.cut(small);
-            self.tell("leapt", &small);
+            let plain = with_small_values(&good.repro);
+            small = self.prefer(good.repro, seeds(&plain, 1));
+            small = self.truncate(small);
+            self.print_progress("leapt", &small);
         }
         small
     }
 
-    /// From one neighbour that fails to the next: see `nudges`.
-    fn nudge(&mut self, mut small: Capsule, large: &Capsule, random: &mut Random) -> Capsule {
+    /// Moves from one failing mutation to the next; see `mutations`.
+    fn mutate(&mut self, mut small: Repro, large: &Repro, random: &mut Random) -> Repro {
         while !is_small(&small)
-            && let Some(good) = self.first_good(iter::repeat_with(|| nudge(&small, large, random)))
+            && let Some(good) = self.first_good(iter::repeat_with(|| mutate(&small, large, random)))
         {
-            small = self.cut(good.capsule);
+            small = self.truncate(good.repro);
         }
-        self.tell("nudged", &small);
+        self.print_progress("nudged", &small);
         small
     }
 
-    /// Ordinary values instead of extreme ones, and a world that is no larger than it has to be.
-    fn simplify(&mut self, mut small: Capsule) -> Capsule {
-        let edits: [fn(&mut Capsule); 13] = [
-            send_idlers_home,
-            |capsule| capsule.plan.knobs.whims.clear(),
-            |capsule| capsule.plan.clocks.iter_mut().for_each(|clock| *clock = (0, 0)),
-            |capsule| {
-                let latency_us = capsule.plan.knobs.link.latency_us.min(200);
-                capsule.plan.knobs.link = LinkWeather { latency_us, ..LinkWeather::default() };
+    /// Resets extreme knobs to ordinary values, and reduces the cluster size and duration.
+    fn simplify(&mut self, mut small: Repro) -> Repro {
+        let edits: [fn(&mut Repro); 13] = [
+            disable_idle_workloads,
+            |repro| repro.plan.knobs.buggify_points_mut().clear(),
+            |repro| repro.plan.clocks.iter_mut().for_each(|clock| *clock = (0, 0)),
+            |repro| {
+                let latency_us = repro.plan.knobs.link.latency_us.min(200);
+                repro.plan.knobs.link = LinkFaults { latency_us, ..LinkFaults::default() };
             },
-            |capsule| capsule.plan.knobs.disk_slowness = 1,
-            |capsule| (capsule.plan.knobs.shard_count, capsule.plan.knobs.padding) = (1, 0),
-            |capsule| capsule.plan.knobs.memory_bytes = 16 << 20,
-            |capsule| {
+            |repro| repro.plan.knobs.disk_slowness = 1,
+            |repro| (repro.plan.knobs.shard_count, repro.plan.knobs.padding) = (1, 0),
+            |repro| repro.plan.knobs.memory_bytes = 16 << 20,
+            |repro| {
                 let ordinary = Knobs::default();
-                capsule.plan.knobs.segment_size = ordinary.segment_size;
-                capsule.plan.knobs.log_size_max = ordinary.log_size_max;
-                capsule.plan.knobs.chunk_size = ordinary.chunk_size;
+                repro.plan.knobs.segment_size = ordinary.segment_size;
+                repro.plan.knobs.log_size_max = ordinary.log_size_max;
+                repro.plan.knobs.chunk_size = ordinary.chunk_size;
             },
-            |capsule| {
-                (capsule.plan.knobs.compress, capsule.plan.knobs.encrypt) = (false, false);
+            |repro| {
+                (repro.plan.knobs.compress, repro.plan.knobs.encrypt) = (false, false);
             },
-            |capsule| capsule.plan.knobs.retained = Knobs::default().retained,
-            |capsule| capsule.plan.knobs.heartbeat_us = 50_000,
+            |repro| repro.plan.knobs.retained = Knobs::default().retained,
+            |repro| repro.plan.knobs.heartbeat_us = 50_000,
             smaller_cluster,
-            |capsule| {
-                let asked =
-                    capsule.requests.iter().flatten().filter(|asked| asked.role().is_none());
-                let few = asked.map(|asked| asked.client as usize + 1).max().unwrap_or(1);
-                capsule.plan.client_count = capsule.plan.client_count.min(few);
+            |repro| {
+                let record =
+                    repro.requests.iter().flatten().filter(|record| record.role().is_none());
+                let few = record.map(|record| record.client as usize + 1).max().unwrap_or(1);
+                repro.plan.client_count = repro.plan.client_count.min(few);
             },
         ];
         for edit in edits {
@@ -510,11 +522,12 @@ impl Shrinker {
             edit(&mut candidate);
             small = self.prefer(small, vec![candidate]);
         }
-        // The weather ends when nothing more is to come.
+        // End the fault phase soon after the last fault or request.
         if small.until.is_none() && small.requests.is_some() {
-            let asked = small.requests.iter().flatten().map(|asked| asked.at_ns).max();
-            let struck = small.plan.faults.iter().map(|planned| planned.at).max();
-            let last = Duration::from_nanos(asked.unwrap_or(0)).max(struck.unwrap_or_default());
+            let record = small.requests.iter().flatten().map(|record| record.at_ns).max();
+            let fault_times = small.plan.faults.iter().map(|planned| planned.at).max();
+            let last =
+                Duration::from_nanos(record.unwrap_or(0)).max(fault_times.unwrap_or_default());
             for grace in [GRACE, 4 * GRACE] {
                 let mut candidate = small.clone();
                 candidate.plan.duration = candidate.plan.duration.min(last + grace);
@@ -524,11 +537,12 @@ impl Shrinker {
         small
     }
 
-    /// How many replays of ten fail in the same way with the same events, and the line of those.
-    fn verify(&mut self, small: &Capsule) -> io::Result<(usize, String)> {
+    /// Replays the result. Returns how many replays fail the same way with the same events, and
+    /// their summary line.
+    fn verify(&mut self, small: &Repro) -> io::Result<(usize, String)> {
         self.ended.take().transpose()?;
         let end = now() + REAL_TIME_MAX;
-        self.trials = Trials { patience: REAL_TIME_MAX, last_start: end, end, ..self.trials };
+        self.trials = Trials { timeout: REAL_TIME_MAX, last_start: end, end, ..self.trials };
         let mut lines = Vec::new();
         self.trials.first(iter::repeat_n(small.clone(), REPLAY_COUNT), |line| {
             lines.extend((class(line) == self.class).then(|| line.to_owned()));
@@ -539,28 +553,28 @@ impl Shrinker {
     }
 }
 
-/// A part of a capsule, to be made small.
+/// Applies delta debugging to one list in a repro.
 struct Parts<'a, T> {
     shrinker: &'a mut Shrinker,
-    /// The smallest so far.
-    capsule: Capsule,
-    put: fn(&mut Capsule, &[T]),
+    /// The smallest failing repro so far.
+    repro: Repro,
+    put: fn(&mut Repro, &[T]),
     more_seeds: u64,
 }
 
 impl<T: Clone> Try<T> for Parts<'_, T> {
     fn first_good(&mut self, candidates: &[Vec<T>]) -> Option<usize> {
         let edited = |items: &Vec<T>| {
-            let mut capsule = self.capsule.clone();
-            (self.put)(&mut capsule, items);
-            seeds(&capsule, self.more_seeds)
+            let mut repro = self.repro.clone();
+            (self.put)(&mut repro, items);
+            seeds(&repro, self.more_seeds)
         };
         let good = self.shrinker.first_good(candidates.iter().flat_map(edited))?;
-        self.capsule = good.capsule;
+        self.repro = good.repro;
         Some(good.index / (1 + self.more_seeds as usize))
     }
 
     fn width(&self) -> usize {
-        if self.shrinker.goes_on() { 4 * self.shrinker.trials.jobs } else { 0 }
+        if self.shrinker.has_time() { 4 * self.shrinker.trials.jobs } else { 0 }
     }
 }

@@ -1,42 +1,43 @@
-//! How a drive behaves: its times, and how often what goes wrong.
+//! The fault profile of a drive: latencies, error rates and capacity.
 
 use std::time::Duration;
 
-/// How a drive behaves from now on.
+/// The latencies, error rates and capacity of a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Weather {
-    /// Reads take at least the first, and the second on average above that.
+pub struct DiskFaults {
+    /// Read latency: the minimum, and the mean of the additional time.
     pub read: (Duration, Duration),
-    /// Writes, likewise.
+    /// Write latency, in the same form.
     pub write: (Duration, Duration),
-    /// Flushes, and the making of areas.
+    /// Latency of flushes and of creating, renaming and removing areas.
     pub flush: (Duration, Duration),
-    /// Everything takes so many times as long.
+    /// Factor applied to all latencies.
     pub slowness: u32,
-    /// So much is written a second, one write after the other; 0: writes take no longer for being large or many.
+    /// Write bandwidth, shared by all writes in submission order; 0 means unlimited.
     pub bytes_per_second: u64,
-    /// What is submitted takes this much longer; hours mean a hung disk.
+    /// Delay added to every operation; an hour or more models a hung disk.
     pub stall: Duration,
-    /// Reads that fail, out of a million.
+    /// Failed reads, in parts per million.
     pub read_errors_ppm: u32,
-    /// Reads that show a bit turned over, though it is right on the platter.
+    /// Reads that return a flipped bit although the stored data is intact, in parts per million.
     pub read_flips_ppm: u32,
-    /// Reads that show another block in the place of one. Like flips, only for a node that has come
-    /// up: what it takes for the end of its log is forgotten for good.
+    /// Reads that return the wrong block, in parts per million. Like bit flips, these affect only a
+    /// node that has finished recovery: during recovery it would mistake the bad read for the end
+    /// of its log and lose the rest.
     pub reads_astray_ppm: u32,
-    /// Writes that fail.
+    /// Failed writes, in parts per million.
     pub write_errors_ppm: u32,
-    /// Flushes that fail.
+    /// Failed flushes, in parts per million.
     pub flush_errors_ppm: u32,
-    /// There is room for so many bytes of areas.
+    /// Capacity for all areas, in bytes.
     pub size_max: u64,
 }
 
-impl Default for Weather {
-    /// A healthy NVMe drive without a write cache that it trusts.
-    fn default() -> Weather {
+impl Default for DiskFaults {
+    /// A healthy NVMe drive with a volatile write cache.
+    fn default() -> DiskFaults {
         let us = Duration::from_micros;
-        Weather {
+        DiskFaults {
             read: (us(60), us(20)),
             write: (us(20), us(10)),
             flush: (us(300), us(200)),

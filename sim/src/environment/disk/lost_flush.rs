@@ -1,48 +1,51 @@
-//! A drive that reports flushes which it has not done, as one with a volatile cache and a careless firmware does.
+//! Lost flushes: the drive acknowledges flushes without performing them, as a volatile cache with
+//! faulty firmware does.
 //!
-//! **Invariant.** What it has called flushed is lost only by `break_word`. Whatever else ends the lie (a power cut, a
-//! failure, the node's next start) finds the cache written out: so it is the world that says when a loss can be borne.
+//! **Invariant.** Data acknowledged as flushed is lost only through `lose_ignored_flushes`.
+//! Anything else that ends the fault (a power loss, an I/O error, a node restart) writes the cache
+//! out first. The injector therefore decides when the cluster can tolerate the loss.
 
 use super::image::Tearing;
 use super::{Drive, State};
 use crate::reports::coverage::Kind;
 
 impl Drive {
-    /// From now on flushes do nothing; tells whether that is new. Not to a node that still starts: its incarnation
-    /// would be given out twice.
-    pub fn begin_to_lie(&self) -> bool {
+    /// Starts ignoring flushes and returns true if the fault began now. Does nothing while the node
+    /// is starting, because it could then use the same incarnation twice.
+    pub fn start_ignoring_flushes(&self) -> bool {
         let mut state = self.0.borrow_mut();
-        let begins = state.serves && !state.lies;
-        state.lies |= begins;
+        let begins = state.is_serving && !state.ignores_flushes;
+        state.ignores_flushes |= begins;
         begins
     }
 
-    /// Whether flushes do nothing.
-    pub fn lies(&self) -> bool {
-        self.0.borrow().lies
+    /// Returns true while flushes are ignored.
+    pub fn ignores_flushes(&self) -> bool {
+        self.0.borrow().ignores_flushes
     }
 
-    /// All that is in its cache reaches the platter, and flushes work again.
-    pub fn own_up(&self) {
-        self.0.borrow_mut().own_up();
+    /// Ends the fault without data loss: the cache is written out and flushes work again.
+    pub fn resume_flushes(&self) {
+        self.0.borrow_mut().resume_flushes();
     }
 
-    /// It loses power with all that in its cache; tells whether anything is lost.
-    pub fn break_word(&self, tearing: Tearing) -> bool {
-        self.0.borrow_mut().lies = false;
-        let cut = self.power_cut(tearing);
-        let loses = 0 < cut.lost + cut.torn;
+    /// Ends the fault with a power loss, before the cache is written out. Returns true if data was
+    /// lost.
+    pub fn lose_ignored_flushes(&self, tearing: Tearing) -> bool {
+        self.0.borrow_mut().ignores_flushes = false;
+        let stats = self.power_cut(tearing);
+        let loses = 0 < stats.lost + stats.torn;
         if loses {
-            self.0.borrow_mut().feel(Kind::FlushLies);
+            self.0.borrow_mut().record_effect(Kind::FlushLies);
         }
         loses
     }
 }
 
 impl State {
-    pub(super) fn own_up(&mut self) {
-        if std::mem::take(&mut self.lies) {
-            self.platter.settle_all();
+    pub(super) fn resume_flushes(&mut self) {
+        if std::mem::take(&mut self.ignores_flushes) {
+            self.image.persist_all();
         }
     }
 }

@@ -1,187 +1,196 @@
-//! The scripts that a world can play: what each is about, and in what times. `world::series` plays them.
+//! The definitions and timing of the fault scripts. `environment::scripts` runs them.
 
 use crate::reports::coverage::Kind;
 
-/// Faults in an order. The leader is the first shard's; `step` and `lasts` are the script's times.
+/// A scripted sequence of faults. "The leader" is the first shard's leader; `step` and `lasts` are
+/// the script's two durations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Series {
-    /// The leader is cut off from all but one follower, and that one is restarted every `step`: it
-    /// must remember the lease that it granted.
+pub enum FaultScript {
+    /// The leader can reach only one follower, which is restarted every `step` and must still
+    /// honour the lease that it granted.
     LeaseTrap,
-    /// Whoever leads is cut off for `step`, then the next, and so on.
+    /// Each successive leader is isolated for `step`.
     LeaderChurn,
-    /// The leader hears nothing; what was sent meanwhile arrives late.
+    /// The leader receives nothing; the blocked messages arrive late.
     DeafLeader,
     /// The leader loses power every `step`.
     PowerStorm,
-    /// Half of the followers answer the leader's heartbeats for `step`, and the answers take `lasts`;
-    /// everything else between the leader and the others is lost meanwhile. A lease counts from the
-    /// question.
+    /// Half of the followers answer the leader's heartbeats for `step`, with a delay of `lasts`.
+    /// All other traffic between the leader and the followers is lost. A lease must count from the
+    /// time the heartbeat was sent.
     LateAnswers,
-    /// The leader keeps one follower for `step`; then that one restarts, the leader cannot tell it
-    /// anything, and the others want its vote while the leader's lease runs on.
+    /// The leader can reach only one follower for `step`. That follower then restarts and receives
+    /// nothing from the leader, and the other nodes request its vote while the leader's lease is
+    /// still valid.
     Grace,
-    /// The leader has heard nothing for `step` when it is asked to end, and does not learn that it
-    /// was followed.
+    /// The leader has received nothing for `step` when it is shut down gracefully, so it does not
+    /// learn that it has a successor.
     DeafHandOver,
-    /// What one follower vouches for takes `lasts` to arrive; the leader loses its quorum meanwhile,
-    /// and wins it back with the help of a slow follower.
-    StaleVouch,
-    /// One node is away for `step`, then the leader dies, and the node that has everything finds
-    /// nobody to elect it; at last the laggard may stand.
-    Laggard,
-    /// One node is away for `step`; as soon as it has installed the snapshot that it then needs, it
-    /// loses power, and everything that was not flushed.
+    /// One follower's acks are delayed by `lasts`. Meanwhile the leader loses its quorum and
+    /// regains it through a slow follower.
+    #[serde(rename = "stale-vouch")]
+    StaleAck,
+    /// One node is partitioned for `step`, then the leader is killed and the up-to-date node cannot
+    /// get a quorum. Finally the lagging node rejoins and may become a candidate.
+    #[serde(rename = "laggard")]
+    LaggingFollower,
+    /// One node is partitioned for `step`. As soon as it has installed the snapshot that it then
+    /// needs, it loses power and all unflushed data.
     SnapshotCut,
-    /// A shard's voters change, again and again, the leader's own vote among them; meanwhile the
-    /// leader and whoever arrives are cut off from the others for `lasts`.
+    /// The shard's voters change repeatedly, sometimes removing the leader. During each change, the
+    /// leader and the new voter are partitioned from the others for `lasts`.
     VotersOnTheMove,
-    /// A newcomer whose disk is slow learns for `step`; then it and the leader are alone for `lasts`,
-    /// and the others, who are a quorum, elect.
+    /// A learner with a slow disk catches up for `step`. It and the leader are then partitioned for
+    /// `lasts` from the other voters, which form a quorum and elect a leader.
     LearnerTrap,
-    /// The leader is alone with what it still writes down; as soon as another one has chosen its first
-    /// values, that one is cut off for `lasts`, and the third learns of both.
+    /// The leader is isolated and keeps appending entries. As soon as a second leader has committed
+    /// its first entries, it is isolated for `lasts`, and the third node learns the entries of
+    /// both.
     Ghosts,
-    /// A voter is away for `step` while another one's vote goes to a newcomer; the snapshot that brings
-    /// it back is the first that it hears of the change.
+    /// A voter is partitioned for `step` while another voter is replaced. It first learns of the
+    /// change from the snapshot that brings it up to date.
     AbsentVoter,
-    /// The leader is alone for `step` with writes that build on each other; another one has a few chosen in
-    /// the place of the first of them, and is cut off for `lasts`; what comes back is the rest of the chain.
+    /// The leader is isolated for `step` with writes that depend on each other. A second leader
+    /// commits other entries in place of the first few and is isolated for `lasts`. The rest of the
+    /// first leader's chain then reappears.
     GhostChain,
-    /// The leader loses power, and with it what it had told one follower only, whose disk hangs meanwhile. It
-    /// leads again with another one's help, and then that disk reports: `step` is how much was written, `lasts`
-    /// how long the disk hangs.
-    OldVouch,
-    /// A voter is cut off and voted out, and hears nothing of it: not for `lasts`, nor from anybody later.
+    /// The leader loses power and with it entries that it had sent to only one follower, whose disk
+    /// is hung. It is re-elected through the other follower, and then the hung disk completes its
+    /// writes. `step` is the time spent writing, `lasts` the time that the disk hangs.
+    #[serde(rename = "old-vouch")]
+    OldAck,
+    /// A voter is partitioned for `lasts` and removed. It is not told of its removal, even
+    /// afterwards.
     MissedRemoval,
-    /// For `lasts`, what the leader sends is held up for `step`, again and again, and much is accepted that
-    /// nobody knows chosen: more than a segment of its log.
+    /// For `lasts`, the leader's messages are repeatedly blocked for `step`, so that more than one
+    /// log segment of entries is accepted but not known to be committed.
     Backlog,
-    /// The leader cannot read what it has, and asks the others for it; each of them in turn has a full disk
-    /// for `lasts`, and lags. With a pause of `step`.
+    /// The leader cannot read its own values and fetches them from the followers. Each follower in
+    /// turn has a full disk for `lasts` and lags, with a pause of `step` in between.
     StaleWitness,
-    /// The leader is alone, and another one has had writes chosen for `step` when somebody fetches a backup
-    /// from the first.
+    /// The leader is isolated. After a second leader has committed writes for `step`, a backup is
+    /// requested from the first.
     StaleBackup,
-    /// A node that has just started is alone for `lasts`, and its clients are cut off while it asks in vain for
-    /// its sessions.
+    /// A node that has just started is isolated for `lasts`. Its clients are disconnected while it
+    /// is trying to open its sessions.
     LonelyStart,
-    /// One node is away for `step`. While the snapshot arrives that it then needs a checkpoint is taken, and as
-    /// soon as it is installed the node loses power; then it is made the leader.
+    /// One node is partitioned for `step`. It takes a checkpoint while it receives the snapshot
+    /// that it then needs, loses power right after installing it, and is then made the leader.
     SplitSnapshot,
 }
 
-impl Series {
-    /// All that play with three nodes.
-    pub const ALL: &[Series] = &[
-        Series::LeaseTrap,
-        Series::LeaderChurn,
-        Series::DeafLeader,
-        Series::PowerStorm,
-        Series::LateAnswers,
-        Series::Grace,
-        Series::DeafHandOver,
-        Series::StaleVouch,
-        Series::Laggard,
-        Series::SnapshotCut,
-        Series::Ghosts,
+impl FaultScript {
+    /// The scripts that the swarm runs on three nodes.
+    pub const ALL: &[FaultScript] = &[
+        FaultScript::LeaseTrap,
+        FaultScript::LeaderChurn,
+        FaultScript::DeafLeader,
+        FaultScript::PowerStorm,
+        FaultScript::LateAnswers,
+        FaultScript::Grace,
+        FaultScript::DeafHandOver,
+        FaultScript::StaleAck,
+        FaultScript::LaggingFollower,
+        FaultScript::SnapshotCut,
+        FaultScript::Ghosts,
     ];
 
-    /// Those that only whole worlds of their own play: whatever befalls the seeds of the swarm stays what it
-    /// was when they were kept.
-    pub const APART: &[Series] = &[
-        Series::GhostChain,
-        Series::OldVouch,
-        Series::MissedRemoval,
-        Series::Backlog,
-        Series::StaleWitness,
-        Series::StaleBackup,
-        Series::LonelyStart,
-        Series::SplitSnapshot,
+    /// The scripts that run only in their own scenarios. Keeping them out of the swarm leaves the
+    /// faults of the regression seeds unchanged.
+    pub const STANDALONE: &[FaultScript] = &[
+        FaultScript::GhostChain,
+        FaultScript::OldAck,
+        FaultScript::MissedRemoval,
+        FaultScript::Backlog,
+        FaultScript::StaleWitness,
+        FaultScript::StaleBackup,
+        FaultScript::LonelyStart,
+        FaultScript::SplitSnapshot,
     ];
 
-    /// Those that need a node without a vote: worlds of four and five.
-    pub const OF_VOTERS: &[Series] =
-        &[Series::VotersOnTheMove, Series::LearnerTrap, Series::AbsentVoter];
+    /// The scripts that need a non-voting node, and so a cluster of four or five.
+    pub const MEMBERSHIP_CHANGES: &[FaultScript] =
+        &[FaultScript::VotersOnTheMove, FaultScript::LearnerTrap, FaultScript::AbsentVoter];
 
-    /// As it is counted.
+    /// Returns the coverage kind of this script.
     pub fn kind(self) -> Kind {
         match self {
-            Series::LeaseTrap => Kind::LeaseTrap,
-            Series::LeaderChurn => Kind::LeaderChurn,
-            Series::DeafLeader => Kind::DeafLeader,
-            Series::PowerStorm => Kind::PowerStorm,
-            Series::LateAnswers => Kind::LateAnswers,
-            Series::Grace => Kind::Grace,
-            Series::DeafHandOver => Kind::DeafHandOver,
-            Series::StaleVouch | Series::OldVouch => Kind::StaleVouch,
-            Series::Laggard => Kind::Laggard,
-            Series::SnapshotCut | Series::SplitSnapshot => Kind::SnapshotCut,
-            Series::VotersOnTheMove | Series::MissedRemoval => Kind::VotersOnTheMove,
-            Series::LearnerTrap => Kind::LearnerTrap,
-            Series::Ghosts | Series::GhostChain => Kind::Ghosts,
-            Series::Backlog | Series::StaleBackup => Kind::IsolateLeader,
-            Series::LonelyStart => Kind::Partition,
-            Series::StaleWitness => Kind::ReadFlip,
-            Series::AbsentVoter => Kind::AbsentVoter,
+            FaultScript::LeaseTrap => Kind::LeaseTrap,
+            FaultScript::LeaderChurn => Kind::LeaderChurn,
+            FaultScript::DeafLeader => Kind::DeafLeader,
+            FaultScript::PowerStorm => Kind::PowerStorm,
+            FaultScript::LateAnswers => Kind::LateAnswers,
+            FaultScript::Grace => Kind::Grace,
+            FaultScript::DeafHandOver => Kind::DeafHandOver,
+            FaultScript::StaleAck | FaultScript::OldAck => Kind::StaleAck,
+            FaultScript::LaggingFollower => Kind::LaggingFollower,
+            FaultScript::SnapshotCut | FaultScript::SplitSnapshot => Kind::SnapshotCut,
+            FaultScript::VotersOnTheMove | FaultScript::MissedRemoval => Kind::VotersOnTheMove,
+            FaultScript::LearnerTrap => Kind::LearnerTrap,
+            FaultScript::Ghosts | FaultScript::GhostChain => Kind::Ghosts,
+            FaultScript::Backlog | FaultScript::StaleBackup => Kind::IsolateLeader,
+            FaultScript::LonelyStart => Kind::Partition,
+            FaultScript::StaleWitness => Kind::ReadFlip,
+            FaultScript::AbsentVoter => Kind::AbsentVoter,
         }
     }
 
-    /// As people type it.
+    /// Returns the script's name on the command line.
     pub fn name(self) -> &'static str {
         match self {
-            Series::LeaseTrap => "lease-trap",
-            Series::LeaderChurn => "leader-churn",
-            Series::DeafLeader => "deaf-leader",
-            Series::PowerStorm => "power-storm",
-            Series::LateAnswers => "late-answers",
-            Series::Grace => "grace",
-            Series::DeafHandOver => "deaf-hand-over",
-            Series::StaleVouch => "stale-vouch",
-            Series::Laggard => "laggard",
-            Series::SnapshotCut => "snapshot-cut",
-            Series::VotersOnTheMove => "move-shard",
-            Series::LearnerTrap => "learner-trap",
-            Series::Ghosts => "ghosts",
-            Series::AbsentVoter => "absent-voter",
-            Series::GhostChain => "ghost-chain",
-            Series::OldVouch => "old-vouch",
-            Series::MissedRemoval => "missed-removal",
-            Series::Backlog => "backlog",
-            Series::StaleWitness => "stale-witness",
-            Series::StaleBackup => "stale-backup",
-            Series::LonelyStart => "lonely-start",
-            Series::SplitSnapshot => "split-snapshot",
+            FaultScript::LeaseTrap => "lease-trap",
+            FaultScript::LeaderChurn => "leader-churn",
+            FaultScript::DeafLeader => "deaf-leader",
+            FaultScript::PowerStorm => "power-storm",
+            FaultScript::LateAnswers => "late-answers",
+            FaultScript::Grace => "grace",
+            FaultScript::DeafHandOver => "deaf-hand-over",
+            FaultScript::StaleAck => "stale-vouch",
+            FaultScript::LaggingFollower => "laggard",
+            FaultScript::SnapshotCut => "snapshot-cut",
+            FaultScript::VotersOnTheMove => "move-shard",
+            FaultScript::LearnerTrap => "learner-trap",
+            FaultScript::Ghosts => "ghosts",
+            FaultScript::AbsentVoter => "absent-voter",
+            FaultScript::GhostChain => "ghost-chain",
+            FaultScript::OldAck => "old-vouch",
+            FaultScript::MissedRemoval => "missed-removal",
+            FaultScript::Backlog => "backlog",
+            FaultScript::StaleWitness => "stale-witness",
+            FaultScript::StaleBackup => "stale-backup",
+            FaultScript::LonelyStart => "lonely-start",
+            FaultScript::SplitSnapshot => "split-snapshot",
         }
     }
 
-    /// `step` and `lasts`, each at least and at most, in quarters of a heartbeat.
-    pub fn beats(self) -> [(u64, u64); 2] {
+    /// Returns the minimum and maximum of `step` and of `lasts`, in quarters of a heartbeat
+    /// interval.
+    pub fn timing_ranges(self) -> [(u64, u64); 2] {
         match self {
-            Series::LeaseTrap => [(1, 24), (40, 160)],
-            Series::LeaderChurn => [(12, 80), (80, 400)],
-            Series::DeafLeader => [(1, 2), (8, 60)],
-            Series::PowerStorm => [(1, 60), (80, 300)],
-            Series::LateAnswers => [(4, 8), (24, 38)],
-            Series::Grace => [(44, 80), (12, 40)],
-            Series::DeafHandOver => [(1, 8), (12, 40)],
-            Series::StaleVouch => [(8, 16), (88, 112)],
-            Series::Laggard => [(60, 200), (160, 320)],
-            Series::SnapshotCut => [(80, 200), (40, 120)],
-            Series::VotersOnTheMove => [(2, 40), (8, 60)],
-            Series::LearnerTrap => [(12, 40), (40, 80)],
-            Series::Ghosts => [(1, 16), (60, 120)],
-            Series::AbsentVoter => [(100, 240), (40, 120)],
-            Series::GhostChain => [(4, 12), (60, 120)],
-            Series::OldVouch => [(2, 8), (64, 96)],
-            // Until the weather is over.
-            Series::MissedRemoval => [(1, 4), (1_400, 1_400)],
-            Series::Backlog => [(5, 7), (60, 120)],
-            Series::StaleWitness => [(4, 20), (60, 120)],
-            Series::StaleBackup => [(1, 2), (60, 100)],
-            Series::LonelyStart => [(1, 2), (56, 64)],
-            Series::SplitSnapshot => [(80, 200), (40, 120)],
+            FaultScript::LeaseTrap => [(1, 24), (40, 160)],
+            FaultScript::LeaderChurn => [(12, 80), (80, 400)],
+            FaultScript::DeafLeader => [(1, 2), (8, 60)],
+            FaultScript::PowerStorm => [(1, 60), (80, 300)],
+            FaultScript::LateAnswers => [(4, 8), (24, 38)],
+            FaultScript::Grace => [(44, 80), (12, 40)],
+            FaultScript::DeafHandOver => [(1, 8), (12, 40)],
+            FaultScript::StaleAck => [(8, 16), (88, 112)],
+            FaultScript::LaggingFollower => [(60, 200), (160, 320)],
+            FaultScript::SnapshotCut => [(80, 200), (40, 120)],
+            FaultScript::VotersOnTheMove => [(2, 40), (8, 60)],
+            FaultScript::LearnerTrap => [(12, 40), (40, 80)],
+            FaultScript::Ghosts => [(1, 16), (60, 120)],
+            FaultScript::AbsentVoter => [(100, 240), (40, 120)],
+            FaultScript::GhostChain => [(4, 12), (60, 120)],
+            FaultScript::OldAck => [(2, 8), (64, 96)],
+            // Long enough to last until the cluster is healed.
+            FaultScript::MissedRemoval => [(1, 4), (1_400, 1_400)],
+            FaultScript::Backlog => [(5, 7), (60, 120)],
+            FaultScript::StaleWitness => [(4, 20), (60, 120)],
+            FaultScript::StaleBackup => [(1, 2), (60, 100)],
+            FaultScript::LonelyStart => [(1, 2), (56, 64)],
+            FaultScript::SplitSnapshot => [(80, 200), (40, 120)],
         }
     }
 }

@@ -1,19 +1,19 @@
-//! Makes the plan's faults happen, as far as signals and a network of our own can.
+//! Injects the faults that signals and network namespaces can produce.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 
-use super::{Real, network, operator};
-use crate::environment::fault::{Cut, Death, Fault, NodeIndex, node_name};
+use super::{RealRun, network, operator};
+use crate::environment::fault::{Fault, KillMode, NodeIndex, PartitionKind, node_name};
 
-/// Whether this world can.
-pub fn can_make(fault: &Fault) -> bool {
+/// Returns true if this fault can be injected into real processes.
+pub fn is_supported(fault: &Fault) -> bool {
     matches!(
         fault,
-        Fault::Kill { death: Death::Process, .. }
-            | Fault::KillLeader { death: Death::Process, .. }
+        Fault::Kill { death: KillMode::Process, .. }
+            | Fault::KillLeader { death: KillMode::Process, .. }
             | Fault::Pause { .. }
             | Fault::PauseLeader { .. }
             | Fault::Terminate { .. }
@@ -31,23 +31,23 @@ pub fn can_make(fault: &Fault) -> bool {
     )
 }
 
-/// Starts a task for each fault; returns those that are left out.
-pub(super) fn start(world: &Rc<Real>) -> Vec<String> {
-    let (made, left_out): (Vec<_>, Vec<_>) =
-        world.plan.faults.iter().cloned().partition(|planned| can_make(&planned.fault));
-    for planned in made {
+/// Spawns a task for each supported fault and returns descriptions of the others.
+pub(super) fn start(world: &Rc<RealRun>) -> Vec<String> {
+    let (supported, left_out): (Vec<_>, Vec<_>) =
+        world.plan.faults.iter().cloned().partition(|planned| is_supported(&planned.fault));
+    for planned in supported {
         let world = Rc::clone(world);
         drop(runtime::spawn(async move {
             runtime::sleep(planned.at).await;
             if !world.healed.get() {
-                strike(&world, planned.fault).await;
+                inject(&world, planned.fault).await;
             }
         }));
     }
     left_out.iter().map(|planned| planned.fault.to_string()).collect()
 }
 
-async fn strike(world: &Rc<Real>, fault: Fault) {
+async fn inject(world: &Rc<RealRun>, fault: Fault) {
     world.note(&fault.to_string());
     match fault {
         Fault::Kill { node, down, again, .. } => {
@@ -76,16 +76,16 @@ async fn strike(world: &Rc<Real>, fault: Fault) {
         Fault::Wipe { node, down } => {
             let mut machine = world.machines[node].borrow_mut();
             machine.kill(down);
-            tell(world, machine.wipe());
+            fail_on_error(world, machine.wipe());
         }
         Fault::Readmit { node, away } => readmit(world, node, away).await,
         Fault::SwapDisks { left, right, lasts } => swap_disks(world, [left, right], lasts).await,
-        other => strike_links(world, other).await,
+        other => inject_network(world, other).await,
     }
 }
 
-/// Waits for the next life to begin, and ends it a little later.
-async fn kill_again(world: &Real, node: NodeIndex, after: Duration) {
+/// Waits for the node to restart, then kills it after `after`.
+async fn kill_again(world: &RealRun, node: NodeIndex, after: Duration) {
     while !world.machines[node].borrow_mut().is_running() {
         runtime::sleep(Duration::from_millis(1)).await;
     }
@@ -93,30 +93,32 @@ async fn kill_again(world: &Real, node: NodeIndex, after: Duration) {
     world.machines[node].borrow_mut().kill(Duration::ZERO);
 }
 
-/// As the manual says; to its end, even if the faults are over meanwhile.
-async fn readmit(world: &Real, node: NodeIndex, away: Duration) {
+/// Replaces a node by the documented procedure. Runs to completion even if the fault phase ends
+/// meanwhile.
+async fn readmit(world: &RealRun, node: NodeIndex, away: Duration) {
     let name = node_name(node);
-    operator::insist(world, &format!("EVENKEEL DRAIN {name}")).await;
-    world.machines[node].borrow_mut().may_refuse = true; // Who was removed ends itself.
-    operator::insist(world, &format!("EVENKEEL REMOVE {name}")).await;
+    operator::retry_until_done(world, &format!("EVENKEEL DRAIN {name}")).await;
+    world.machines[node].borrow_mut().may_refuse = true; // A removed node exits by itself.
+    operator::retry_until_done(world, &format!("EVENKEEL REMOVE {name}")).await;
     world.machines[node].borrow_mut().kill(away);
     world.machines[node].borrow_mut().may_refuse = false;
-    tell(world, world.machines[node].borrow_mut().wipe());
+    fail_on_error(world, world.machines[node].borrow_mut().wipe());
     runtime::sleep(away).await;
-    operator::insist(world, &format!("EVENKEEL JOIN {name}")).await;
-    operator::are_whole(world).await;
+    operator::retry_until_done(world, &format!("EVENKEEL JOIN {name}")).await;
+    operator::wait_until_healthy(world).await;
     operator::ask(world, "EVENKEEL BALANCE").await;
 }
 
-/// Each must refuse the other's folder: neither may answer meanwhile.
-async fn swap_disks(world: &Real, nodes: [NodeIndex; 2], lasts: Duration) {
+/// Swaps two data directories. Each node must refuse to start on the other's, so neither may
+/// respond.
+async fn swap_disks(world: &RealRun, nodes: [NodeIndex; 2], lasts: Duration) {
     let swap = |is_wrong| {
         let [mut left, mut right] = nodes.map(|node| world.machines[node].borrow_mut());
         for machine in [&mut left, &mut right] {
             machine.kill(Duration::ZERO);
             machine.may_refuse = is_wrong;
         }
-        tell(world, left.swap_folders(&right));
+        fail_on_error(world, left.swap_directories(&right));
     };
     swap(true);
     runtime::sleep(lasts).await;
@@ -129,32 +131,32 @@ async fn swap_disks(world: &Real, nodes: [NodeIndex; 2], lasts: Duration) {
     swap(false);
 }
 
-async fn leader(world: &Real) -> Option<NodeIndex> {
+async fn leader(world: &RealRun) -> Option<NodeIndex> {
     let leader = operator::leader(world).await;
     let name = leader.map_or("not known".to_owned(), node_name);
     world.note(&format!("the leader is {name}"));
     leader
 }
 
-/// The network, and what operators do.
-async fn strike_links(world: &Rc<Real>, fault: Fault) {
+/// Injects network faults and admin commands.
+async fn inject_network(world: &Rc<RealRun>, fault: Fault) {
     match fault {
-        Fault::Partition { cut, lasts } => cut_for(world, &cut, lasts).await,
+        Fault::Partition { cut, lasts } => partition_for(world, &cut, lasts).await,
         Fault::IsolateLeader { lasts } => {
             if let Some(leader) = leader(world).await {
-                cut_for(world, &Cut::Halves(vec![leader]), lasts).await;
+                partition_for(world, &PartitionKind::Halves(vec![leader]), lasts).await;
             }
         }
         Fault::Swizzle { mut order, lasts } => {
             let step = lasts / (2 * order.len().max(1) as u32);
             for &node in &order {
-                block(world, &Cut::Halves(vec![node]));
+                block(world, &PartitionKind::Halves(vec![node]));
                 runtime::sleep(step).await;
             }
             order.sort_unstable();
             for node in order {
                 runtime::sleep(step).await;
-                unblock(world, &Cut::Halves(vec![node]));
+                unblock(world, &PartitionKind::Halves(vec![node]));
             }
         }
         Fault::TransferLeader { to } => {
@@ -171,59 +173,59 @@ async fn strike_links(world: &Rc<Real>, fault: Fault) {
             operator::ask(world, "EVENKEEL BALANCE").await;
         }
         Fault::CutClients => operator::ask(world, "CLIENT KILL USER default").await,
-        other => unreachable!("`can_make` leaves {other} out"),
+        other => unreachable!("`is_supported` excludes {other}"),
     }
 }
 
-async fn pause(world: &Rc<Real>, node: NodeIndex, lasts: Duration) {
+async fn pause(world: &Rc<RealRun>, node: NodeIndex, lasts: Duration) {
     world.machines[node].borrow_mut().pause();
     runtime::sleep(lasts).await;
     world.machines[node].borrow_mut().resume();
 }
 
-async fn cut_for(world: &Rc<Real>, cut: &Cut, lasts: Duration) {
+async fn partition_for(world: &Rc<RealRun>, cut: &PartitionKind, lasts: Duration) {
     block(world, cut);
     runtime::sleep(lasts).await;
     unblock(world, cut);
 }
 
-fn block(world: &Real, cut: &Cut) {
+fn block(world: &RealRun, cut: &PartitionKind) {
     if world.healed.get() {
         return;
     }
-    for way in cut.severed(world.plan.node_count) {
+    for link in cut.blocked_links(world.plan.node_count) {
         let count =
-            *world.cuts.borrow_mut().entry(way).and_modify(|count| *count += 1).or_insert(1);
+            *world.blocked.borrow_mut().entry(link).and_modify(|count| *count += 1).or_insert(1);
         if count == 1 {
-            tell(world, network::cut(way.0, way.1));
+            fail_on_error(world, network::block(link.0, link.1));
         }
     }
 }
 
-/// What several faults have cut is joined when the last of them is over.
-fn unblock(world: &Real, cut: &Cut) {
-    for way in cut.severed(world.plan.node_count) {
-        let mut cuts = world.cuts.borrow_mut();
-        let Some(count) = cuts.get_mut(&way) else { continue }; // Everything was healed meanwhile.
+/// Unblocks each link when the last fault that blocks it ends.
+fn unblock(world: &RealRun, cut: &PartitionKind) {
+    for link in cut.blocked_links(world.plan.node_count) {
+        let mut blocked = world.blocked.borrow_mut();
+        let Some(count) = blocked.get_mut(&link) else { continue }; // Already healed.
         *count -= 1;
         if *count == 0 {
-            cuts.remove(&way);
-            tell(world, network::join(way.0, way.1));
+            blocked.remove(&link);
+            fail_on_error(world, network::unblock(link.0, link.1));
         }
     }
 }
 
-fn tell(world: &Real, result: Result<(), String>) {
+fn fail_on_error(world: &RealRun, result: Result<(), String>) {
     if let Err(error) = result {
         world.fail("machine", error, Vec::new());
     }
 }
 
-/// The end of all faults.
-pub(super) fn heal(world: &Real) {
+/// Ends all faults.
+pub(super) fn heal(world: &RealRun) {
     world.healed.set(true);
-    for (from, to) in std::mem::take(&mut *world.cuts.borrow_mut()).into_keys() {
-        tell(world, network::join(from, to));
+    for (from, to) in std::mem::take(&mut *world.blocked.borrow_mut()).into_keys() {
+        fail_on_error(world, network::unblock(from, to));
     }
     for machine in &world.machines {
         let mut machine = machine.borrow_mut();

@@ -1,4 +1,4 @@
-//! One node: a process, its folder, and when it may run.
+//! One real node: its process, its data directory and its restart schedule.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -8,32 +8,32 @@ use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 
-use super::{Place, network};
+use super::{RunPaths, network};
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::scenarios::plan::{Knobs, Plan};
 
 const CLIENT_PORT: u16 = 7_001;
 const PEER_PORT: u16 = 17_001;
-/// Of its log, so many lines explain an end.
-const LAST_WORDS: usize = 12;
-/// A node that has refused to run is started again after so long.
+/// Number of log messages reported after an unexpected exit.
+const LOG_TAIL_LINES: usize = 12;
+/// Delay before restarting a node that refused to run.
 const REFUSAL_PAUSE_US: u64 = 300_000;
 
 pub(super) struct Machine {
     name: String,
     settings: Vec<String>,
-    place: Place,
+    paths: RunPaths,
     process: Option<Child>,
-    has_lived: bool,
-    /// How it was told to end.
-    told: Option<&'static str>,
-    /// It must not be started before this moment.
+    has_started: bool,
+    /// The signal that was sent to end the process.
+    exit_signal: Option<&'static str>,
+    /// The process must not be started before this time.
     down_until_us: u64,
-    /// It has a reason to end with an error.
+    /// True while an exit with an error is expected.
     pub(super) may_refuse: bool,
 }
 
-/// Where clients reach a node.
+/// Returns the address on which a node accepts clients.
 pub(super) fn client_address(node: NodeIndex) -> SocketAddr {
     SocketAddr::from((network::address(node), CLIENT_PORT))
 }
@@ -42,11 +42,11 @@ fn peer_address(node: NodeIndex) -> SocketAddr {
     SocketAddr::from((network::address(node), PEER_PORT))
 }
 
-/// What this plan sets and the product cannot be told, or not so.
+/// Returns the plan's non-default knobs that cannot be applied to the real binary.
 pub(super) fn knobs_left_out(plan: &Plan) -> Vec<String> {
     let as_json = |knobs: &Knobs| serde_json::to_value(knobs).expect("knobs are plain data");
-    let (set, usual) = (as_json(&plan.knobs), as_json(&Knobs::default()));
-    // These are passed on, or are the clients'.
+    let (set, defaults) = (as_json(&plan.knobs), as_json(&Knobs::default()));
+    // These knobs are passed to the node or affect only the clients.
     let kept = [
         "shard_count",
         "request_timeout",
@@ -58,13 +58,14 @@ pub(super) fn knobs_left_out(plan: &Plan) -> Vec<String> {
         "redirect",
     ];
     let fields = set.as_object().into_iter().flatten();
-    let changed = fields
-        .filter(|(name, value)| usual[name.as_str()] != **value && !kept.contains(&name.as_str()));
+    let changed = fields.filter(|(name, value)| {
+        defaults[name.as_str()] != **value && !kept.contains(&name.as_str())
+    });
     changed.map(|(name, value)| format!("{name} = {value}")).collect()
 }
 
 impl Machine {
-    pub(super) fn new(index: NodeIndex, plan: &Plan, place: &Place) -> Machine {
+    pub(super) fn new(index: NodeIndex, plan: &Plan, paths: &RunPaths) -> Machine {
         let name = node_name(index);
         let nodes = (0..plan.node_count).map(|node| {
             let (name, peer, client) = (node_name(node), peer_address(node), client_address(node));
@@ -72,12 +73,12 @@ impl Machine {
         });
         let nodes: Vec<String> = nodes.collect();
         let knobs = &plan.knobs;
-        // An older binary does not know the key; it need not, if nobody asks for it.
+        // Set only when needed, because an older binary does not know this key.
         let staleness_ms = Some(knobs.replica_staleness.as_millis()).filter(|ms| *ms > 0);
         let staleness = staleness_ms.map(|ms| format!("cluster.replica_staleness_ms_max={ms}"));
         let settings = vec![
             format!("node.name={name}"),
-            format!("node.dir={}", place.folder.join(&name).display()),
+            format!("node.dir={}", paths.folder.join(&name).display()),
             format!("listen.resp={}", client_address(index)),
             format!("listen.peer={}", peer_address(index)),
             "listen.exposed=true".to_owned(),
@@ -88,14 +89,14 @@ impl Machine {
         ];
         let mode = knobs.redirect.then(|| "cluster.mode=redirect".to_owned());
         let settings = settings.into_iter().chain(staleness).chain(mode).collect();
-        let place = place.clone();
+        let paths = paths.clone();
         Machine {
             name,
             settings,
-            place,
+            paths,
             process: None,
-            has_lived: false,
-            told: None,
+            has_started: false,
+            exit_signal: None,
             down_until_us: 0,
             may_refuse: false,
         }
@@ -108,10 +109,10 @@ impl Machine {
     pub(super) fn start(&mut self) -> Result<(), String> {
         let log = File::options().create(true).append(true).open(self.log());
         let log = log.map_err(|error| format!("{}: {error}", self.log().display()))?;
-        // `ip` turns into the node: the process is the node's own.
+        // `ip` execs the binary, so the child process is the node itself.
         let mut command = Command::new("ip");
-        let older = self.place.older.as_ref().filter(|_| !self.has_lived);
-        let binary = older.unwrap_or(&self.place.binary);
+        let older = self.paths.older.as_ref().filter(|_| !self.has_started);
+        let binary = older.unwrap_or(&self.paths.binary);
         command.args(["netns", "exec", &self.name]).arg(binary).arg("serve");
         self.settings.iter().for_each(|setting| {
             command.args(["--set", setting]);
@@ -119,12 +120,12 @@ impl Machine {
         let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let process = command.spawn().map_err(|error| format!("{}: {error}", self.name))?;
         self.process = Some(process);
-        self.has_lived = true;
-        self.told = None;
+        self.has_started = true;
+        self.exit_signal = None;
         Ok(())
     }
 
-    /// Whether it was down and is up now.
+    /// Starts the node if it is down and due. Returns true if it was started.
     pub(super) fn start_if_due(&mut self) -> Result<bool, String> {
         if self.is_running() || runtime::clock::monotonic_us() < self.down_until_us {
             return Ok(false);
@@ -136,73 +137,76 @@ impl Machine {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
-    /// How, if nobody had told it to, or if it was told politely and did not end well. Once.
-    pub(super) fn ended_by_itself(&mut self) -> Option<String> {
+    /// Returns the exit status, once, if the process exited without a signal from the injector or
+    /// failed its graceful shutdown.
+    pub(super) fn unexpected_exit(&mut self) -> Option<String> {
         let status = self.process.as_mut()?.try_wait().ok()??;
         self.process = None;
         let pause_us = if self.may_refuse { REFUSAL_PAUSE_US } else { 0 };
         self.down_until_us = self.down_until_us.max(runtime::clock::monotonic_us() + pause_us);
-        let is_fine = match self.told {
+        let is_expected = match self.exit_signal {
             None => self.may_refuse && status.code().is_some(),
             Some("TERM") => status.success(),
             Some(_) => true,
         };
-        (!is_fine).then(|| status.to_string())
+        (!is_expected).then(|| status.to_string())
     }
 
     pub(super) fn kill(&mut self, down: Duration) {
-        self.tell("KILL", Some(down));
-        // It is dead: what it had is given up before anything else is said about it.
+        self.send_signal("KILL", Some(down));
+        // Wait for the exit, so that the process has released its resources before the run
+        // continues.
         if let Some(process) = &mut self.process {
             let _gone = process.wait();
         }
     }
 
     pub(super) fn terminate(&mut self, down: Duration) {
-        self.tell("TERM", Some(down));
+        self.send_signal("TERM", Some(down));
     }
 
     pub(super) fn pause(&mut self) {
-        self.tell("STOP", None);
+        self.send_signal("STOP", None);
     }
 
     pub(super) fn resume(&mut self) {
-        self.tell("CONT", None);
+        self.send_signal("CONT", None);
     }
 
-    /// Loses all that it had on its disk; it is not running.
+    /// Deletes the data directory. The node must not be running.
     pub(super) fn wipe(&mut self) -> Result<(), String> {
-        let folder = self.folder();
-        fs::remove_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))
+        let directory = self.directory();
+        fs::remove_dir_all(&directory).map_err(|error| format!("{}: {error}", directory.display()))
     }
 
-    /// Each gets the other's; neither is running.
-    pub(super) fn swap_folders(&self, other: &Machine) -> Result<(), String> {
-        let (own, others, aside) = (self.folder(), other.folder(), self.place.folder.join("aside"));
-        let moves = [(&own, &aside), (&others, &own), (&aside, &others)];
+    /// Swaps the data directories of two nodes. Neither may be running.
+    pub(super) fn swap_directories(&self, other: &Machine) -> Result<(), String> {
+        let (own, others, temporary) =
+            (self.directory(), other.directory(), self.paths.folder.join("aside"));
+        let moves = [(&own, &temporary), (&others, &own), (&temporary, &others)];
         moves.into_iter().try_for_each(|(from, to)| {
             fs::rename(from, to).map_err(|error| format!("{}: {error}", from.display()))
         })
     }
 
-    fn folder(&self) -> PathBuf {
-        self.place.folder.join(&self.name)
+    fn directory(&self) -> PathBuf {
+        self.paths.folder.join(&self.name)
     }
 
-    /// May start from now on.
+    /// Allows the node to start immediately.
     pub(super) fn release(&mut self) {
         self.down_until_us = 0;
     }
 
-    /// The end of its log.
-    pub(super) fn last_words(&self) -> Vec<String> {
+    /// Returns the node's last log messages.
+    pub(super) fn log_tail(&self) -> Vec<String> {
         let text = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        let skipped = lines.len().saturating_sub(LAST_WORDS);
+        let skipped = lines.len().saturating_sub(LOG_TAIL_LINES);
         lines[skipped..].iter().map(|line| (*line).to_owned()).collect()
     }
 
-    fn tell(&mut self, signal: &'static str, down: Option<Duration>) {
+    fn send_signal(&mut self, signal: &'static str, down: Option<Duration>) {
         if let Some(down) = down {
             let micros = u64::try_from(down.as_micros()).unwrap_or(u64::MAX);
             self.down_until_us = runtime::clock::monotonic_us().saturating_add(micros);
@@ -211,17 +215,17 @@ impl Machine {
             return;
         }
         if down.is_some() {
-            self.told = Some(signal);
+            self.exit_signal = Some(signal);
         }
         if let Some(process) = &self.process {
             let id = process.id().to_string();
-            // It fails only if the process has ended meanwhile.
+            // This fails only if the process has exited meanwhile.
             let _sent = Command::new("kill").args(["-s", signal, &id]).status();
         }
     }
 
     fn log(&self) -> PathBuf {
-        self.place.folder.join(format!("{}.log", self.name))
+        self.paths.folder.join(format!("{}.log", self.name))
     }
 }
 

@@ -1,4 +1,4 @@
-//! What an operator asks of whichever node comes to hand.
+//! Admin commands and status queries sent to real nodes.
 
 use std::time::Duration;
 
@@ -6,38 +6,38 @@ use evenkeel_client::{Client, Options};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use super::{Real, machine};
+use super::{RealRun, machine};
 use crate::environment::fault::NodeIndex;
 
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How often a question is repeated.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Polling interval.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Of what has to be done.
+/// Maximum number of attempts for a command that must succeed.
 const ATTEMPT_COUNT_MAX: u32 = 25;
 
-/// Ends when every node answers, every shard has one leader, and nobody is behind.
-pub(super) async fn are_whole(world: &Real) {
+/// Waits until every node responds, every shard has one leader, and no replica lags.
+pub(super) async fn wait_until_healthy(world: &RealRun) {
     loop {
-        let (mut led, mut is_well) = (0, true);
+        let (mut led, mut is_ok) = (0, true);
         for node in 0..world.plan.node_count {
             match info(node).await {
                 Some(info) => {
                     led += number(&info, "shards_led");
-                    is_well &= number(&info, "lag_max") == 0;
+                    is_ok &= number(&info, "lag_max") == 0;
                 }
-                None => is_well = false,
+                None => is_ok = false,
             }
         }
-        if is_well && led == u64::from(world.plan.knobs.shard_count) {
+        if is_ok && led == u64::from(world.plan.knobs.shard_count) {
             return;
         }
         runtime::sleep(INTERVAL).await;
     }
 }
 
-/// The node that leads the first shard; of several shards, the most. `None`: nobody says so, or the
-/// faults were over before somebody did.
-pub(super) async fn leader(world: &Real) -> Option<NodeIndex> {
+/// Returns the node that leads the most shards. Returns `None` if no node reports leading any, or
+/// if the fault phase has ended meanwhile.
+pub(super) async fn leader(world: &RealRun) -> Option<NodeIndex> {
     let mut leader = (0, 0);
     for node in 0..world.plan.node_count {
         let led = info(node).await.map_or(0, |info| number(&info, "shards_led"));
@@ -49,13 +49,13 @@ pub(super) async fn leader(world: &Real) -> Option<NodeIndex> {
     (led > 0 && !world.healed.get()).then_some(node)
 }
 
-/// Asks one node after the other, until one has done it.
-pub(super) async fn ask(world: &Real, line: &str) {
+/// Sends a command to each node in turn until one executes it.
+pub(super) async fn ask(world: &RealRun, line: &str) {
     is_done(world, line).await;
 }
 
-/// The same, again and again; the run fails if it is never done.
-pub(super) async fn insist(world: &Real, line: &str) {
+/// Like `ask`, with retries. Fails the run if the command never succeeds.
+pub(super) async fn retry_until_done(world: &RealRun, line: &str) {
     for _ in 0..ATTEMPT_COUNT_MAX {
         if is_done(world, line).await {
             return;
@@ -65,9 +65,9 @@ pub(super) async fn insist(world: &Real, line: &str) {
     world.fail("operator", format!("nobody does {line}"), Vec::new());
 }
 
-async fn is_done(world: &Real, line: &str) -> bool {
+async fn is_done(world: &RealRun, line: &str) -> bool {
     for node in 0..world.plan.node_count {
-        match converse(node, line).await {
+        match send_command(node, line).await {
             Some(Reply::Error(error)) => world.note(&format!("{line}: {error}")),
             Some(_) => {
                 world.note(&format!("{line}: done"));
@@ -80,27 +80,27 @@ async fn is_done(world: &Real, line: &str) -> bool {
     false
 }
 
-/// Whether a node has come up.
+/// Returns true if the node responds.
 pub(super) async fn answers(node: NodeIndex) -> bool {
     info(node).await.is_some()
 }
 
-async fn converse(node: NodeIndex, line: &str) -> Option<Reply> {
+async fn send_command(node: NodeIndex, line: &str) -> Option<Reply> {
     let options =
-        Options { connect_timeout: PATIENCE, reply_timeout: PATIENCE, protocol: Protocol::Resp2 };
+        Options { connect_timeout: TIMEOUT, reply_timeout: TIMEOUT, protocol: Protocol::Resp2 };
     let mut client = Client::connect_with(machine::client_address(node), options).await.ok()?;
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     client.command(&words).await.ok()
 }
 
 async fn info(node: NodeIndex) -> Option<String> {
-    match converse(node, "INFO").await? {
+    match send_command(node, "INFO").await? {
         Reply::Bulk(text) => Some(String::from_utf8_lossy(&text).into_owned()),
         _ => None,
     }
 }
 
-/// A line of INFO, 0 if it is not there.
+/// Returns a numeric INFO field, or 0 if it is missing.
 fn number(info: &str, name: &str) -> u64 {
     let mut named = info.lines().filter_map(|line| line.split_once(':'));
     let value = named.find(|(key, _)| *key == name).map(|(_, value)| value.trim());

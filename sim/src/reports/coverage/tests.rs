@@ -2,12 +2,11 @@ use std::collections::BTreeSet;
 
 use super::{Count, Coverage, Kind};
 use crate::environment::fault::Fault;
-use crate::environment::fault::script::Series;
+use crate::environment::fault::script::FaultScript;
 use crate::scenarios::plan::{Scenario, plan};
 
-/// Goal: asked for and felt are counted apart, and the line says both. Method: some of each.
 #[test]
-fn what_was_asked_for_and_what_was_felt_are_counted_apart() {
+fn injections_and_effects_are_counted_separately() {
     let mut coverage = Coverage::default();
     coverage.reach(Kind::Kill);
     coverage.reach(Kind::Kill);
@@ -19,21 +18,20 @@ fn what_was_asked_for_and_what_was_felt_are_counted_apart() {
     assert_eq!(coverage.to_string(), "coverage: kill=2/1 rot-flip=1/0");
 }
 
-/// Goal: a kind is known by its name, and there are enough. Method: count them.
 #[test]
-fn kinds_have_names_of_their_own() {
+fn kind_names_are_unique_and_parsable() {
     let names: BTreeSet<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
     assert_eq!(names.len(), Kind::ALL.len());
     assert!(names.iter().all(|name| !name.contains([' ', '=', '/'])), "{names:?}");
-    assert!(Kind::ALL.len() >= 45 + Series::ALL.len(), "{}", Kind::ALL.len());
+    assert!(Kind::ALL.len() >= 45 + FaultScript::ALL.len(), "{}", Kind::ALL.len());
 }
 
-/// Goal: whatever the swarm draws is counted, and it draws every kind. Method: the plans of 512 seeds;
-/// what is left of power cuts, half-open connections and those that hang are counted where power is cut, scrubbing at the
-/// end, repairs where nodes start.
+/// Every fault in the swarm maps to a kind, and 512 plans cover every kind. The exceptions are
+/// counted at run time: the effects of power loss, half-open and hanging connections, scrubbing and
+/// log repair.
 #[test]
-fn the_swarm_asks_for_every_kind() {
-    let mut asked = BTreeSet::from([
+fn the_swarm_injects_every_kind() {
+    let mut injected = BTreeSet::from([
         Kind::HalfOpen,
         Kind::ConnectHangs,
         Kind::ClockOffset,
@@ -51,19 +49,18 @@ fn the_swarm_asks_for_every_kind() {
                 _ => is_power,
             };
             assert!(is_nothing || !kinds.is_empty(), "{}", planned.fault);
-            asked.extend(kinds);
+            injected.extend(kinds);
         }
     }
     let of_power = [Kind::PowerLoseAll, Kind::PowerKeepAll, Kind::PowerPrefix, Kind::PowerShuffled];
-    asked.extend(of_power);
-    let missing: Vec<_> = Kind::ALL.iter().filter(|kind| !asked.contains(kind)).collect();
-    assert!(missing.is_empty(), "never asked for: {missing:?}");
+    injected.extend(of_power);
+    let missing: Vec<_> = Kind::ALL.iter().filter(|kind| !injected.contains(kind)).collect();
+    assert!(missing.is_empty(), "never injected: {missing:?}");
 }
 
-/// Goal: a script is counted under the name that people type. Method: all of them.
 #[test]
 fn scripts_are_counted_under_their_names() {
-    for series in Series::ALL.iter().chain(Series::OF_VOTERS) {
-        assert_eq!(series.kind().name(), series.name());
+    for script in FaultScript::ALL.iter().chain(FaultScript::MEMBERSHIP_CHANGES) {
+        assert_eq!(script.kind().name(), script.name());
     }
 }

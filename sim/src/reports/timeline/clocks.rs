@@ -1,4 +1,4 @@
-//! How far each node's wall clock is off, from what was done to it.
+//! Reconstructs each node's wall clock offset from the clock events.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use super::micros;
 
 #[derive(Default)]
 struct Clock {
-    /// Where the line stands: time and offset, both in microseconds.
+    /// The current point of the line: time and offset, both in microseconds.
     at_us: f64,
     offset_us: f64,
     drift_ppm: f64,
-    /// While it stands: how far it had been off, and since when.
+    /// While the clock is stopped: the offset and the time at which it stopped.
     frozen: Option<(f64, f64)>,
     points: Vec<Value>,
 }
 
 impl Clock {
-    /// Draws the line up to here.
+    /// Extends the line to `now_us`.
     fn advance(&mut self, now_us: f64) {
         self.offset_us += (now_us - self.at_us) * self.drift_ppm / 1e6;
         self.at_us = now_us;
@@ -32,7 +32,8 @@ impl Clock {
     }
 }
 
-/// For each lane whose clock was ever off: `[time, offset]` in microseconds, to be joined by lines.
+/// Returns, for each lane whose clock ever had an offset, the `[time, offset]` points of its line
+/// in microseconds.
 pub(super) fn clocks(events: &[Event], lanes: &Lanes, end_ns: u64) -> BTreeMap<usize, Vec<Value>> {
     let mut clocks: BTreeMap<usize, Clock> = BTreeMap::new();
     for event in events.iter().filter(|event| event.kind.starts_with("clock-")) {
@@ -56,7 +57,7 @@ pub(super) fn clocks(events: &[Event], lanes: &Lanes, end_ns: u64) -> BTreeMap<u
             clock.advance(micros(end_ns));
             (lane, clock.points)
         })
-        // A thaw of what never froze is no news.
+        // Omit clocks whose only event was a thaw without a freeze.
         .filter(|(_, points)| points.iter().any(|point| point[1] != json!(0.0)))
         .collect()
 }

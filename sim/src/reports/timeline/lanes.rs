@@ -1,8 +1,8 @@
-//! Who has a lane, from top to bottom: the world, the cluster's nodes, then the clients.
+//! Assigns lanes from top to bottom: the supervisor, the cluster's nodes, then the clients.
 
 use std::collections::BTreeMap;
 
-/// Nodes of the simulation by their number, and the lanes they are in.
+/// Maps the simulated hosts to lanes.
 pub(super) struct Lanes {
     names: Vec<String>,
     by_number: BTreeMap<String, usize>,
@@ -22,12 +22,12 @@ impl Lanes {
         Lanes { names: sorted.into_iter().map(|(_, name)| name.clone()).collect(), by_number }
     }
 
-    /// The lane of a node; the world's if nobody knows it.
+    /// Returns the lane of a host, or the supervisor's lane if the host is unknown.
     pub(super) fn of(&self, number: &str) -> usize {
         self.by_number.get(number).copied().unwrap_or(0)
     }
 
-    /// Whether a lane is one of the cluster's nodes.
+    /// Returns true if the lane belongs to a cluster node.
     pub(super) fn is_node(&self, lane: usize) -> bool {
         self.names.get(lane).is_some_and(|name| name.starts_with("node-"))
     }

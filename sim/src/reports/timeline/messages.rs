@@ -1,4 +1,4 @@
-//! Each `send` and the `deliver` that it led to.
+//! Pairs each `send` event with its `deliver` event.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::lanes::Lanes;
 use super::micros;
 
-/// `[sent, from, arrived, to, text]`; what never arrived has `null` for the last two places but one.
-/// A direction of a connection (`17>`) delivers in order, so the first sent is the first delivered.
+/// Returns `[sent, from, arrived, to, text]` for each message; `arrived` and `to` are `null` if it
+/// never arrived. Each direction of a connection (`17>`) delivers in order, so sends and deliveries
+/// pair up in order.
 pub(super) fn messages(events: &[Event], lanes: &Lanes) -> Vec<Value> {
     let mut on_the_way: HashMap<&str, VecDeque<usize>> = HashMap::new();
     let mut messages: Vec<(&Event, Option<&Event>)> = Vec::new();
@@ -20,7 +21,7 @@ pub(super) fn messages(events: &[Event], lanes: &Lanes) -> Vec<Value> {
                 on_the_way.entry(direction).or_default().push_back(messages.len());
                 messages.push((event, None));
             }
-            // Handshakes and resets are no sends.
+            // Handshakes and resets have no `send` event.
             "deliver" if load.ends_with("bytes") || load == "end" => {
                 let sent = on_the_way.get_mut(direction).and_then(VecDeque::pop_front);
                 if let Some(index) = sent {

@@ -1,4 +1,5 @@
-//! What lasts: leadership, death, pauses, cuts, and what disks are busy with.
+//! Builds the intervals of the timeline: leadership, downtime, pauses, blocked links and disk
+//! operations.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use super::lanes::Lanes;
 use super::micros;
 
-/// Spans under way, by what they are: since when, in which lane, and in words.
+/// The open spans by kind and key, each with its start, lane and text, and the finished spans.
 #[derive(Default)]
 struct Open {
     since: BTreeMap<(&'static str, String), (u64, usize, String)>,
@@ -26,7 +27,7 @@ impl Open {
         }
     }
 
-    /// A process that is no more leads nothing.
+    /// Ends all leadership spans of a process that has exited.
     fn end_leading(&mut self, lane: usize, now_ns: u64) {
         let of_lane =
             |((kind, key), (_, its, _)): (&(&'static str, String), &(u64, usize, String))| {
@@ -37,7 +38,8 @@ impl Open {
     }
 }
 
-/// `[kind, from, to, lane, text]` of everything that lasts; then disks: `[from, to, lane, text]`.
+/// Returns the spans as `[kind, from, to, lane, text]`, and the disk operations as
+/// `[from, to, lane, text]`.
 pub(super) fn spans(events: &[Event], lanes: &Lanes, end_ns: u64) -> (Vec<Value>, Vec<Value>) {
     let mut open = Open::default();
     let mut disk = Vec::new();
@@ -57,7 +59,7 @@ pub(super) fn spans(events: &[Event], lanes: &Lanes, end_ns: u64) -> (Vec<Value>
             "kill" | "exit" | "fail" => {
                 open.end_leading(lane, now_ns);
                 open.end("paused", &number, now_ns);
-                // Clients come and go; of the cluster's nodes it is news.
+                // Clients start and exit all the time, so show downtime only for cluster nodes.
                 if lanes.is_node(lane) {
                     open.begin("down", number, now_ns, lane, event.kind.to_owned());
                 }
@@ -84,7 +86,7 @@ pub(super) fn spans(events: &[Event], lanes: &Lanes, end_ns: u64) -> (Vec<Value>
     (open.done, disk)
 }
 
-/// A completion says how long it took.
+/// Builds the span of a disk operation from its completion event, which ends with the latency.
 fn disk_span(event: &Event, lane: usize) -> Value {
     let took = event.detail.rsplit(' ').next().and_then(|word| word.strip_suffix("ns"));
     let took_ns = took.and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);

@@ -1,17 +1,19 @@
-//! Which worlds go by host names, and what their name servers do.
+//! Selects the runs that use host names, and their DNS faults.
 //!
-//! A node asks for names when it starts and while it misses another: so trouble begins shortly before some other fault.
+//! A node resolves names at startup and while a peer is unreachable, so each DNS fault begins
+//! shortly before another fault.
 
 use std::time::Duration;
 
 use super::{Plan, Planned};
-use crate::environment::fault::{Answers, Fault};
+use crate::environment::fault::{DnsFault, Fault};
 use crate::random::Random;
 
-/// The stream that draws all this: of a name for which the seeds that once found a bug have addresses.
+/// The random stream for these choices. Its name is chosen so that the regression seeds use IP
+/// addresses.
 const NAMES: &str = "names 27253";
 
-/// Whether a world with these faults has names; if so, it gets more faults.
+/// Returns whether the plan uses host names, and if so adds DNS faults to `faults`.
 pub(super) fn draw(plan: &Plan, random: &Random, faults: &mut Vec<Planned>) -> bool {
     let mut random = random.child(NAMES);
     let is_move =
@@ -20,19 +22,19 @@ pub(super) fn draw(plan: &Plan, random: &Random, faults: &mut Vec<Planned>) -> b
     if random.below(if has_moves { 2 } else { 16 }) != 0 {
         return false;
     }
-    let mut troubles = Vec::new();
+    let mut dns_faults = Vec::new();
     for Planned { at, fault } in &*faults {
         let answers = match (is_move(fault), random.below(12)) {
-            (true, 6..) => Answers::Stale,
-            (_, 0) => Answers::Unknown,
-            (_, 1) => Answers::Silent,
+            (true, 6..) => DnsFault::Stale,
+            (_, 0) => DnsFault::Unknown,
+            (_, 1) => DnsFault::Silent,
             _ => continue,
         };
         let node = random.coin().then(|| random.below(plan.node_count as u64) as usize);
         let lasts = Duration::from_millis(random.between(500, 5_000));
         let at = at.saturating_sub(Duration::from_millis(random.between(1, 300)));
-        troubles.push(Planned { at, fault: Fault::Names { node, answers, lasts } });
+        dns_faults.push(Planned { at, fault: Fault::Names { node, answers, lasts } });
     }
-    faults.extend(troubles);
+    faults.extend(dns_faults);
     true
 }

@@ -1,14 +1,16 @@
-//! Which faults a seed gets, and when: families that are in or out as a whole.
+//! Selects and schedules the faults of a seed. Faults come in families, each of which is enabled or
+//! disabled as a whole.
 
 use std::time::Duration;
 
 use super::{Plan, Planned, Scenario, any_drift};
 use crate::environment::disk::image::{Rot, Tearing};
-use crate::environment::fault::script::Series;
-use crate::environment::fault::{Cut, Death, Fault, LinkWeather, NodeIndex};
+use crate::environment::fault::script::FaultScript;
+use crate::environment::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
 use crate::random::Random;
 
-/// Faults that come together.
+/// A family of faults. The variant names seed random streams (see `stream_name`), so renaming one
+/// changes the plans of existing seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Family {
     Kills,
@@ -20,7 +22,7 @@ pub(super) enum Family {
     LeaderPauses,
     Terminations,
     LeaderTerminations,
-    Series(Series),
+    Series(FaultScript),
     Wipes,
     Halves,
     OneWay,
@@ -64,16 +66,16 @@ const SWARM: &[Family] = &[
     Family::LeaderPauses,
     Family::Terminations,
     Family::LeaderTerminations,
-    Family::Series(Series::LeaseTrap),
-    Family::Series(Series::LeaderChurn),
-    Family::Series(Series::DeafLeader),
-    Family::Series(Series::PowerStorm),
-    Family::Series(Series::LateAnswers),
-    Family::Series(Series::Grace),
-    Family::Series(Series::DeafHandOver),
-    Family::Series(Series::StaleVouch),
-    Family::Series(Series::Laggard),
-    Family::Series(Series::SnapshotCut),
+    Family::Series(FaultScript::LeaseTrap),
+    Family::Series(FaultScript::LeaderChurn),
+    Family::Series(FaultScript::DeafLeader),
+    Family::Series(FaultScript::PowerStorm),
+    Family::Series(FaultScript::LateAnswers),
+    Family::Series(FaultScript::Grace),
+    Family::Series(FaultScript::DeafHandOver),
+    Family::Series(FaultScript::StaleAck),
+    Family::Series(FaultScript::LaggingFollower),
+    Family::Series(FaultScript::SnapshotCut),
     Family::Wipes,
     Family::Halves,
     Family::OneWay,
@@ -92,39 +94,40 @@ const SWARM: &[Family] = &[
     Family::Transfers,
     Family::Moves,
     Family::Drains,
-    Family::Series(Series::VotersOnTheMove),
-    Family::Series(Series::LearnerTrap),
-    Family::Series(Series::Ghosts),
+    Family::Series(FaultScript::VotersOnTheMove),
+    Family::Series(FaultScript::LearnerTrap),
+    Family::Series(FaultScript::Ghosts),
     Family::Rings,
     Family::Swizzles,
     Family::SlowLinks,
     Family::DiskLies,
-    Family::Series(Series::AbsentVoter),
+    Family::Series(FaultScript::AbsentVoter),
 ];
 
-/// What befalls machines, with the streams that say whether: of names for which the seeds that are kept have
-/// none of them.
-const OF_MACHINES: &[(&str, Family)] = &[
+/// The machine-level families, each with the stream that enables it. The stream names are chosen so
+/// that the regression seeds have none of them.
+const MACHINE_FAMILIES: &[(&str, Family)] = &[
     ("new addresses 984", Family::NewAddresses),
     ("disk swaps 1561", Family::DiskSwaps),
     ("slow processors 168", Family::SlowProcessors),
     ("suspensions 769", Family::Suspensions),
 ];
 
-/// The stream that says in which worlds flushes lie: of a name for which they do in no seed that was kept before.
-const LYING_FLUSHES: &str = "lying flushes 443";
+/// The stream that enables lost flushes. Its name is chosen so that older regression seeds have
+/// none.
+const LOST_FLUSHES: &str = "lying flushes 443";
 
-/// What a scenario is about. In the swarm each family is in or out, so that none hides another; one seed in
-/// sixteen has none at all.
+/// Returns the families of a scenario. The swarm enables a random subset, so that no family always
+/// masks another; one seed in sixteen has none.
 fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
     match scenario {
         Scenario::Quiet => Vec::new(),
         Scenario::Swarm if random.below(16) == 0 => Vec::new(),
         Scenario::Swarm | Scenario::Standard => {
             let chance_ppm = *random.pick(&[80_000, 200_000, 400_000]);
-            let chosen = SWARM.iter().filter(|_| random.chance_ppm(chance_ppm));
-            let chosen: Vec<Family> = chosen.copied().collect();
-            if chosen.is_empty() { vec![*random.pick(SWARM)] } else { chosen }
+            let selected = SWARM.iter().filter(|_| random.chance_ppm(chance_ppm));
+            let selected: Vec<Family> = selected.copied().collect();
+            if selected.is_empty() { vec![*random.pick(SWARM)] } else { selected }
         }
         Scenario::Partition => vec![
             Family::Halves,
@@ -134,16 +137,16 @@ fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
             Family::Swizzles,
             Family::SlowLinks,
             Family::LeaderIsolation,
-            Family::Series(Series::LeaseTrap),
-            Family::Series(Series::DeafLeader),
+            Family::Series(FaultScript::LeaseTrap),
+            Family::Series(FaultScript::DeafLeader),
         ],
         Scenario::LeaderKill => vec![
             Family::LeaderKills,
             Family::LeaderPauses,
             Family::LeaderTerminations,
-            Family::Series(Series::LeaderChurn),
+            Family::Series(FaultScript::LeaderChurn),
         ],
-        Scenario::PowerCutAll => vec![Family::KillAll, Family::Series(Series::PowerStorm)],
+        Scenario::PowerCutAll => vec![Family::KillAll, Family::Series(FaultScript::PowerStorm)],
         Scenario::ClockJump => {
             vec![Family::ClockJumps, Family::ClockDrifts, Family::ClockFreezes, Family::Pauses]
         }
@@ -156,8 +159,8 @@ fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
             Family::PowerCuts,
             Family::KillAll,
             Family::LeaderIsolation,
-            Family::Series(Series::SnapshotCut),
-            Family::Series(Series::Laggard),
+            Family::Series(FaultScript::SnapshotCut),
+            Family::Series(FaultScript::LaggingFollower),
         ],
         Scenario::DiskFull => {
             vec![Family::FullDisks, Family::Kills, Family::PowerCuts, Family::LeaderKills]
@@ -174,18 +177,18 @@ fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
             Family::Suspensions,
             Family::Kills,
         ],
-        _ => Vec::new(), // It plays scripts, or what its file says.
+        _ => Vec::new(), // The faults come from scripts or from a file.
     }
 }
 
-/// Which families this seed gets: its scenario's, and what may befall any.
+/// Returns the families of this seed: those of its scenario plus optional extras.
 pub(super) fn families(plan: &Plan, random: &mut Random) -> Vec<Family> {
-    let chosen = of_scenario(plan.scenario, random);
-    let is_windy =
-        matches!(plan.scenario, Scenario::Swarm | Scenario::Standard) && !chosen.is_empty();
-    // From streams of their own: every seed keeps the families that it had.
-    let also = |name: &str| is_windy && random.child(name).chance_ppm(200_000);
-    let cut_off = also("cut-clients").then_some(Family::CutClients);
+    let selected = of_scenario(plan.scenario, random);
+    let has_swarm_faults =
+        matches!(plan.scenario, Scenario::Swarm | Scenario::Standard) && !selected.is_empty();
+    // Each extra has its own stream, so adding one does not change a seed's other families.
+    let also = |name: &str| has_swarm_faults && random.child(name).chance_ppm(200_000);
+    let client_kills = also("cut-clients").then_some(Family::CutClients);
     let full = also("full-disks").then_some(Family::FullDisks);
     let readmitted = also("readmissions").then_some(Family::Readmissions);
     let is_usual = match plan.scenario {
@@ -195,14 +198,16 @@ pub(super) fn families(plan: &Plan, random: &mut Random) -> Vec<Family> {
         _ => also("backups"),
     };
     let backed_up = is_usual.then_some(Family::Backups);
-    let chosen = chosen.into_iter().chain(cut_off).chain(full).chain(readmitted).chain(backed_up);
-    let chosen = chosen.chain(OF_MACHINES.iter().filter(|(name, _)| also(name)).map(|(_, of)| *of));
-    let lies = is_windy && Random::new(plan.seed, LYING_FLUSHES).below(8) == 0;
-    let chosen = chosen.chain(lies.then_some(Family::LyingFlushes));
-    chosen.filter(|family| is_survivable(plan, *family)).collect()
+    let selected =
+        selected.into_iter().chain(client_kills).chain(full).chain(readmitted).chain(backed_up);
+    let selected =
+        selected.chain(MACHINE_FAMILIES.iter().filter(|(name, _)| also(name)).map(|(_, of)| *of));
+    let lost_flushes = has_swarm_faults && Random::new(plan.seed, LOST_FLUSHES).below(8) == 0;
+    let selected = selected.chain(lost_flushes.then_some(Family::LyingFlushes));
+    selected.filter(|family| is_survivable(plan, *family)).collect()
 }
 
-/// What would need a second node's copy needs a second node.
+/// Returns true if the cluster has enough nodes for this family.
 fn is_survivable(plan: &Plan, family: Family) -> bool {
     let needs_copies = matches!(
         family,
@@ -221,15 +226,15 @@ fn is_survivable(plan: &Plan, family: Family) -> bool {
             | Family::Transfers
             | Family::Drains
     );
-    let of_voters = |series: &Series| family == Family::Series(*series);
-    // Three nodes are neighbours all.
+    let is_membership_change = |script: &FaultScript| family == Family::Series(*script);
+    // In a ring of three nodes, all are neighbours.
     let needs_a_spare = matches!(family, Family::Moves | Family::Rings | Family::Readmissions)
-        || Series::OF_VOTERS.iter().any(of_voters);
+        || FaultScript::MEMBERSHIP_CHANGES.iter().any(is_membership_change);
     if needs_a_spare && plan.node_count < 4 {
         return false;
     }
-    // Who has lost its disk is let in again by a majority of those who stay, and two nodes cannot do without
-    // each other.
+    // A node that lost its disk must be readmitted by a majority of the remaining nodes, and a
+    // two-node cluster cannot tolerate the loss of either.
     let needs_a_majority = needs_copies || matches!(family, Family::Series(_) | Family::DiskSwaps);
     match plan.node_count {
         1 => !(needs_a_majority || needs_peers),
@@ -238,13 +243,23 @@ fn is_survivable(plan: &Plan, family: Family) -> bool {
     }
 }
 
-/// Draws the times and particulars of a family's faults.
+/// Returns the name of a family's random stream. Existing seeds depend on these names.
+fn stream_name(family: Family) -> String {
+    match family {
+        Family::Series(FaultScript::StaleAck) => "Series(StaleVouch)".to_owned(),
+        Family::Series(FaultScript::OldAck) => "Series(OldVouch)".to_owned(),
+        Family::Series(FaultScript::LaggingFollower) => "Series(Laggard)".to_owned(),
+        other => format!("{other:?}"),
+    }
+}
+
+/// Draws the times and parameters of a family's faults.
 pub(super) fn schedule(plan: &Plan, family: Family, random: &Random, faults: &mut Vec<Planned>) {
-    let mut random = random.child(&format!("{family:?}"));
+    let mut random = random.child(&stream_name(family));
     let count = match family {
         Family::Wipes | Family::KillAll | Family::Readmissions => random.between(1, 2),
         Family::Series(_) | Family::LyingFlushes => random.between(1, 3),
-        // Some seeds are stormy in one way, others just windy.
+        // A quarter of the seeds get many faults of this family, the rest only a few.
         _ => match random.below(4) {
             0 => random.between(6, 20),
             _ => random.between(1, 6),
@@ -256,8 +271,12 @@ pub(super) fn schedule(plan: &Plan, family: Family, random: &Random, faults: &mu
     }
 }
 
-/// Much of a disk goes bad when nobody is about to write anew what was on it.
-pub(super) fn rot_at_last(plan: &Plan, random: &mut Random, faults: &mut Vec<Planned>) {
+/// Corrupts many sectors just before the workload ends, when they will no longer be rewritten.
+pub(super) fn schedule_final_corruption(
+    plan: &Plan,
+    random: &mut Random,
+    faults: &mut Vec<Planned>,
+) {
     for &rot in Rot::ALL {
         let at = plan.duration - Duration::from_millis(random.between(1, 200));
         let sectors = random.between(0, 40) as u32;
@@ -265,20 +284,22 @@ pub(super) fn rot_at_last(plan: &Plan, random: &mut Random, faults: &mut Vec<Pla
     }
 }
 
-/// These in turn, again and again, each after the last one is over.
-pub(super) fn rehearse(
+/// Schedules the scripts in rotation, each after the previous one has ended.
+pub(super) fn schedule_scripts(
     plan: &Plan,
-    scripts: &[Series],
+    scripts: &[FaultScript],
     random: &mut Random,
     faults: &mut Vec<Planned>,
 ) {
     let mut at = millis(random, 500, 3_000);
-    for series in scripts.iter().cycle() {
+    for script in scripts.iter().cycle() {
         if plan.duration <= at {
             break;
         }
-        let fault = draw_series(plan, *series, random);
-        let Fault::Series { step, lasts, .. } = fault else { unreachable!("it was drawn as one") };
+        let fault = draw_script(plan, *script, random);
+        let Fault::Series { step, lasts, .. } = fault else {
+            unreachable!("`draw_script` returns a script")
+        };
         faults.push(Planned { at, fault });
         at += step + 3 * lasts / 2 + millis(random, 200, 1_500);
     }
@@ -289,16 +310,16 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
     let down = millis(random, 10, 3_000);
     let lasts = millis(random, 50, 4_000);
     let tearing = *random.pick(Tearing::ALL);
-    let power = Death::Power(tearing);
+    let power = KillMode::Power(tearing);
     match family {
-        Family::Kills => Fault::Kill { node, death: Death::Process, down, again: None },
+        Family::Kills => Fault::Kill { node, death: KillMode::Process, down, again: None },
         Family::PowerCuts => Fault::Kill { node, death: power, down, again: None },
         Family::CrashInRecovery => {
             let again = Some(Duration::from_micros(random.between(100, 60_000)));
             Fault::Kill { node, death: power, down, again }
         }
         Family::LeaderKills => {
-            let death = if random.coin() { Death::Process } else { power };
+            let death = if random.coin() { KillMode::Process } else { power };
             Fault::KillLeader { death, down }
         }
         Family::KillAll => Fault::KillAll { tearing, down },
@@ -311,19 +332,20 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
             let mut order: Vec<NodeIndex> = (0..plan.node_count).collect();
             random.shuffle(&mut order);
             let size = random.between(1, plan.node_count as u64 - 1) as usize;
-            Fault::Partition { cut: Cut::Halves(order[..size].to_vec()), lasts }
+            Fault::Partition { cut: PartitionKind::Halves(order[..size].to_vec()), lasts }
         }
         Family::OneWay => {
-            let cut = if random.coin() { Cut::Mute(node) } else { Cut::Deaf(node) };
+            let cut =
+                if random.coin() { PartitionKind::Mute(node) } else { PartitionKind::Deaf(node) };
             Fault::Partition { cut, lasts }
         }
-        Family::Bridges => Fault::Partition { cut: Cut::Bridge(node), lasts },
+        Family::Bridges => Fault::Partition { cut: PartitionKind::Bridge(node), lasts },
         Family::Pairs => {
             let step = random.between(1, plan.node_count as u64 - 1) as usize;
-            let cut = Cut::Pair(node, (node + step) % plan.node_count);
+            let cut = PartitionKind::Pair(node, (node + step) % plan.node_count);
             Fault::Partition { cut, lasts }
         }
-        Family::Rings => Fault::Partition { cut: Cut::Ring, lasts },
+        Family::Rings => Fault::Partition { cut: PartitionKind::Ring, lasts },
         Family::Swizzles => {
             let mut order: Vec<NodeIndex> = (0..plan.node_count).collect();
             random.shuffle(&mut order);
@@ -341,7 +363,7 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
             let right = random.below(plan.node_count as u64) as usize;
             Fault::Reset { left: node, right }
         }
-        Family::Series(series) => draw_series(plan, series, random),
+        Family::Series(script) => draw_script(plan, script, random),
         Family::Transfers => {
             Fault::TransferLeader { to: if random.coin() { Some(node) } else { None } }
         }
@@ -349,7 +371,7 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
         Family::Drains => Fault::Drain { node, lasts },
         Family::CutClients => Fault::CutClients,
         Family::Readmissions => {
-            // What it had is gone with its disk: the victim's part.
+            // Readmission wipes the disk, so it must use the victim.
             Fault::Readmit { node: plan.victim, away: millis(random, 50, 4_000) }
         }
         Family::Backups => Fault::Backup,
@@ -357,7 +379,8 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
     }
 }
 
-/// Never fewer: two voters, one of them the victim with a new disk, could not go on.
+/// Picks three voters. With only two, the shard could not recover if one is the victim and loses
+/// its disk.
 fn three_of(node_count: usize, random: &mut Random) -> Vec<NodeIndex> {
     let mut order: Vec<NodeIndex> = (0..node_count).collect();
     random.shuffle(&mut order);
@@ -366,15 +389,15 @@ fn three_of(node_count: usize, random: &mut Random) -> Vec<NodeIndex> {
     order
 }
 
-/// In times that suit the heartbeat.
-fn draw_series(plan: &Plan, series: Series, random: &mut Random) -> Fault {
-    let [step, lasts] = series.beats().map(|(least, most)| {
+/// Draws a script's durations, scaled to the heartbeat interval.
+fn draw_script(plan: &Plan, script: FaultScript, random: &mut Random) -> Fault {
+    let [step, lasts] = script.timing_ranges().map(|(least, most)| {
         Duration::from_micros(plan.knobs.heartbeat_us * random.between(least, most) / 4)
     });
-    Fault::Series { series, step, lasts }
+    Fault::Series { series: script, step, lasts }
 }
 
-/// Clocks and disks.
+/// Draws clock and disk faults.
 fn draw_local(
     plan: &Plan,
     family: Family,
@@ -399,15 +422,15 @@ fn draw_local(
         Family::DiskErrors => {
             let mut ppm = || *random.pick(&[0, 0, 2_000, 100_000]);
             let (read_ppm, write_ppm, flush_ppm) = (ppm(), ppm(), ppm());
-            // A failed flush loses what the node may have vouched for before: the victim's part.
+            // A failed flush can lose acknowledged data, so it must use the victim.
             Fault::DiskErrors { node: plan.victim, read_ppm, write_ppm, flush_ppm, lasts }
         }
         Family::DiskLies => {
-            // A node that serves reads little: what it needs is in memory, unless there is hardly any.
+            // A serving node rarely reads from disk, unless it has very little memory.
             let ppm = *random.pick(&[100_000, 1_000_000]);
             let (flips_ppm, astray_ppm) = *random.pick(&[(ppm, 0), (0, ppm), (ppm, ppm)]);
             let lasts = millis(random, 500, 10_000);
-            // Nothing is lost by it, so it need not be the victim.
+            // No data is lost, so any node can be used.
             Fault::DiskLies { node, flips_ppm, astray_ppm, lasts }
         }
         Family::LyingFlushes => {
@@ -415,7 +438,7 @@ fn draw_local(
             let (lasts, down) = (millis(random, 5, 2_000), millis(random, 10, 2_000));
             Fault::FlushLies { node: plan.victim, lasts, tearing, down }
         }
-        // The log must want another segment meanwhile.
+        // Long enough for the log to need another segment.
         Family::FullDisks => Fault::DiskFull { node, lasts: millis(random, 500, 10_000) },
         Family::Rots => {
             let (rot, sectors) = (*random.pick(Rot::ALL), random.between(1, 4) as u32);
@@ -425,7 +448,7 @@ fn draw_local(
     }
 }
 
-/// Addresses, disks in the wrong place, processors and lids.
+/// Draws address changes, disk swaps, slow CPUs and suspensions.
 fn draw_machine(
     plan: &Plan,
     family: Family,
@@ -442,26 +465,26 @@ fn draw_machine(
             }
         }
         Family::DiskSwaps => {
-            // Not the victim's: that may be lost meanwhile.
+            // Exclude the victim, whose disk may be lost meanwhile.
             let mut others: Vec<NodeIndex> = (0..plan.node_count).collect();
             others.retain(|other| *other != plan.victim);
             random.shuffle(&mut others);
             Fault::SwapDisks { left: others[0], right: others[1], lasts }
         }
         Family::SlowProcessors => {
-            // From a little late to hardly there.
+            // From slightly slow to almost unresponsive.
             let turn = Duration::from_micros(*random.pick(&[20, 100, 500]));
             Fault::SlowProcessor { node, turn, lasts }
         }
         Family::Suspensions if random.coin() => Fault::SuspendLeader { lasts },
         Family::Suspensions => Fault::Suspend { node, lasts },
-        _ => unreachable!("`draw` has arms for the others"),
+        _ => unreachable!("`draw` handles the other families"),
     }
 }
 
-fn bad_network(random: &mut Random) -> LinkWeather {
+fn bad_network(random: &mut Random) -> LinkFaults {
     let mut some = |values: &[u32]| if random.coin() { 0 } else { *random.pick(values) };
-    LinkWeather {
+    LinkFaults {
         loss_ppm: some(&[1_000, 20_000, 200_000]),
         duplicate_ppm: some(&[10_000, 300_000]),
         corrupt_ppm: some(&[1_000, 20_000]),
@@ -476,7 +499,7 @@ fn bad_network(random: &mut Random) -> LinkWeather {
 }
 
 fn millis(random: &mut Random, least: u64, most: u64) -> Duration {
-    // Evenly over orders of magnitude: short faults find other bugs than long ones.
+    // Log-uniform, because short faults find different bugs than long ones.
     let span = (most as f64 / least as f64).ln();
     let exponent = random.below(1 << 20) as f64 / f64::from(1 << 20) * span;
     Duration::from_millis((least as f64 * exponent.exp()) as u64)

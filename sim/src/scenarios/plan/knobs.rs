@@ -1,89 +1,92 @@
-//! What the product leaves open, and how a seed draws it.
+//! The tunable settings of a run, and how a seed draws them.
 
 use std::time::Duration;
 
 use crate::environment::buggify;
-use crate::environment::fault::LinkWeather;
+use crate::environment::fault::LinkFaults;
 use crate::random::Random;
 
-/// Sizes and times that the product leaves open, at ordinary or extreme values.
+/// Node, workload and environment settings, set to ordinary or extreme values.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct Knobs {
-    /// Shards of the cluster.
+    /// Number of shards.
     pub shard_count: u32,
-    /// Heartbeats of the consensus groups, in microseconds; other times are multiples of it.
+    /// Heartbeat interval of the consensus groups in microseconds. The other consensus timeouts are
+    /// multiples of it.
     pub heartbeat_us: u64,
-    /// What leases allow clocks to drift; they do drift, up to this.
+    /// The clock drift that leases tolerate. Simulated clocks drift by up to this much.
     pub drift_ppm: u32,
-    /// Bytes of one segment of the log.
+    /// Size of a log segment in bytes.
     pub segment_size: u64,
-    /// The most bytes of all of them, 0 for no limit; little means that compaction never rests.
+    /// Maximum size of the log in bytes; 0 means unlimited. A small limit forces continuous
+    /// compaction.
     pub log_size_max: u64,
-    /// A chunk of the log is closed at this many bytes: small ones make many writes of one flush.
+    /// Size in bytes at which a log chunk is closed. Small chunks cause many writes per flush.
     pub chunk_size: usize,
-    /// What is written to disks is compressed where that saves enough.
+    /// Enables compression of data on disk.
     pub compress: bool,
-    /// It is encrypted.
+    /// Enables encryption of data on disk.
     pub encrypt: bool,
-    /// Each node has a disk for what its keyspace `cache` has no room for, and a client that asks it.
+    /// Gives each node a disk tier for the `cache` keyspace and runs the cache workload.
     pub cache_disk: bool,
-    /// So many keys end, and have clients of their own.
+    /// Number of keys in the expiry workload; 0 disables it.
     pub timed_keys: usize,
-    /// Keys are kept in order, and clients page through some of them that others write.
+    /// Enables the ordered index and the range scan workload.
     pub ranges: bool,
-    /// Each node has a client that pipelines.
+    /// Enables the pipeline workload.
     pub pipelines: bool,
-    /// It also writes keys of which an earlier write is in doubt.
+    /// Lets the pipeline workload write keys that have an earlier write with unknown outcome.
     pub rewrites: bool,
-    /// Each node has a client that reads several counters in one pipeline.
+    /// Enables the counter workload, which reads counters repeatedly in one pipeline.
     pub tallies: bool,
-    /// Each node has a client that renews keys which have just ended.
+    /// Enables the renewal workload, which sets keys again just after they expire.
     pub renewals: bool,
-    /// Some clients list all keys and flush them. The others only read, until that is over.
+    /// Enables the `FLUSHDB` workload. The main clients then only read.
     pub flushes: bool,
-    /// Nodes send clients to whoever leads, and do not ask there themselves.
+    /// Makes nodes redirect clients to the leader instead of proxying requests.
     pub redirect: bool,
-    /// Each start of each node has other settings, of those that need not be the same everywhere and for ever.
+    /// Changes the node-local settings at every node start.
     pub reconfigured: bool,
-    /// Configurations have host names, not addresses.
+    /// Uses host names instead of IP addresses in the configurations.
     pub names: bool,
-    /// Memory for values; little of it means reads from the log.
+    /// Memory budget for values in bytes. A small budget forces reads from the log.
     pub memory_bytes: u64,
-    /// Clients give up after this.
+    /// Timeout of client requests.
     pub client_timeout: Duration,
-    /// Nodes give up after this, and say that the outcome is unknown.
+    /// Timeout after which a node replies that the outcome is unknown.
     pub request_timeout: Duration,
-    /// How long one look at everything on the disk takes, and how often there is one; 0 for never.
+    /// Duration and period of a full disk scrub; 0 disables scrubbing.
     pub scrub_interval: Duration,
-    /// So many clients have whichever node they ask answer their reads, leader or not.
+    /// Number of clients that read from any replica instead of the leader.
     pub replica_readers: usize,
-    /// What nodes tell them as replicas may be so old.
+    /// Staleness bound of replica reads.
     pub replica_staleness: Duration,
-    /// Of so many entries a node remembers where its log has them; who lacks older ones needs a snapshot.
+    /// Number of entries whose location in the log a node remembers. A follower that lacks older
+    /// entries needs a snapshot.
     pub history: usize,
-    /// So many of a shard it has in memory.
+    /// Number of entries per shard that a node keeps in memory.
     pub retained: u64,
-    /// The first so many objects are written once, when the clients begin, with all their padding.
+    /// The first this many objects are written only once, at the start, with full padding.
     pub cold_objects: usize,
-    /// Bytes added to values; large ones fill the log, so that whoever was away needs a snapshot.
+    /// Bytes added to values. Large values fill the log, so that an absent node needs a snapshot.
     pub padding: usize,
-    /// Bytes added to keys: the longer they are, the more the index has to say.
+    /// Bytes added to keys, which enlarges the index.
     pub key_padding: usize,
-    /// All disks take so many times as long.
+    /// Factor applied to the latencies of all disks.
     pub disk_slowness: u32,
-    /// Each disk writes so many bytes a second, one write after the other; 0: it never has too much to do.
+    /// Write bandwidth of each disk; 0 means unlimited.
     pub disk_bytes_per_second: u64,
-    /// The plain kind of link.
-    pub link: LinkWeather,
-    /// What nodes do all the time that others hardly ever do: see `whims`.
+    /// The baseline fault profile of all links.
+    pub link: LinkFaults,
+    /// Names of the enabled buggify points; see `environment::buggify`.
     pub whims: Vec<String>,
 }
 
-/// More entries than any world applies.
+/// More entries than any run applies.
 const HISTORY: usize = 1 << 20;
 
-/// Ordinary values: what a capsule means that is older than a knob.
+/// Ordinary values. They also apply to knobs that are missing from an older repro file.
 impl Default for Knobs {
     fn default() -> Knobs {
         Knobs {
@@ -119,27 +122,28 @@ impl Default for Knobs {
             key_padding: 0,
             disk_slowness: 1,
             disk_bytes_per_second: 0,
-            link: LinkWeather { latency_us: 200, ..LinkWeather::default() },
+            link: LinkFaults { latency_us: 200, ..LinkFaults::default() },
             whims: Vec::new(),
         }
     }
 }
 
-/// How many clients read from replicas, and how old what they are told may be, in milliseconds.
+/// Choices for the number of replica readers and their staleness bound in milliseconds.
 const READERS: &[(usize, u64)] =
     &[(0, 0), (0, 0), (0, 0), (0, 0), (2, 0), (64, 0), (2, 300), (3, 2_000)];
-/// The stream that draws from these: of a name for which the seeds that once found a bug draw nobody.
+/// The stream that picks from `READERS`. Its name is chosen so that the regression seeds have no
+/// replica readers.
 const REPLICAS: &str = "replicas 9586020";
 
 pub(super) fn draw(random: &mut Random) -> Knobs {
-    // A stream of its own, of a name for which the seeds that once found a bug draw what they had then.
+    // A separate stream, whose name is chosen so that the regression seeds keep their settings.
     let at_rest = random.child("at rest 97").below(8);
     let (replica_readers, staleness_ms) = *random.child(REPLICAS).pick(READERS);
     let cache_disk = random.child("cache 4").below(8) == 0; // Likewise.
     let timed_keys = if random.child("timed 29").below(8) == 0 { 3 } else { 0 };
     let ms = 1_000;
     let tail = random.chance_ppm(300_000);
-    // A stream of its own: other knobs stay what they were for every seed.
+    // A separate stream, so that the other knobs of every seed stay unchanged.
     let mut log = random.child("log");
     let (segment_size, log_size_max) = *log.pick(&[(0, 0), (256 << 10, 0), (256 << 10, 5 << 20)]);
     let client_timeout = Duration::from_millis(*random.pick(&[500, 2_000, 5_000]));
@@ -173,7 +177,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         scrub_interval: Duration::from_millis(scrub_ms),
         replica_readers,
         replica_staleness: Duration::from_millis(staleness_ms),
-        // Mostly none: snapshots are where more can go wrong.
+        // Usually 0, because snapshots exercise more code.
         history: *random.child("history").pick(&[0, 0, 0, HISTORY]),
         retained: evenkeel_node::config::RETAINED_MAX,
         cold_objects: 0,
@@ -181,12 +185,12 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         key_padding: 0,
         disk_slowness: *random.pick(&[1, 1, 1, 8, 40]),
         disk_bytes_per_second: 0,
-        link: LinkWeather {
+        link: LinkFaults {
             latency_us: *random.pick(&[50, 200, 200, 1_000, 5_000, 15_000]),
             tail_ppm: if tail { 20_000 } else { 0 },
             tail_us: if tail { 20_000 } else { 0 },
             fragment_ppm: *random.pick(&[0, 10_000, 200_000]),
-            ..LinkWeather::default()
+            ..LinkFaults::default()
         },
         whims: buggify::names()
             .into_iter()

@@ -2,13 +2,12 @@ use std::collections::BTreeMap;
 
 use super::{ObjectKind, Plan, Scenario, plan};
 use crate::environment::fault::Fault;
-use crate::environment::fault::script::Series;
+use crate::environment::fault::script::FaultScript;
 
 fn plans(scenario: Scenario) -> impl Iterator<Item = Plan> {
     (0..512).map(move |seed| plan(seed, scenario))
 }
 
-/// Goal: a seed is a plan. Method: draw it twice.
 #[test]
 fn the_same_seed_makes_the_same_plan() {
     for scenario in Scenario::ALL {
@@ -17,8 +16,8 @@ fn the_same_seed_makes_the_same_plan() {
     }
 }
 
-/// Goal: every family of faults is reached, none is always there, and some seeds have none. Method:
-/// count over 512 seeds of the swarm.
+/// Over 512 swarm seeds, every fault family occurs, none occurs always, and some seeds have no
+/// faults.
 #[test]
 fn the_swarm_reaches_every_fault() {
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
@@ -38,10 +37,9 @@ fn the_swarm_reaches_every_fault() {
     assert!(quiet >= 16, "{quiet} seeds without faults");
 }
 
-/// Goal: nothing is destroyed that nobody else has. Method: whatever loses flushed data hits the
-/// victim, and only where there are other nodes.
+/// Faults that lose flushed data hit only the victim, and only in clusters of three or more.
 #[test]
-fn only_the_victim_loses_what_it_had_flushed() {
+fn only_the_victim_loses_flushed_data() {
     for plan in Scenario::ALL.iter().flat_map(|scenario| plans(*scenario)) {
         for planned in &plan.faults {
             if let Fault::Wipe { node, .. }
@@ -56,18 +54,18 @@ fn only_the_victim_loses_what_it_had_flushed() {
     }
 }
 
-/// The kept seeds that found their bug before worlds had `novelty`, which a line of the file names.
-fn kept_before(novelty: &str) -> String {
+/// Returns the lines of `testdata/seeds.txt` above the marker line for `feature`.
+fn regression_seeds_before(feature: &str) -> String {
     let all = std::fs::read_to_string("testdata/seeds.txt").unwrap();
-    let line = format!("# Found since worlds have {novelty}");
-    all.split_once(&line).expect("a line parts the old ones from the new ones").0.into()
+    let line = format!("# Added after the simulator gained {feature}");
+    all.split_once(&line).expect("the marker line exists").0.into()
 }
 
-/// Goal: compression and encryption are met in every kind of weather, together and alone, and most worlds
-/// have neither; but for one, whose snapshots must be large, and the one that speed is measured with. Method: count over 512 seeds of each.
+/// Compression and encryption occur alone and together, and most runs have neither. The exceptions
+/// are `split-snapshot`, which needs large snapshots, and the benchmark scenario.
 #[test]
-fn some_worlds_compress_and_encrypt() {
-    let large = Scenario::Series(Series::SplitSnapshot);
+fn some_runs_compress_and_encrypt() {
+    let large = Scenario::Series(FaultScript::SplitSnapshot);
     let is_ordinary = |scenario: &&Scenario| ![large, Scenario::Standard].contains(*scenario);
     for scenario in Scenario::ALL.iter().filter(is_ordinary) {
         let mut counts = BTreeMap::new();
@@ -79,9 +77,7 @@ fn some_worlds_compress_and_encrypt() {
     }
 }
 
-/// Goal: replicas are read from in every kind of weather, fresh and old, by some clients and by all; and not in
-/// the worlds that once found a bug, which must stay what they were. Method: count over 512 seeds of each, and
-/// look at the kept ones that have a word about them.
+/// Every scenario covers all replica read settings, and the older regression seeds have none.
 #[test]
 fn some_clients_read_from_replicas() {
     for scenario in Scenario::ALL.iter().filter(|scenario| **scenario != Scenario::Standard) {
@@ -91,7 +87,7 @@ fn some_clients_read_from_replicas() {
         }
         assert!(counts.len() == 5 && counts.values().all(|&count| count > 32), "{counts:?}");
     }
-    let kept = kept_before("pipelines");
+    let kept = regression_seeds_before("pipelines");
     let lines = kept.lines().filter(|line| !line.starts_with('#'));
     let found = lines.filter(|line| line.split(' ').count() > 2);
     let seeds: Vec<u64> =
@@ -102,15 +98,14 @@ fn some_clients_read_from_replicas() {
     }
 }
 
-/// Goal: clients page through ranges in some worlds of the swarm and in plain weather, and in none that is kept.
-/// Method: count over 512 seeds, and look at the kept ones.
+/// Some runs have the range workload, but no older regression seed does.
 #[test]
 fn some_clients_page_through_ranges() {
     for scenario in [Scenario::Swarm, Scenario::Partition, Scenario::LeaderKill] {
         let count = plans(scenario).filter(|plan| plan.knobs.ranges).count();
-        assert!((5..100).contains(&count), "{count} worlds of {scenario:?}");
+        assert!((5..100).contains(&count), "{count} runs of {scenario:?}");
     }
-    let kept = kept_before("pipelines");
+    let kept = regression_seeds_before("pipelines");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         for scenario in Scenario::ALL {
@@ -119,69 +114,69 @@ fn some_clients_page_through_ranges() {
     }
 }
 
-/// Goal: counters are read in pipelines in some worlds, and locks are taken, and in none that was kept before, but for one
-/// that found its bug there. Method: count over 512 seeds, and look at the kept ones.
+/// Some runs have the counter workload or a lock. Of the older regression seeds, only the one that
+/// found its bug that way does.
 #[test]
-fn some_clients_read_tallies_and_take_locks() {
+fn some_clients_read_counters_and_take_locks() {
     let has_lock = |plan: &Plan| plan.objects.contains(&ObjectKind::Lock);
     let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.tallies).count();
     let lock_count = plans(Scenario::Swarm).filter(has_lock).count();
     assert!((8..40).contains(&count) && (60..180).contains(&lock_count), "{count} {lock_count}");
-    let kept = kept_before("tallies");
+    let kept = regression_seeds_before("counters");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let mut words = line.split(' ');
         let (seed, name) = (words.next().unwrap().parse().unwrap(), words.next());
         let all = Scenario::ALL.iter().filter(|scenario| Some(scenario.name()) == name);
         for scenario in all {
             let plan = plan(seed, *scenario);
-            let is_at_home = line.starts_with("8003878 ");
-            assert!(is_at_home || !plan.knobs.tallies && !has_lock(&plan), "{line}");
+            let is_exempt = line.starts_with("8003878 ");
+            assert!(is_exempt || !plan.knobs.tallies && !has_lock(&plan), "{line}");
         }
     }
 }
 
-/// Goal: keys are renewed in some worlds, and in none that was kept before, but for one that found its bug there. Method: count
-/// over 512 seeds, and look at the kept ones.
+/// Some runs have the renewal workload. Of the older regression seeds, only the one that found its
+/// bug that way does.
 #[test]
 fn some_clients_renew_keys() {
     let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.renewals).count();
     assert!((30..100).contains(&count), "{count}");
-    let kept = kept_before("tallies");
+    let kept = regression_seeds_before("counters");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
-        let is_at_home = line.starts_with("10018569 ");
-        assert!(is_at_home || !plan(seed, Scenario::Swarm).knobs.renewals, "{line}");
+        let is_exempt = line.starts_with("10018569 ");
+        assert!(is_exempt || !plan(seed, Scenario::Swarm).knobs.renewals, "{line}");
     }
 }
 
-/// Goal: keys are flushed in some worlds, where nobody else needs his, and in none that was kept before. Method: count over 512
-/// seeds, and look at the kept ones.
+/// Some runs have the `FLUSHDB` workload, without other workloads that need their keys to persist.
+/// No older regression seed has it.
 #[test]
-fn some_clients_flush() {
+fn some_clients_run_flushdb() {
     let flushed: Vec<Plan> = plans(Scenario::Swarm).filter(|plan| plan.knobs.flushes).collect();
     assert!((12..50).contains(&flushed.len()), "{}", flushed.len());
     for Plan { knobs, .. } in flushed {
         assert!(!(knobs.ranges || knobs.pipelines || knobs.tallies || knobs.renewals));
         assert!(knobs.timed_keys == 0 && !knobs.redirect);
     }
-    let kept = kept_before("tallies");
+    let kept = regression_seeds_before("counters");
     for line in kept.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         assert!(line.contains("flush") || !plan(seed, Scenario::Swarm).knobs.flushes, "{line}");
     }
 }
 
-/// Goal: clusters of every size are met, and the seeds that are kept have what they had: no trouble of machines, and
-/// no unusual size, but for those that found their bug there. Method: count over 512 seeds, and look at the kept ones.
+/// All cluster sizes occur. The older regression seeds have no machine-level faults and no unusual
+/// size.
 #[test]
-fn every_size_is_met_and_kept_seeds_stay_what_they_were() {
+fn every_cluster_size_occurs_and_regression_seeds_are_unchanged() {
     let mut counts = BTreeMap::new();
     plans(Scenario::Swarm).for_each(|plan| *counts.entry(plan.node_count).or_insert(0) += 1);
     assert!(
         counts.len() == 7 && [2, 6, 7].iter().map(|size| counts[size]).sum::<i32>() < 32,
         "{counts:?}"
     );
-    let kept = kept_before("pipelines");
+    let kept = regression_seeds_before("pipelines");
     let swarm = kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm"));
     for line in swarm.filter(|line| !line.starts_with('#')) {
         let plan = plan(line.split(' ').next().unwrap().parse().unwrap(), Scenario::Swarm);
@@ -199,29 +194,26 @@ fn every_size_is_met_and_kept_seeds_stay_what_they_were() {
     }
 }
 
-/// Goal: a quiet scenario is quiet. Method: look for faults.
 #[test]
-fn quiet_is_quiet() {
+fn the_quiet_scenario_has_no_faults() {
     assert!(plans(Scenario::Quiet).all(|plan| plan.faults.is_empty()));
 }
 
-/// Goal: some worlds go by host names, and none that was kept before. Method: count over 512 seeds, and look at the kept
-/// ones.
+/// Some runs use host names, but no older regression seed does.
 #[test]
-fn some_worlds_go_by_names() {
+fn some_runs_use_host_names() {
     let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.names).count();
     assert!((20..100).contains(&count), "{count}");
-    let kept = kept_before("names");
+    let kept = regression_seeds_before("host names");
     for line in kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm")) {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         assert!(!plan(seed, Scenario::Swarm).knobs.names, "{line}");
     }
 }
 
-/// Goal: flushes lie in no world that was kept before they could. Method: look at them.
 #[test]
-fn flushes_do_not_lie_to_seeds_kept_before() {
-    let kept = kept_before("flushes that lie");
+fn older_regression_seeds_have_no_lost_flushes() {
+    let kept = regression_seeds_before("lost flushes");
     for line in kept.lines().filter(|line| line.split(' ').nth(1) == Some("swarm")) {
         let plan = plan(line.split(' ').next().unwrap().parse().unwrap(), Scenario::Swarm);
         assert!(plan.faults.iter().all(|planned| planned.fault.family() != "flush-lies"), "{line}");

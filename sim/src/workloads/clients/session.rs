@@ -1,4 +1,4 @@
-//! One client's connection: the real client, given up at the first trouble.
+//! One client connection. It wraps the production client and is discarded after the first error.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,20 +8,20 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::{Protocol, Reply};
 
 use crate::checkers::history::{EntryId, Outcome};
-use crate::workloads::requests::{Command, Say};
+use crate::workloads::requests::{Command, CommandSink};
 
-/// A connection, until something goes wrong with it.
+/// A connection that is used until its first error.
 pub struct Session {
     client: Client,
     limit: Duration,
-    /// What it is told may be so old.
+    /// Staleness bound of reads on this connection.
     pub(super) staleness: Duration,
-    /// What was asked last.
+    /// The history entry of the last request.
     pub(super) last: Option<EntryId>,
 }
 
 impl Session {
-    /// Every other client speaks RESP3.
+    /// Connects with RESP2 or RESP3, chosen at random.
     pub async fn connect(address: SocketAddr, limit: Duration) -> Option<Session> {
         let protocol =
             if runtime::random_u64() & 1 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
@@ -30,7 +30,7 @@ impl Session {
         Some(Session { client, limit, staleness: Duration::ZERO, last: None })
     }
 
-    /// The same, answered by replicas from now on, which may be so much behind.
+    /// Switches the session to replica reads with this staleness bound.
     pub async fn reading_replicas(mut self, staleness: Duration) -> Option<Session> {
         let replies = self.exchange(&[vec![b"READONLY".to_vec()]]).await.ok()?;
         (replies == [Reply::OK]).then_some(Session { staleness, ..self })
@@ -39,34 +39,36 @@ impl Session {
     /// Sends all commands at once and waits for all replies.
     ///
     /// # Errors
-    /// What the client says about the outcome; the session is over.
+    /// The connection failed or timed out. The error is the outcome of the commands, and the
+    /// session must be discarded.
     pub async fn exchange(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Outcome> {
         for command in commands {
             self.client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
-        self.hear(commands.len()).await
+        self.read_replies(commands.len()).await
     }
 
-    /// Queues what `speak` says; returns how many commands that were.
-    pub(super) fn say(&mut self, speak: impl FnOnce(Say<'_>)) -> usize {
+    /// Queues the commands that `encode` produces and returns their number.
+    pub(super) fn queue(&mut self, encode: impl FnOnce(CommandSink<'_>)) -> usize {
         let mut count = 0;
-        speak(&mut |words| {
+        encode(&mut |words| {
             self.client.send(words);
             count += 1;
         });
         count
     }
 
-    /// Sends what is queued, and waits for so many replies.
-    pub(super) async fn hear(&mut self, count: usize) -> Result<Vec<Reply>, Outcome> {
-        let course = async {
+    /// Sends the queued commands and waits for `count` replies.
+    pub(super) async fn read_replies(&mut self, count: usize) -> Result<Vec<Reply>, Outcome> {
+        let body = async {
             self.client.flush().await?;
             receive(&mut self.client, count).await
         };
-        read(runtime::timeout(self.limit, course).await)
+        read(runtime::timeout(self.limit, body).await)
     }
 
-    /// The same, with a pause before each command but the first; no reply is read before all have been sent.
+    /// Like `exchange`, with a pause between commands. No reply is read until all commands are
+    /// sent.
     ///
     /// # Errors
     /// As `exchange`.
@@ -76,7 +78,7 @@ impl Session {
         pause: Duration,
     ) -> Result<Vec<Reply>, Outcome> {
         let client = &mut self.client;
-        let course = async {
+        let body = async {
             for (index, command) in commands.iter().enumerate() {
                 if 0 < index {
                     runtime::sleep(pause).await;
@@ -86,7 +88,7 @@ impl Session {
             }
             receive(client, commands.len()).await
         };
-        read(runtime::timeout(self.limit, course).await)
+        read(runtime::timeout(self.limit, body).await)
     }
 }
 

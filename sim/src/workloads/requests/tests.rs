@@ -2,15 +2,15 @@ use std::collections::BTreeSet;
 
 use evenkeel_wire::reply::Reply;
 
-use super::{Names, Request, Say, Shape, Workload, outcome};
+use super::{CommandSink, KeyNames, Request, Shape, Workload, outcome};
 use crate::checkers::history::Outcome;
 use crate::checkers::model::{Action, Answer};
 use crate::random::Random;
 use crate::scenarios::plan::ObjectKind;
 
-fn lines(speak: impl FnOnce(Say<'_>)) -> Vec<String> {
+fn lines(encode: impl FnOnce(CommandSink<'_>)) -> Vec<String> {
     let mut lines = Vec::new();
-    speak(&mut |words| lines.push(String::from_utf8(words.join(&b' ')).unwrap()));
+    encode(&mut |words| lines.push(String::from_utf8(words.join(&b' ')).unwrap()));
     lines
 }
 
@@ -18,26 +18,25 @@ fn request(shape: Shape, steps: &[(usize, Action)]) -> Request {
     Request { steps: steps.to_vec(), shape }
 }
 
-/// Goal: requests are said in Redis' words. Method: one of each shape.
 #[test]
 fn requests_become_commands() {
     let set = |key| (key, Action::Set("v.".into()));
-    let names = Names::default();
-    let said = |request: &Request| lines(|say| names.say(3, request, say));
-    assert_eq!(said(&request(Shape::Single, &[set(0)])), ["SET {object-3}x v."]);
+    let names = KeyNames::default();
+    let encoded = |request: &Request| lines(|sink| names.encode(3, request, sink));
+    assert_eq!(encoded(&request(Shape::Single, &[set(0)])), ["SET {object-3}x v."]);
     let both = [set(0), set(1)];
-    assert_eq!(said(&request(Shape::SetMany, &both)), ["MSET {object-3}x v. {object-3}y v."]);
+    assert_eq!(encoded(&request(Shape::SetMany, &both)), ["MSET {object-3}x v. {object-3}y v."]);
     let gets = [(0, Action::Get), (1, Action::Get)];
-    assert_eq!(said(&request(Shape::GetMany, &gets)), ["MGET {object-3}x {object-3}y"]);
+    assert_eq!(encoded(&request(Shape::GetMany, &gets)), ["MGET {object-3}x {object-3}y"]);
     let transaction = request(Shape::Transaction, &[(0, Action::Increment(2))]);
-    assert_eq!(said(&transaction), ["MULTI", "INCRBY {object-3}x 2", "EXEC"]);
+    assert_eq!(encoded(&transaction), ["MULTI", "INCRBY {object-3}x 2", "EXEC"]);
     let guarded = request(Shape::Guarded, &[(1, Action::CompareAndSet(None, "v.".into()))]);
-    assert_eq!(lines(|say| names.say_guard(3, &guarded, say))[0], "WATCH {object-3}y");
-    assert_eq!(said(&guarded)[1], "SET {object-3}y v.");
-    assert_eq!(Names { padding: 3 }.key(170, 0), "{object-170}x___");
+    assert_eq!(lines(|sink| names.encode_guard(3, &guarded, sink))[0], "WATCH {object-3}y");
+    assert_eq!(encoded(&guarded)[1], "SET {object-3}y v.");
+    assert_eq!(KeyNames { padding: 3 }.key(170, 0), "{object-170}x___");
 }
 
-/// Goal: replies are understood, and doubt is told from refusal and from nonsense. Method: examples.
+/// Error replies are classified as refused, unknown or unexpected.
 #[test]
 fn replies_become_outcomes() {
     let get = request(Shape::Single, &[(0, Action::Get)]);
@@ -60,7 +59,6 @@ fn replies_become_outcomes() {
     assert!(matches!(outcome(&guarded, &replies), Ok(Outcome::Refused(_))));
 }
 
-/// Goal: a value names its write. Method: draw many requests, look for a value twice.
 #[test]
 fn values_are_written_once() {
     let mut seen = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! The labelled corpus: every file of `testdata/histories`, those that a reviewer wrote and those
-//! that `generator` made. A line `# good: ...` or `# bad: CLASS: ...` begins each history.
+//! Tests against the labelled corpus in `testdata/histories`, part of which `generator` produces.
+//! Each history begins with a line `# good: ...` or `# bad: CLASS: ...`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::checkers::linearizability::Verdict;
 
 mod generator;
 
-/// What can be wrong with a history, as the labels say it.
+/// The anomaly classes that labels can name.
 const CLASSES: &[&str] = &[
     "stale read",
     "lost write",
@@ -27,21 +27,21 @@ const CLASSES: &[&str] = &[
     "split order",
 ];
 
-fn folder() -> PathBuf {
-    Path::new("testdata/histories").to_owned() // Tests run in their package's folder.
+fn directory() -> PathBuf {
+    Path::new("testdata/histories").to_owned() // Tests run in the package directory.
 }
 
 struct Labelled {
     /// The file and the line of the label.
     name: String,
-    /// What is wrong, if something is.
+    /// The anomaly class, if the history is invalid.
     class: Option<String>,
     history: Vec<KeysOperation>,
 }
 
 fn corpus() -> Vec<Labelled> {
     let mut files: Vec<_> =
-        std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        std::fs::read_dir(directory()).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     let mut corpus = Vec::new();
     for file in files {
@@ -50,7 +50,7 @@ fn corpus() -> Vec<Labelled> {
         let lines: Vec<&str> = content.lines().collect();
         let labels: Vec<usize> =
             (0..lines.len()).filter(|&index| is_label(&lines[index])).collect();
-        assert_eq!(labels.first(), Some(&0), "{}: the first line is no label", file.display());
+        assert_eq!(labels.first(), Some(&0), "{}: the first line is not a label", file.display());
         for (number, &begin) in labels.iter().enumerate() {
             let end = labels.get(number + 1).copied().unwrap_or(lines.len());
             let name = format!("{}:{}", file.display(), begin + 1);
@@ -65,10 +65,9 @@ fn corpus() -> Vec<Labelled> {
     corpus
 }
 
-/// Goal: the checker tells right from wrong on every kind of anomaly, and is not alone with its
-/// opinion. Method: the corpus, judged by us and by two checkers that others wrote.
+/// Our checker and two third-party checkers agree with the label of every history.
 #[test]
-fn the_corpus_is_judged_as_labelled() {
+fn every_verdict_matches_its_label() {
     let corpus = corpus();
     let mut classes: BTreeMap<String, u32> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -93,16 +92,15 @@ fn the_corpus_is_judged_as_labelled() {
     }
     for class in classes.keys() {
         let is_known = class == "good" || CLASSES.contains(&class.as_str());
-        assert!(is_known, "`{class}` is no class of anomaly");
+        assert!(is_known, "`{class}` is not an anomaly class");
     }
 }
 
-/// Goal: the generated part of the corpus is what the generator makes. Method: make it again;
-/// `REWRITE=1` writes it.
+/// The generated files match the generator's output. `REWRITE=1` regenerates them.
 #[test]
 fn the_generated_corpus_is_reproducible() {
     for (name, content) in generator::files() {
-        let path = folder().join(&name);
+        let path = directory().join(&name);
         if std::env::var_os("REWRITE").is_some() {
             std::fs::write(&path, &content).unwrap();
         }

@@ -1,4 +1,4 @@
-//! What two checkers that others wrote say about the same histories.
+//! Adapters for two third-party linearizability checkers.
 
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 use todc_utils::linearizability::WGLChecker;
@@ -29,7 +29,8 @@ impl Specification for TodcKeys {
     }
 }
 
-/// todc-utils knows no unknown outcomes: any subset of the unanswered operations may have landed.
+/// todc-utils does not support unknown outcomes, so this tries every subset of the unanswered
+/// operations.
 pub(super) fn todc(history: &[KeysOperation]) -> bool {
     let open: Vec<usize> =
         (0..history.len()).filter(|&index| history[index].returned.is_none()).collect();
@@ -66,8 +67,8 @@ impl SequentialSpec for StaterightKeys {
     }
 }
 
-/// stateright's tester takes operations in flight for what may have happened or not; each operation
-/// is a thread of its own.
+/// stateright treats in-flight operations as having unknown outcome. Each operation runs as its own
+/// thread.
 pub(super) fn stateright(history: &[KeysOperation]) -> bool {
     let mut events = Vec::new();
     for (index, operation) in history.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! Worlds that are tried, each in a process of its own, as many at a time as there are cores.
+//! Runs candidates in child processes, up to one per core at a time.
 //!
-//! **Invariant.** Of those that end in time the first good one in the list is taken, whichever ends first. No process
-//! and no file outlives its trial.
+//! **Invariant.** Of the candidates that finish in time, the first matching one in list order is
+//! taken, whichever finishes first. No process or file outlives its trial.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use evenkeel_sim::reports::repro::Capsule;
+use evenkeel_sim::reports::repro::Repro;
 
-/// Between two looks at who is done; the smallest worlds take ten times as long.
+/// Interval for polling the children. The smallest runs take ten times as long.
 const PAUSE: Duration = Duration::from_micros(500);
 
-/// A file that goes when it is dropped.
+/// A temporary file that is deleted on drop.
 pub(super) struct Scratch(pub(super) PathBuf);
 
 impl Scratch {
@@ -29,31 +29,32 @@ impl Drop for Scratch {
     }
 }
 
-/// A child of this very binary.
+/// A child process that runs this binary.
 struct Trial {
     child: Child,
-    said: Scratch,
+    output: Scratch,
     end: Instant,
 }
 
 impl Trial {
     fn begin(number: usize, arguments: &[&str], end: Instant) -> io::Result<Trial> {
-        let said = Scratch::new(&format!("{number}.txt"));
+        let output = Scratch::new(&format!("{number}.txt"));
         let child = Command::new(std::env::current_exe()?)
             .args(arguments)
             .stdin(Stdio::null())
-            .stdout(File::create(&said.0)?)
+            .stdout(File::create(&output.0)?)
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Trial { child, said, end })
+        Ok(Trial { child, output, end })
     }
 
-    /// Its one line with the oracle's words behind it, once it has ended; empty if it has none, or its time is up.
+    /// Returns the summary line followed by the failure message, or `None` while the child is
+    /// running. The line is empty if the child printed none or timed out.
     fn line(&mut self) -> io::Result<Option<String>> {
         if self.child.try_wait()?.is_none() {
             return Ok((self.end <= now()).then(String::new));
         }
-        let text = fs::read_to_string(&self.said.0)?;
+        let text = fs::read_to_string(&self.output.0)?;
         let line = text.lines().rev().find(|line| line.starts_with("seed="));
         let says = text.split_once("), at ").and_then(|(head, _)| head.rsplit_once(" ("));
         let says = says.map_or("", |(claim, _oracle)| claim);
@@ -67,7 +68,7 @@ impl Drop for Trial {
     }
 }
 
-/// The one line of a run with these arguments, if it is done in time.
+/// Runs this binary with these arguments and returns its summary line, or an empty one on timeout.
 pub(super) fn line(arguments: &[&str], time_max: Duration) -> io::Result<String> {
     let mut trial = Trial::begin(0, arguments, now() + time_max)?;
     loop {
@@ -78,36 +79,37 @@ pub(super) fn line(arguments: &[&str], time_max: Duration) -> io::Result<String>
     }
 }
 
-/// How worlds are tried.
+/// The limits and the count of trials.
 pub(super) struct Trials {
     pub(super) jobs: usize,
-    /// No world gets more real time than this,
-    pub(super) patience: Duration,
-    /// and none any after this moment.
+    /// Maximum real time per trial.
+    pub(super) timeout: Duration,
+    /// No trial runs past this instant.
     pub(super) end: Instant,
-    /// None begins after this one.
+    /// No trial starts after this instant.
     pub(super) last_start: Instant,
-    /// So far.
+    /// Number of trials started.
     pub(super) count: usize,
 }
 
-/// A world that was wanted.
+/// A candidate that matched.
 pub(super) struct Good {
-    /// Its place among those that were tried.
+    /// Its index among the candidates.
     pub(super) index: usize,
-    pub(super) capsule: Capsule,
+    pub(super) repro: Repro,
     pub(super) line: String,
 }
 
 impl Trials {
-    /// The first of these whose one line is good. There may be no end of them.
+    /// Returns the first candidate whose summary line satisfies `is_good`. `candidates` may be
+    /// infinite.
     pub(super) fn first(
         &mut self,
-        candidates: impl IntoIterator<Item = Capsule>,
+        candidates: impl IntoIterator<Item = Repro>,
         mut is_good: impl FnMut(&str) -> bool,
     ) -> io::Result<Option<Good>> {
         let mut candidates = candidates.into_iter().enumerate().fuse();
-        let mut running: Vec<(usize, Capsule, Trial, Scratch)> = Vec::new();
+        let mut running: Vec<(usize, Repro, Trial, Scratch)> = Vec::new();
         let mut good = None;
         loop {
             let mut at = 0;
@@ -116,19 +118,19 @@ impl Trials {
                     at += 1;
                     continue;
                 };
-                let (index, capsule, ..) = running.remove(at);
+                let (index, repro, ..) = running.remove(at);
                 if is_good(&line) {
                     running.truncate(at);
-                    good = Some(Good { index, capsule, line });
+                    good = Some(Good { index, repro, line });
                 }
             }
             while good.is_none()
                 && running.len() < self.jobs
                 && now() < self.last_start
-                && let Some((index, capsule)) = candidates.next()
+                && let Some((index, repro)) = candidates.next()
             {
-                let (trial, file) = self.begin(&capsule)?;
-                running.push((index, capsule, trial, file));
+                let (trial, file) = self.begin(&repro)?;
+                running.push((index, repro, trial, file));
             }
             if running.is_empty() {
                 return Ok(good);
@@ -137,25 +139,25 @@ impl Trials {
         }
     }
 
-    fn begin(&mut self, capsule: &Capsule) -> io::Result<(Trial, Scratch)> {
+    fn begin(&mut self, repro: &Repro) -> io::Result<(Trial, Scratch)> {
         self.count += 1;
         let file = Scratch::new(&format!("{}.json", self.count));
-        fs::write(&file.0, capsule.print())?;
-        let end = self.end.min(now() + self.patience);
+        fs::write(&file.0, repro.print())?;
+        let end = self.end.min(now() + self.timeout);
         let trial =
             Trial::begin(self.count, &["replay", &file.0.to_string_lossy(), "--brief"], end)?;
         Ok((trial, file))
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "shrinking may take so much real time")]
+#[expect(clippy::disallowed_methods, reason = "the shrinking budget is real time")]
 pub(super) fn now() -> Instant {
     Instant::now()
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "this process has no world, and only waits for others"
+    reason = "this process runs no simulation and only waits for its children"
 )]
 fn pause() {
     std::thread::sleep(PAUSE);

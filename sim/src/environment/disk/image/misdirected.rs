@@ -1,13 +1,14 @@
-//! What a read may show in the place of what is there.
+//! The wrong blocks that misdirected and stale reads return.
 
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 
-use super::{FLUSHES_BEHIND_MIN, Platter};
+use super::{DiskImage, FLUSHES_BEHIND_MIN};
 use crate::random::Random;
 
-impl Platter {
-    /// Another block of an area than that at `offset`, for reads that go astray; one that holds something. (The same
-    /// one, as the disk has it, may be an older one than was written: no reader could tell.)
+impl DiskImage {
+    /// Returns a written block of the area other than the one at `offset`, for a misdirected read.
+    /// The block at `offset` is excluded because its durable contents may be older than the last
+    /// write, which no reader could detect.
     pub fn another_block(
         &self,
         area: Area,
@@ -20,11 +21,13 @@ impl Platter {
         (!blocks.is_empty()).then(|| durable[*random.pick(&blocks)].whole())
     }
 
-    /// The block at `offset` as it was before its last write; only where later writes say that there was one.
+    /// Returns the block at `offset` as it was before its last write, provided that later writes
+    /// make the missing write detectable.
     pub fn earlier_block(&self, area: Area, offset: u64) -> Option<[u8; BLOCK_SIZE]> {
-        let (ground, block) = (self.areas.get(&area)?, offset / BLOCK_SIZE as u64);
-        let is_witnessed = ground.settled.get(block)? + FLUSHES_BEHIND_MIN < self.flush_count;
-        let earlier = || ground.previous.get(block).cloned().unwrap_or_default().whole();
-        (is_witnessed && area != Area::Super).then(earlier)
+        let (area_image, block) = (self.areas.get(&area)?, offset / BLOCK_SIZE as u64);
+        let is_detectable =
+            area_image.flushed_by.get(block)? + FLUSHES_BEHIND_MIN < self.flush_count;
+        let earlier = || area_image.previous.get(block).cloned().unwrap_or_default().whole();
+        (is_detectable && area != Area::Super).then(earlier)
     }
 }

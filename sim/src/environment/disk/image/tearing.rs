@@ -1,36 +1,37 @@
-//! What a power cut leaves of a write that no flush has covered.
+//! The effect of a power loss on an unflushed write.
 
 use super::Stage;
 use crate::random::Random;
 
-/// How unkind a power cut is.
+/// How a power loss treats unflushed writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Tearing {
-    /// What was not flushed is lost, whole.
+    /// All unflushed writes are lost.
     LoseAll,
-    /// What had completed is there, even unflushed; what was in flight is lost.
+    /// Completed writes survive even if unflushed; in-flight writes are lost.
     KeepAll,
-    /// Each write keeps some sectors from its beginning.
+    /// Each write keeps a prefix of its sectors.
     Prefix,
-    /// Each write keeps any subset of its sectors; whole writes are lost while later ones survive.
+    /// Each write keeps a random subset of its sectors, so a write can be lost while a later one
+    /// survives.
     Shuffled,
 }
 
 impl Tearing {
-    /// All there are.
+    /// All tearing modes.
     pub const ALL: &[Tearing] =
         &[Tearing::LoseAll, Tearing::KeepAll, Tearing::Prefix, Tearing::Shuffled];
 }
 
-/// Which sectors of a write are there afterwards.
+/// Returns, for each sector of a write, whether it survives.
 pub(super) fn surviving(
     sectors: usize,
     stage: Stage,
     tearing: Tearing,
     random: &mut Random,
 ) -> Vec<bool> {
-    if matches!(stage, Stage::Doomed(_)) {
+    if matches!(stage, Stage::FlushFailed(_)) {
         return vec![false; sectors];
     }
     match tearing {

@@ -1,21 +1,21 @@
-//! Makes histories with a known anomaly, and their innocent twins: a pattern of few operations, in
-//! surroundings drawn from a seed.
+//! Generates pairs of histories, one with a known anomaly and one without. Each pair consists of a
+//! short pattern plus unrelated operations drawn from a seed.
 //!
 //! ```text
-//! A set K a. -> ok        one line after the other in time; `&` lines overlap with the line before
+//! A set K a. -> ok        lines follow each other in time; `&` lines overlap the previous line
 //! B set K b. -> ok
-//! C get K -> a. | b.      the answer that is wrong, the one that is right
+//! C get K -> a. | b.      the wrong answer, then the right one
 //! ```
 
 use crate::checkers::history_text::print;
-use crate::checkers::synthetic::{Asked, Execution, execute};
+use crate::checkers::synthetic::{Execution, RequestMix, execute};
 use crate::random::Random;
 use crate::scenarios::plan::ObjectKind;
 
-/// Histories of each pattern, each with its twin.
+/// Number of pairs per pattern.
 const VARIANT_COUNT: u64 = 5;
 
-/// The class, in a word what happens, and the pattern. `K` and `L` are keys, `A` to `D` are clients.
+/// The anomaly class, a description and the pattern. `K` and `L` are keys; `A` to `F` are clients.
 const PATTERNS: &[(&str, &str, &[&str])] = &[
     (
         "stale read",
@@ -24,7 +24,7 @@ const PATTERNS: &[(&str, &str, &[&str])] = &[
     ),
     (
         "stale read",
-        "a transaction answers from the past",
+        "a transaction reads an old value",
         &[
             "A set K a.; set L a. -> ok; ok",
             "B set K b. -> ok",
@@ -33,95 +33,99 @@ const PATTERNS: &[(&str, &str, &[&str])] = &[
     ),
     (
         "lost write",
-        "what was acknowledged and seen is gone",
+        "a write that was acknowledged and read disappears",
         &["A set K a. -> ok", "A set K b. -> ok", "B get K -> b.", "B get K -> a. | b."],
     ),
     (
         "lost write",
-        "the key is empty, and nobody deleted it",
+        "the key is absent although it was not deleted",
         &["A set K a. -> ok", "B get K -> nil | a."],
     ),
     (
         "lost update",
-        "two increments, one number",
+        "two increments return the same number",
         &["A incr K 1 -> 1", "B incr K 1 -> 2", "&C incr K 1 -> 2 | 3", "D get K -> 2 | 3"],
     ),
     (
         "lost update",
-        "an append began from what was there before the other",
+        "two appends start from the same value",
         &["A append K a. -> 2", "B append K b. -> 4", "&C append K c. -> 4 | 6"],
     ),
     (
         "dirty read",
-        "seen while it was tried, refused in the end",
+        "a write is read while in flight and then fails",
         &["A set K a. -> ok", "B set K b. -> failed", "&C get K -> b. | a.", "C get K -> a."],
     ),
     (
         "dirty read",
-        "refused, and yet there",
+        "a failed write is read",
         &["A set K a. -> ok", "B set K b. -> failed", "C get K -> b. | a."],
     ),
     (
         "time travel",
-        "read before anybody asked to write it",
+        "the value is read before its write is invoked",
         &["B get K -> a. | nil", "A set K a. -> ok"],
     ),
     (
         "time travel",
-        "seen, and then unseen",
+        "a later read returns the older value",
         &["A set K a. -> ok", "B set K b. ?", "C get K -> b. | a.", "C get K -> a. | b."],
     ),
-    ("value from nowhere", "nobody wrote it", &["A set K a. -> ok", "B get K -> z. | a."]),
     (
         "value from nowhere",
-        "a part of it, nobody appended",
+        "the value was never written",
+        &["A set K a. -> ok", "B get K -> z. | a."],
+    ),
+    (
+        "value from nowhere",
+        "part of the value was never appended",
         &["A append K a. -> 2", "B append K b. -> 4", "C get K -> a.z.b. | a.b."],
     ),
     (
         "resurrection",
-        "it was deleted",
+        "a deleted value is read",
         &["A set K a. -> ok", "B del K -> yes", "C get K -> nil", "C get K -> a. | nil"],
     ),
     (
         "resurrection",
-        "a delete of unknown outcome uncovers nothing older",
+        "a delete with unknown outcome cannot restore an older value",
         &["A set K a. -> ok", "A set K b. -> ok", "B del K ?", "C get K -> a. | nil"],
     ),
     ("twice applied", "one increment counted twice", &["A incr K 1 -> 1", "B incr K 1 -> 3 | 2"]),
     (
         "twice applied",
-        "an append of unknown outcome landed twice",
+        "an append of unknown outcome took effect twice",
         &["A append K a. -> 2", "B append K b. ?", "C get K -> a.b.b. | a.b."],
     ),
     (
         "twice applied",
-        "a write of unknown outcome landed, was overwritten, and landed again",
+        "a write of unknown outcome took effect, was overwritten, and took effect again",
         &["A set K a. ?", "B get K -> a.", "C set K b. -> ok", "B get K -> a. | b."],
     ),
     (
         "split brain",
-        "two got what one can have",
+        "two setnx of one key both succeed",
         &["A setnx K a. -> yes", "&B setnx K b. -> yes | no"],
     ),
     (
         "split brain",
-        "two changed the same value",
+        "two compare-and-sets of the same value succeed",
         &["A set K a. -> ok", "B cas K a. b. -> yes", "&C cas K a. c. -> yes | no"],
     ),
     ("wrong answer", "there was nothing to delete", &["A get K -> nil", "B del K -> yes | no"]),
     (
         "wrong answer",
-        "nobody holds it, and still it is refused",
+        "setnx fails although the key is absent",
         &["A setnx K a. -> yes", "A del K -> yes", "B setnx K b. -> no | yes"],
     ),
     (
         "wrong answer",
-        "the size of something else",
+        "an append returns the wrong size",
         &["A append K a. -> 2", "B append K bb. -> 6 | 5", "C get K -> a.bb."],
     ),
     (
         "torn transaction",
-        "half of it is seen",
+        "only one of its writes is read",
         &[
             "A set K a.; set L a. -> ok; ok",
             "B set K b.; set L b. -> ok; ok",
@@ -130,7 +134,7 @@ const PATTERNS: &[(&str, &str, &[&str])] = &[
     ),
     (
         "torn transaction",
-        "half of it landed",
+        "only one of its writes took effect",
         &[
             "A set K a.; set L a. -> ok; ok",
             "B set K b.; set L b. ?",
@@ -165,7 +169,7 @@ const PATTERNS: &[(&str, &str, &[&str])] = &[
     ),
     (
         "split order",
-        "one key says before, the other after",
+        "two keys show two transactions in opposite orders",
         &[
             "A set K a.; set L a. -> ok; ok",
             "&B set K b.; set L b. -> ok; ok",
@@ -175,7 +179,7 @@ const PATTERNS: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
-/// The files of the generated corpus, by name.
+/// Returns the names and contents of the generated files.
 pub(super) fn files() -> Vec<(String, String)> {
     let mut classes: Vec<&str> = PATTERNS.iter().map(|pattern| pattern.0).collect();
     classes.dedup();
@@ -194,7 +198,7 @@ pub(super) fn files() -> Vec<(String, String)> {
     files
 }
 
-/// A bad history and its twin.
+/// Generates an invalid history and its valid counterpart.
 fn pair(number: usize, variant: u64, (class, what, pattern): &(&str, &str, &[&str])) -> String {
     let random = Random::new(variant, &format!("pattern {number}"));
     let bad = draw(&random, pattern, true);
@@ -202,7 +206,7 @@ fn pair(number: usize, variant: u64, (class, what, pattern): &(&str, &str, &[&st
     format!("# bad: {class}: {what}\n{bad}\n# good: not {class}\n{good}")
 }
 
-/// Times, names and what goes on beside; the same for both twins.
+/// Draws times, names and unrelated operations, identically for both histories of a pair.
 fn draw(random: &Random, pattern: &[&str], is_bad: bool) -> String {
     let mut random = random.clone();
     let mut now = random.below(50);
@@ -211,7 +215,7 @@ fn draw(random: &Random, pattern: &[&str], is_bad: bool) -> String {
     let mut lines = Vec::new();
     let mut previous = (now, now + 1);
     for line in pattern {
-        let is_beside = line.starts_with('&');
+        let overlaps = line.starts_with('&');
         let line = line.trim_start_matches('&');
         let (client, line) = line.split_once(' ').unwrap();
         let client = offset + u64::from(client.as_bytes()[0] - b'A');
@@ -219,7 +223,7 @@ fn draw(random: &Random, pattern: &[&str], is_bad: bool) -> String {
         let (wrong, right) = answers.split_once(" | ").unwrap_or((answers, answers));
         let answers = if is_bad { wrong } else { right };
         let invoked =
-            if is_beside { random.between(previous.0, previous.1) } else { now + random.below(20) };
+            if overlaps { random.between(previous.0, previous.1) } else { now + random.below(20) };
         let returned = invoked + 1 + random.below(30);
         previous = (invoked, returned);
         now = now.max(returned + 1);
@@ -234,13 +238,13 @@ fn draw(random: &Random, pattern: &[&str], is_bad: bool) -> String {
             },
         ));
     }
-    beside(&mut random, now, &mut lines);
+    add_unrelated(&mut random, now, &mut lines);
     lines.sort();
     lines.into_iter().map(|(_, line)| line + "\n").collect()
 }
 
-/// What has nothing to do with it: a third key, and a write of unknown outcome that nobody saw.
-fn beside(random: &mut Random, end: u64, lines: &mut Vec<(u64, String)>) {
+/// Adds unrelated operations on a third key, sometimes with an unobserved write of unknown outcome.
+fn add_unrelated(random: &mut Random, end: u64, lines: &mut Vec<(u64, String)>) {
     let mut value = String::from("nil");
     let mut now = 0;
     for number in 0..random.below(4) {
@@ -259,13 +263,13 @@ fn beside(random: &mut Random, end: u64, lines: &mut Vec<(u64, String)>) {
     }
 }
 
-/// Right histories of the simulator's own workload, with unknown outcomes.
+/// Generates valid histories of the simulator's own workload, with unknown outcomes.
 fn executions() -> String {
     let mut histories = Vec::new();
     for seed in 0..40 {
         let kinds = [ObjectKind::Register, ObjectKind::Counter, ObjectKind::Text];
         let execution = Execution {
-            kind: Asked::Workload(kinds[seed as usize % kinds.len()]),
+            kind: RequestMix::Workload(kinds[seed as usize % kinds.len()]),
             client_count: 3,
             operation_count: 9,
             unknown_ppm: 250_000,
