@@ -103,8 +103,10 @@ pub enum PartitionKind {
     /// The listed nodes are separated from all others.
     Halves(Vec<NodeIndex>),
     /// Outbound partition: the node's messages are lost, but it still receives.
+    #[serde(alias = "outbound")]
     Mute(NodeIndex),
     /// Inbound partition: messages to the node are lost, but it can still send.
+    #[serde(alias = "inbound")]
     Deaf(NodeIndex),
     /// Only the links to and from this node work.
     Bridge(NodeIndex),
@@ -151,9 +153,19 @@ impl PartitionKind {
 pub enum Fault {
     /// Kills a node and restarts it after `down`. If `again` is set, the node loses power that long
     /// after the restart, which tests a crash during recovery.
-    Kill { node: NodeIndex, death: KillMode, down: Duration, again: Option<Duration> },
+    Kill {
+        node: NodeIndex,
+        #[serde(alias = "mode")]
+        death: KillMode,
+        down: Duration,
+        again: Option<Duration>,
+    },
     /// Kills the leader of the first shard.
-    KillLeader { death: KillMode, down: Duration },
+    KillLeader {
+        #[serde(alias = "mode")]
+        death: KillMode,
+        down: Duration,
+    },
     /// All nodes lose power at once.
     KillAll { tearing: Tearing, down: Duration },
     /// Pauses a node, like SIGSTOP; its clocks keep running.
@@ -165,7 +177,13 @@ pub enum Fault {
     /// Shuts the leader of the first shard down gracefully and restarts it.
     TerminateLeader { down: Duration },
     /// A fault script: several steps in an order that random faults rarely produce.
-    Series { series: FaultScript, step: Duration, lasts: Duration },
+    #[serde(alias = "script")]
+    Series {
+        #[serde(alias = "script")]
+        series: FaultScript,
+        step: Duration,
+        lasts: Duration,
+    },
     /// Restarts a node with an empty disk.
     Wipe { node: NodeIndex, down: Duration },
     /// Partitions the network.
@@ -177,7 +195,11 @@ pub enum Fault {
     /// Isolates the leader of the first shard from its peers, but not from its clients.
     IsolateLeader { lasts: Duration },
     /// Applies a fault profile to every link.
-    Network { weather: LinkFaults, lasts: Duration },
+    Network {
+        #[serde(alias = "faults")]
+        weather: LinkFaults,
+        lasts: Duration,
+    },
     /// Resets every connection between two nodes.
     Reset { left: NodeIndex, right: NodeIndex },
     /// Steps the wall clock by this many milliseconds.
@@ -195,10 +217,18 @@ pub enum Fault {
     DiskErrors { node: NodeIndex, read_ppm: u32, write_ppm: u32, flush_ppm: u32, lasts: Duration },
     /// Makes reads return a flipped bit (`flips_ppm`) or a misdirected or stale block
     /// (`astray_ppm`). The stored data stays intact.
-    DiskLies { node: NodeIndex, flips_ppm: u32, astray_ppm: u32, lasts: Duration },
+    #[serde(alias = "bad-reads")]
+    DiskLies {
+        node: NodeIndex,
+        flips_ppm: u32,
+        #[serde(alias = "misdirected_ppm")]
+        astray_ppm: u32,
+        lasts: Duration,
+    },
     /// Lost flushes: flushes are acknowledged but not performed, and after `lasts` the machine
     /// loses power. The data is lost only if the other nodes no longer depend on it by the end of
     /// `down` or soon after.
+    #[serde(alias = "lost-flush")]
     FlushLies { node: NodeIndex, lasts: Duration, tearing: Tearing, down: Duration },
     /// Makes the creation of new areas fail.
     DiskFull { node: NodeIndex, lasts: Duration },

@@ -60,8 +60,10 @@ pub struct Guarantees {
     pub lag_max: Option<Duration>,
     /// Maximum time for which a shard that has had a leader may lack one with a valid lease and a
     /// responsive disk, with or without client traffic. Checked only in simulation.
+    #[serde(alias = "leaderless_max")]
     pub unled_max: Option<Duration>,
     /// Requires that every write finds free space in the log. Checked only in simulation.
+    #[serde(alias = "free_space")]
     pub room: Option<FreeSpaceGuarantee>,
 }
 
@@ -271,12 +273,30 @@ fn check(content: &Content) -> Result<(), String> {
     Ok(())
 }
 
+/// Each serde alias of a knob or fault key, with the key that is serialized in its place.
+const KEY_ALIASES: &[(&str, &str)] = &[
+    ("bad-reads", "disk-lies"),
+    ("buggify", "whims"),
+    ("counters", "tallies"),
+    ("faults", "weather"),
+    ("inbound", "deaf"),
+    ("lost-flush", "flush-lies"),
+    ("misdirected_ppm", "astray_ppm"),
+    ("mode", "death"),
+    ("outbound", "mute"),
+    ("script", "series"),
+];
+
+fn serialized_key(key: &str) -> &str {
+    KEY_ALIASES.iter().find(|(alias, _)| *alias == key).map_or(key, |(_, serialized)| serialized)
+}
+
 /// Returns the first key in `written` that is missing from `understood`. Without this check, a
 /// misspelled key would be ignored silently.
 fn check_keys<'a>(written: &'a Value, understood: &Value) -> Result<(), &'a str> {
     match (written, understood) {
         (Value::Object(fields), Value::Object(_)) => fields.iter().try_for_each(|(name, value)| {
-            check_keys(value, understood.get(name).ok_or(name.as_str())?)
+            check_keys(value, understood.get(serialized_key(name)).ok_or(name.as_str())?)
         }),
         (Value::Array(values), Value::Array(others)) => {
             values.iter().zip(others).try_for_each(|(value, other)| check_keys(value, other))

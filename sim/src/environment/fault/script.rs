@@ -29,11 +29,11 @@ pub enum FaultScript {
     DeafHandOver,
     /// One follower's acks are delayed by `lasts`. Meanwhile the leader loses its quorum and
     /// regains it through a slow follower.
-    #[serde(rename = "stale-vouch")]
+    #[serde(rename = "stale-vouch", alias = "stale-ack")]
     StaleAck,
     /// One node is partitioned for `step`, then the leader is killed and the up-to-date node cannot
     /// get a quorum. Finally the lagging node rejoins and may become a candidate.
-    #[serde(rename = "laggard")]
+    #[serde(rename = "laggard", alias = "lagging-follower")]
     LaggingFollower,
     /// One node is partitioned for `step`. As soon as it has installed the snapshot that it then
     /// needs, it loses power and all unflushed data.
@@ -58,7 +58,7 @@ pub enum FaultScript {
     /// The leader loses power and with it entries that it had sent to only one follower, whose disk
     /// is hung. It is re-elected through the other follower, and then the hung disk completes its
     /// writes. `step` is the time spent writing, `lasts` the time that the disk hangs.
-    #[serde(rename = "old-vouch")]
+    #[serde(rename = "old-vouch", alias = "old-ack")]
     OldAck,
     /// A voter is partitioned for `lasts` and removed. It is not told of its removal, even
     /// afterwards.

@@ -93,6 +93,31 @@ fn invalid_files_get_specific_errors() {
 }
 
 #[test]
+fn an_alias_gives_the_same_plan_as_the_original_key() {
+    let with_aliases = "
+knobs: { buggify: [node/key-by-key], counters: true }
+promises: { free_space: in-time, leaderless_max: 2s }
+faults:
+  - { at: 1s, fault: { network: { faults: { loss_ppm: 5 }, lasts: 1s } } }
+  - { at: 2s, fault: { kill-leader: { mode: process, down: 1s } } }
+  - { at: 3s, fault: { partition: { cut: { outbound: node-1 }, lasts: 1s } } }
+  - { at: 4s, fault: { partition: { cut: { inbound: node-1 }, lasts: 1s } } }
+  - { at: 5s, fault: { script: { script: grace, step: 1s, lasts: 1s } } }
+  - at: 6s
+    fault: { bad-reads: { node: node-1, flips_ppm: 1, misdirected_ppm: 2, lasts: 1s } }
+  - { at: 7s, fault: { lost-flush: { node: node-1, lasts: 1s, tearing: prefix, down: 1s } } }
+";
+    let in_guarantees = [("free_space", "room"), ("leaderless_max", "unled_max")];
+    let mut original = with_aliases.to_owned();
+    for (alias, key) in super::KEY_ALIASES.iter().chain(&in_guarantees) {
+        let replaced = original.replace(&format!(" {alias}:"), &format!(" {key}:"));
+        assert_ne!(replaced, original, "`{alias}` is not tested");
+        original = replaced;
+    }
+    assert_eq!(file(with_aliases).unwrap().plan(1), file(&original).unwrap().plan(1));
+}
+
+#[test]
 fn lag_is_checked_against_its_limit() {
     let check = |promises: &str, ms: Option<u64>| {
         let plan = file(promises).unwrap().plan(1).unwrap();

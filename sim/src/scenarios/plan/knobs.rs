@@ -39,6 +39,7 @@ pub struct Knobs {
     /// Lets the pipeline workload write keys that have an earlier write with unknown outcome.
     pub rewrites: bool,
     /// Enables the counter workload, which reads counters repeatedly in one pipeline.
+    #[serde(alias = "counters")]
     pub tallies: bool,
     /// Enables the renewal workload, which sets keys again just after they expire.
     pub renewals: bool,
@@ -80,6 +81,7 @@ pub struct Knobs {
     /// The baseline fault profile of all links.
     pub link: LinkFaults,
     /// Names of the enabled buggify points; see `environment::buggify`.
+    #[serde(alias = "buggify")]
     pub whims: Vec<String>,
 }
 
