@@ -17,7 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Ballot, Slot};
+use evenkeel_core::consensus::{Ballot, LogIndex};
 use evenkeel_node::node::Node;
 use evenkeel_node::observe::set_observer;
 use evenkeel_runtime as runtime;
@@ -497,7 +497,7 @@ impl World {
     }
 
     /// Returns the highest log index of the first shard that any replica knows to be committed.
-    pub(crate) fn committed(&self) -> Slot {
+    pub(crate) fn committed(&self) -> LogIndex {
         self.invariants.borrow().committed(FIRST_SHARD)
     }
 

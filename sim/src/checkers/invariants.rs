@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use evenkeel_core::ascending::Ascending;
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 use evenkeel_node::observe::{Fact, Observation};
 
 use crate::environment::fault::{NodeIndex, node_name};
@@ -49,7 +49,7 @@ struct Shard {
     states: Ascending<u64>,
     replicas: BTreeMap<ReplicaId, Replica>,
     /// The voters in effect from each log index on. The initial voters are at index 0.
-    configurations: BTreeMap<Slot, Configuration>,
+    configurations: BTreeMap<LogIndex, Configuration>,
 }
 
 /// An entry that a replica has durably accepted.
@@ -68,11 +68,11 @@ struct Replica {
     promised: Ballot,
     /// The highest promise made to an actual replica, excluding fences that the replica set itself.
     promised_to_peer: Ballot,
-    committed: Slot,
-    applied: Slot,
+    committed: LogIndex,
+    applied: LogIndex,
     state: u64,
     /// The log index of the last installed snapshot.
-    installed: Slot,
+    installed: LogIndex,
     installs: u64,
     /// Number of consecutive snapshots with no entry applied in between.
     installs_in_a_row: u32,
@@ -103,10 +103,10 @@ impl Replica {
             role: None,
             promised: Ballot::default(),
             promised_to_peer: Ballot::default(),
-            committed: Slot(0),
-            applied: Slot(0),
+            committed: LogIndex(0),
+            applied: LogIndex(0),
             state: 0,
-            installed: Slot(0),
+            installed: LogIndex(0),
             installs: 0,
             installs_in_a_row: 0,
             is_wiped: false,
@@ -191,7 +191,7 @@ impl Invariants {
     pub fn set_initial_voters(&mut self, shard: u32, voters: Configuration) {
         let shard = self.shards.entry(shard).or_default();
         if shard.configurations.is_empty() {
-            shard.configurations.insert(Slot(0), voters);
+            shard.configurations.insert(LogIndex(0), voters);
         }
     }
 
@@ -205,7 +205,7 @@ impl Invariants {
 
     /// Returns true if nothing depends on what a stopped node has promised or accepted since the
     /// log indexes in `since` were committed.
-    pub fn is_safe_to_lose(&self, node: NodeIndex, since: &BTreeMap<u32, Slot>) -> bool {
+    pub fn is_safe_to_lose(&self, node: NodeIndex, since: &BTreeMap<u32, LogIndex>) -> bool {
         let since = |number| since.get(number).copied().unwrap_or_default();
         self.shards.iter().all(|(number, shard)| shard.is_safe_to_lose(node, since(number)))
     }
@@ -240,20 +240,20 @@ impl Invariants {
     }
 
     /// Returns the highest log index of a shard that any replica knows to be committed.
-    pub fn committed(&self, shard: u32) -> Slot {
+    pub fn committed(&self, shard: u32) -> LogIndex {
         let shard = self.shards.get(&shard);
-        shard.and_then(|shard| shard.committed.last().map(Slot)).unwrap_or_default()
+        shard.and_then(|shard| shard.committed.last().map(LogIndex)).unwrap_or_default()
     }
 
     /// Returns `committed` for every shard.
-    pub fn committed_by_shard(&self) -> BTreeMap<u32, Slot> {
+    pub fn committed_by_shard(&self) -> BTreeMap<u32, LogIndex> {
         self.shards.keys().map(|&shard| (shard, self.committed(shard))).collect()
     }
 
     /// Returns the nodes that are voters of some shard and have not applied up to its index in
     /// `committed`.
-    pub fn lagging_voters(&self, committed: &BTreeMap<u32, Slot>) -> BTreeSet<NodeIndex> {
-        let of_shard = |(number, committed): (&u32, &Slot)| {
+    pub fn lagging_voters(&self, committed: &BTreeMap<u32, LogIndex>) -> BTreeSet<NodeIndex> {
+        let of_shard = |(number, committed): (&u32, &LogIndex)| {
             let shard = self.shards.get(number)?;
             let (_, voters) = shard.configurations.last_key_value()?;
             let voters = voters.voters.iter().filter_map(|voter| shard.replicas.get(voter));
@@ -316,9 +316,10 @@ impl Invariants {
             let Some(voters) = shard.configurations.last_key_value() else {
                 return Err(format!("shard {}: nobody knows its voters", Name(number)));
             };
-            let last = shard.committed.last().map(Slot).unwrap_or_default();
+            let last = shard.committed.last().map(LogIndex).unwrap_or_default();
             for voter in &voters.1.voters {
-                let applied = shard.replicas.get(voter).map_or(Slot(0), |replica| replica.applied);
+                let applied =
+                    shard.replicas.get(voter).map_or(LogIndex(0), |replica| replica.applied);
                 if applied < last {
                     return Err(format!(
                         "shard {}: replica {} has applied {} of {}",

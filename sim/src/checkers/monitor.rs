@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Micros, Slot};
+use evenkeel_core::consensus::{LogIndex, Micros};
 use evenkeel_engine::store::BASE_BYTES;
 use evenkeel_node::api::{KEYSPACE_NAMES, NodeStatus};
 use evenkeel_node::observe::{Memory, Queue};
@@ -41,7 +41,7 @@ pub(crate) struct Monitor {
     /// Each node's start count and placement map epoch.
     epochs: Vec<(u32, u64)>,
     /// Recent samples of each group's highest committed log index.
-    committed: VecDeque<(u64, BTreeMap<u32, Slot>)>,
+    committed: VecDeque<(u64, BTreeMap<u32, LogIndex>)>,
     /// When each group was last seen with a leader that could serve.
     led_ns: BTreeMap<u32, u64>,
     /// The time since which each running node has lagged.

@@ -3,8 +3,8 @@
 
 use std::fmt::Write as _;
 
-use evenkeel_engine::whims::{self as engine_buggify, Whim as EnginePoint};
-use evenkeel_node::whims::{self as node_buggify, Whim as NodePoint};
+use evenkeel_engine::buggify::{self as engine_buggify, BuggifyPoint as EnginePoint};
+use evenkeel_node::buggify::{self as node_buggify, BuggifyPoint as NodePoint};
 
 enum Point {
     Engine(EnginePoint),
@@ -34,8 +34,8 @@ pub fn names() -> Vec<String> {
 pub fn enable(names: &[String]) -> Result<(), String> {
     names.iter().try_for_each(|name| {
         match named(name) {
-            Some(Point::Engine(point)) => engine_buggify::have(point),
-            Some(Point::Node(point)) => node_buggify::have(point),
+            Some(Point::Engine(point)) => engine_buggify::enable(point),
+            Some(Point::Node(point)) => node_buggify::enable(point),
             None => {
                 return Err(format!("no whim is `{name}`; there are {}", self::names().join(", ")));
             }
@@ -48,8 +48,8 @@ pub fn enable(names: &[String]) -> Result<(), String> {
 pub fn coverage(names: &[String]) -> String {
     names.iter().fold(String::new(), |mut line, name| {
         let triggered = match named(name) {
-            Some(Point::Engine(point)) => engine_buggify::was_felt(point),
-            Some(Point::Node(point)) => node_buggify::was_felt(point),
+            Some(Point::Engine(point)) => engine_buggify::was_triggered(point),
+            Some(Point::Node(point)) => node_buggify::was_triggered(point),
             None => false,
         };
         let _ = write!(line, " {name}=1/{}", u8::from(triggered));

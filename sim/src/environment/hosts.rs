@@ -16,7 +16,7 @@ use evenkeel_node::config::{ClusterConfig, ClusterMode, Endpoint, Member, NodeCo
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_runtime::simulated::record::{Brief, record_brief};
+use evenkeel_runtime::simulated::record::{CompactDetail, record_compact};
 use evenkeel_runtime::simulated::{self, clocks, network};
 
 use super::disk::DiskFaults;
@@ -55,7 +55,7 @@ pub(crate) fn start_all(world: &Rc<World>) {
         active_faults::set_disks(world, index);
         for (drive, kind) in [(&host.drive, "disk"), (&host.cache_drive, "cache disk")] {
             drive.listen(Box::new(move |what, area, succeeded, took| {
-                record_brief(kind, id, completion(what, area, succeeded, took));
+                record_compact(kind, id, completion(what, area, succeeded, took));
             }));
         }
     }
@@ -379,7 +379,12 @@ async fn handle_exits(world: Rc<World>) {
 }
 
 /// Builds the event for a disk completion. The latency is printed last.
-fn completion(what: &'static str, area: Option<Area>, succeeded: bool, took: Duration) -> Brief {
+fn completion(
+    what: &'static str,
+    area: Option<Area>,
+    succeeded: bool,
+    took: Duration,
+) -> CompactDetail {
     let (place, number) = match area {
         None => (0, 0),
         Some(Area::Super) => (1, 0),
@@ -387,10 +392,10 @@ fn completion(what: &'static str, area: Option<Area>, succeeded: bool, took: Dur
         Some(Area::Notes(number)) => (3, number),
     };
     let numbers = [place, number.into(), succeeded.into(), took.as_nanos() as u64, 0, 0];
-    Brief { word: what, numbers, tell: format_completion }
+    CompactDetail { word: what, numbers, tell: format_completion }
 }
 
-fn format_completion(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn format_completion(brief: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
     let [place, number, succeeded, took_ns, ..] = brief.numbers;
     formatter.write_str(brief.word)?;
     match place {

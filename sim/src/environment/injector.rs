@@ -332,11 +332,11 @@ async fn swizzle(world: &Rc<World>, mut order: Vec<NodeIndex>, lasts: Duration) 
 
 /// Applies a fault profile to every link. The runtime counts the per-write effects.
 async fn bad_network(world: &Rc<World>, faults: &LinkFaults, lasts: Duration) {
-    let (before, bad) = (network::tally(), link(faults));
+    let (before, bad) = (network::stats(), link(faults));
     let guard = LinkFaultGuard::begin(world, None, move |link| *link = bad);
     wait(world, lasts).await;
     drop(guard);
-    let after = network::tally();
+    let after = network::stats();
     if faults.latency_us > world.plan.knobs.link.latency_us {
         world.record_effect(Kind::Latency, after.sent - before.sent);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
-use evenkeel_runtime::simulated::names::{self, Trouble};
+use evenkeel_runtime::simulated::dns::{self, Fault};
 
 use super::fault::{DnsFault, Fault, KillMode, NodeIndex, node_name};
 use super::injector::{kill, stop_for, wait};
@@ -36,9 +36,9 @@ pub(crate) async fn inject(world: &Rc<World>, fault: Fault) {
         }
         Fault::Names { node, answers, lasts } => {
             let trouble = match answers {
-                DnsFault::Stale => Trouble::Stale,
-                DnsFault::Unknown => Trouble::Unknown,
-                DnsFault::Silent => Trouble::Silent,
+                DnsFault::Stale => Fault::Stale,
+                DnsFault::Unknown => Fault::Unknown,
+                DnsFault::Silent => Fault::Silent,
             };
             let window = names::begin(trouble, node.map(|node| world.id(node)));
             wait(world, lasts).await;

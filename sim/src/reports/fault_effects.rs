@@ -42,7 +42,7 @@ fn drift(ppm: i32) -> Option<Kind> {
 /// At the end of a run, records the link and disk counters and the effects of the initial clock
 /// offsets and drifts.
 pub(crate) fn sum_up(world: &World) {
-    let tally = network::tally();
+    let tally = network::stats();
     for (kind, count) in [
         (Kind::Tail, tally.tails),
         (Kind::Loss, tally.losses),
@@ -73,7 +73,7 @@ pub(crate) fn sum_up(world: &World) {
 
 /// Returns how often traffic was blocked on these links.
 pub(crate) fn blocked_count(links: &[(NodeId, NodeId)]) -> u64 {
-    links.iter().map(|&(from, to)| network::held_up(from, to)).sum()
+    links.iter().map(|&(from, to)| network::blocked_sends(from, to)).sum()
 }
 
 /// Records the reads of a node's wall clock after it has jumped.

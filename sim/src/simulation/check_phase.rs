@@ -124,7 +124,7 @@ pub(crate) async fn probe(node: usize, number: u32) {
 /// Checks that a node which rejoins after a partition deposes no leader: the leaders keep their
 /// ballots. The node cannot win an election, but without pre-vote it would raise the ballot.
 async fn check_rejoin_deposes_nobody(world: &Rc<World>) {
-    evenkeel_node::whims::lose_nothing_more();
+    evenkeel_node::buggify::disable_message_loss();
     let heartbeats = |count: u64| Duration::from_micros(world.plan.knobs.heartbeat_us * count);
     // The check is meaningful only if the other nodes are connected to each other.
     simulated::sleep_true(heartbeats(30).max(CONNECT_TIMEOUT)).await;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use evenkeel_core::consensus::{Ballot, ReplicaId, Role};
 use evenkeel_node::observe::{Fact, Observation};
-use evenkeel_runtime::simulated::record::{Brief, record, record_brief};
+use evenkeel_runtime::simulated::record::{CompactDetail, record, record_compact};
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use super::{host_name, world};
@@ -76,7 +76,7 @@ fn note(node: NodeId, observation: &Observation) {
     let kind = kind(fact);
     let brief = |word, index, Ballot { round, replica: proposer }: Ballot, digest| {
         let numbers = [u64::from(*shard), replica.0, index, round, proposer.0, digest];
-        record_brief(kind, node, Brief { word, numbers, tell: format_brief });
+        record_compact(kind, node, CompactDetail { word, numbers, tell: format_brief });
     };
     let no_ballot = Ballot::default();
     match *fact {
@@ -95,7 +95,7 @@ const COMMITS: &str = "knows";
 const APPLIES: &str = "applies";
 const SERVES: &str = "serves";
 
-fn format_brief(brief: &Brief, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn format_brief(brief: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
     let [shard, replica, index, round, proposer, digest] = brief.numbers;
     let ballot = Short(Ballot { round, replica: ReplicaId(proposer) });
     write!(formatter, "group {shard} replica {replica} ")?;

@@ -47,7 +47,7 @@ pub(crate) fn disk(world: &World, index: NodeIndex) -> CacheDisk {
             .plan
             .knobs
             .encrypt
-            .then(|| hosts::encryption(world, index).apart("cache")),
+            .then(|| hosts::encryption(world, index).for_purpose("cache")),
         hash_mask: u64::MAX,
     };
     CacheDisk { disk: Box::new(world.disks_in(index).cache_drive.open()), options }

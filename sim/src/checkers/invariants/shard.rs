@@ -1,6 +1,6 @@
 //! The invariants of one shard. Each method handles one kind of observation.
 
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 
 use super::{
     Acceptance, INDEXES_RETAINED, INSTALLS_IN_A_ROW_MAX, InvariantViolation, Replica, Shard,
@@ -88,7 +88,7 @@ impl Shard {
     pub(super) fn accept(
         &mut self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         ballot: Ballot,
         digest: u64,
     ) -> Result<(), InvariantViolation> {
@@ -109,7 +109,7 @@ impl Shard {
     pub(super) fn record_acceptance(
         &mut self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         ballot: Ballot,
         digest: u64,
     ) {
@@ -121,7 +121,7 @@ impl Shard {
     pub(super) fn commit(
         &mut self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         digest: u64,
     ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
@@ -139,7 +139,7 @@ impl Shard {
         }
         self.check_quorum(id, index, digest)?;
         self.committed.insert(index.0, digest);
-        self.accepted.forget_below(index.0.saturating_sub(INDEXES_RETAINED));
+        self.accepted.remove_below(index.0.saturating_sub(INDEXES_RETAINED));
         Ok(())
     }
 
@@ -148,7 +148,7 @@ impl Shard {
     pub(super) fn check_quorum(
         &self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         digest: u64,
     ) -> Result<(), InvariantViolation> {
         let accepted = self.accepted.get(index.0).map_or(&[][..], Vec::as_slice);
@@ -162,7 +162,7 @@ impl Shard {
             })
         };
         // A membership change also needs a quorum of the previous voters.
-        let before = Slot(index.0.saturating_sub(1));
+        let before = LogIndex(index.0.saturating_sub(1));
         let needed = [before, index].map(|index| self.as_of(index));
         let changes = self.configurations.contains_key(&index);
         let needed = if changes { &needed[..] } else { &needed[1..] };
@@ -177,7 +177,7 @@ impl Shard {
     }
 
     /// Returns the voters in effect at this log index.
-    pub(super) fn as_of(&self, index: Slot) -> Option<&Configuration> {
+    pub(super) fn as_of(&self, index: LogIndex) -> Option<&Configuration> {
         self.configurations.range(..=index).next_back().map(|(_, voters)| voters)
     }
 
@@ -186,7 +186,7 @@ impl Shard {
     pub(super) fn voters(
         &mut self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         voters: &Configuration,
     ) -> Result<(), InvariantViolation> {
         let is_known = index.0 < self.committed.last().unwrap_or(0);
@@ -207,7 +207,7 @@ impl Shard {
     }
 
     /// Returns true if the replica has applied this index, possibly through a snapshot.
-    pub(super) fn has_applied(&self, id: ReplicaId, index: Slot) -> bool {
+    pub(super) fn has_applied(&self, id: ReplicaId, index: LogIndex) -> bool {
         self.replicas.get(&id).is_some_and(|replica| index <= replica.applied)
     }
 
@@ -216,11 +216,11 @@ impl Shard {
     pub(super) fn recovered(
         &mut self,
         id: ReplicaId,
-        entries: &[(Slot, Ballot, u64)],
+        entries: &[(LogIndex, Ballot, u64)],
     ) -> Result<(), InvariantViolation> {
         let Replica { applied, may_have_lost, .. } = *self.replica(id);
         for (index, acceptances) in self.accepted.since(applied.next().0) {
-            let index = Slot(*index);
+            let index = LogIndex(*index);
             let last = acceptances
                 .iter()
                 .filter(|acceptance| acceptance.voter == id)
@@ -251,7 +251,7 @@ impl Shard {
     pub(super) fn apply(
         &mut self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         state: u64,
     ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
@@ -273,7 +273,7 @@ impl Shard {
     pub(super) fn same_state(
         &mut self,
         id: ReplicaId,
-        index: Slot,
+        index: LogIndex,
         state: u64,
     ) -> Result<(), InvariantViolation> {
         let other = *self.states.or_insert(index.0, state);
@@ -315,7 +315,7 @@ impl Shard {
     pub(super) fn install(
         &mut self,
         id: ReplicaId,
-        applied: Slot,
+        applied: LogIndex,
         state: u64,
     ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
@@ -375,7 +375,7 @@ impl Shard {
     ///   entry in the leader's ballot.
     /// - The voters have not changed since index `since`; otherwise the old voters could form a
     ///   quorum again.
-    pub(super) fn is_safe_to_lose(&self, node: NodeIndex, since: Slot) -> bool {
+    pub(super) fn is_safe_to_lose(&self, node: NodeIndex, since: LogIndex) -> bool {
         let (Some((&ballot, (leader, _))), Some(committed)) =
             (self.leaders.last_key_value(), self.committed.last())
         else {
@@ -400,7 +400,7 @@ impl Shard {
             && !self.replicas.values().any(has_promised_more)
             && !is_awaited
             && self.configurations.range(since.next()..).next().is_none()
-            && self.as_of(Slot(committed)).is_some_and(is_quorum)
+            && self.as_of(LogIndex(committed)).is_some_and(is_quorum)
     }
 
     /// Releases a node from all its promises and acceptances.
@@ -420,13 +420,13 @@ impl Shard {
         let replica = self.replica(id);
         (replica.in_repair_during, replica.may_have_lost) =
             (Some(replica.process_run + 1), replica.promised);
-        (replica.promised, replica.installed) = (replica.promised_to_peer, Slot(0));
+        (replica.promised, replica.installed) = (replica.promised_to_peer, LogIndex(0));
     }
 
     pub(super) fn restart(
         &mut self,
         id: ReplicaId,
-        applied: Slot,
+        applied: LogIndex,
         state: u64,
         promised: Ballot,
     ) -> Result<(), InvariantViolation> {
@@ -451,6 +451,6 @@ impl Shard {
         }
         replica.promise(promised);
         (replica.applied, replica.state) = (applied, state);
-        if applied == Slot(0) { Ok(()) } else { self.same_state(id, applied, state) }
+        if applied == LogIndex(0) { Ok(()) } else { self.same_state(id, applied, state) }
     }
 }

@@ -1,4 +1,4 @@
-use evenkeel_core::consensus::{Ballot, Configuration, ReplicaId, Role, Slot};
+use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 use evenkeel_node::observe::{Fact, Observation};
 
 use super::Invariants;
@@ -9,7 +9,7 @@ fn ballot(round: u64, replica: u64) -> Ballot {
 
 fn voters() -> Fact {
     let voters = Configuration { voters: (1..=3).map(ReplicaId).collect() };
-    Fact::Voters { slot: Slot(0), voters }
+    Fact::Voters { slot: LogIndex(0), voters }
 }
 
 fn leads(round: u64, replica: u64) -> Fact {
@@ -21,19 +21,19 @@ fn promises(replica: u64) -> (u64, Fact) {
 }
 
 fn accepts(index: u64, round: u64, digest: u64) -> Fact {
-    Fact::AcceptDurable { slot: Slot(index), ballot: ballot(round, 1), digest }
+    Fact::AcceptDurable { slot: LogIndex(index), ballot: ballot(round, 1), digest }
 }
 
 fn committed(index: u64, digest: u64) -> Fact {
-    Fact::Chosen { slot: Slot(index), digest }
+    Fact::Chosen { slot: LogIndex(index), digest }
 }
 
 fn applied(index: u64, state: u64) -> Fact {
-    Fact::Applied { slot: Slot(index), state }
+    Fact::Applied { slot: LogIndex(index), state }
 }
 
 fn restarted(applied: u64, state: u64, round: u64) -> Fact {
-    Fact::Restarted { applied: Slot(applied), state, promised: ballot(round, 1) }
+    Fact::Restarted { applied: LogIndex(applied), state, promised: ballot(round, 1) }
 }
 
 /// Returns the first invariant violated by these facts, each given with its replica.
@@ -69,8 +69,8 @@ fn a_normal_run_violates_nothing() {
         (2, Fact::PromiseDurable(ballot(2, 2))),
         (3, Fact::PromiseDurable(ballot(2, 2))),
         (2, leads(2, 2)),
-        (2, Fact::AcceptDurable { slot: Slot(2), ballot: ballot(2, 2), digest: 8 }),
-        (3, Fact::AcceptDurable { slot: Slot(2), ballot: ballot(2, 2), digest: 8 }),
+        (2, Fact::AcceptDurable { slot: LogIndex(2), ballot: ballot(2, 2), digest: 8 }),
+        (3, Fact::AcceptDurable { slot: LogIndex(2), ballot: ballot(2, 2), digest: 8 }),
         (2, committed(2, 8)),
         (2, applied(2, 80)),
         (2, Fact::LeaseServed { ballot: ballot(2, 2) }),
@@ -217,15 +217,15 @@ fn a_replica_that_drops_its_data_keeps_its_promise() {
 /// A replica may recover more entries than it reported, but never fewer.
 #[test]
 fn recovered_entries_count_as_accepted() {
-    let entry = |round: u64, digest: u64| (Slot(2), ballot(round, 1), digest);
-    let restart = |found: Vec<(Slot, Ballot, u64)>| {
+    let entry = |round: u64, digest: u64| (LogIndex(2), ballot(round, 1), digest);
+    let restart = |found: Vec<(LogIndex, Ballot, u64)>| {
         let begun = [(2, restarted(1, 70, 1)), (2, Fact::Recovered(found))];
         let then = [(1, accepts(2, 1, 8)), (1, committed(2, 8))];
         after_one_write(begun.into_iter().chain(then).collect())
     };
     assert_eq!(restart(vec![entry(1, 8)]), None, "it crashed before it could report");
     assert_eq!(restart(vec![]), Some("chosen-on-a-quorum-of-disks"));
-    let reported = |found: Vec<(Slot, Ballot, u64)>| {
+    let reported = |found: Vec<(LogIndex, Ballot, u64)>| {
         let facts =
             vec![(2, accepts(2, 1, 8)), (2, restarted(1, 70, 1)), (2, Fact::Recovered(found))];
         after_one_write(facts)
@@ -238,7 +238,7 @@ fn recovered_entries_count_as_accepted() {
 /// Returns the fact that these are the voters from `index` on.
 fn voters_from(index: u64, voters: [u64; 3]) -> Fact {
     let voters = Configuration { voters: voters.map(ReplicaId).to_vec() };
-    Fact::Voters { slot: Slot(index), voters }
+    Fact::Voters { slot: LogIndex(index), voters }
 }
 
 /// Facts that remove replica 1 at index 2, accepted by the given replicas.
@@ -277,7 +277,7 @@ fn a_node_is_safe_to_lose_only_when_the_others_have_everything() {
             let observation = Observation { replica: ReplicaId(replica), shard: 1, fact };
             invariants.note(replica as usize - 1, &observation).unwrap();
         }
-        [0, 1, 2].map(|node| invariants.is_safe_to_lose(node, &[(1, Slot(1))].into()))
+        [0, 1, 2].map(|node| invariants.is_safe_to_lose(node, &[(1, LogIndex(1))].into()))
     };
     let and = |fact| [one_write(), vec![fact]].concat();
     assert_eq!(safe_to_lose(one_write()), [false, true, true], "all but the leader");
@@ -292,7 +292,7 @@ fn a_node_is_safe_to_lose_only_when_the_others_have_everything() {
         "the leader may count on the ack"
     );
     let fewer = Configuration::new(vec![ReplicaId(1), ReplicaId(2)]);
-    let moved = (1, Fact::Voters { slot: Slot(2), voters: fewer });
+    let moved = (1, Fact::Voters { slot: LogIndex(2), voters: fewer });
     assert_eq!(safe_to_lose(and(moved)), [false; 3], "voters have changed meanwhile");
     let mut without_third = one_write();
     without_third.retain(|fact| *fact != (3, accepts(1, 1, 7)));

@@ -82,7 +82,7 @@ impl Fixture {
         let start = self.engine.mark();
         self.appended.clear();
         self.commit(1);
-        let (upto, aside_upto) = (self.engine.durable(), self.engine.aside_appended());
+        let (upto, aside_upto) = (self.engine.durable(), self.engine.cold_appended());
         self.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
         self.poll_until_idle();
     }
