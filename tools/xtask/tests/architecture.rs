@@ -174,7 +174,8 @@ fn the_checks_detect_violations() {
     assert_eq!(matching_lines(simulated, checks_for_simulation), [2]);
     let with_unsafe = "unsafe { f() }\n#![deny(unsafe_code)]\n// unsafe";
     assert_eq!(matching_lines(with_unsafe, |code| has_word(code, "unsafe")), [1]);
-    let imports = "use crate::a::B;\nuse crate::{\n c::{D, e},\n f,\n};\n// crate::g\ncrate::h::i();";
+    let imports =
+        "use crate::a::B;\nuse crate::{\n c::{D, e},\n f,\n};\n// crate::g\ncrate::h::i();";
     assert_eq!(imported_modules(imports), ["a", "c", "f", "h"]);
     assert!(50 < node_files().count(), "the node's sources were not found");
 }
