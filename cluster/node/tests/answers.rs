@@ -1,5 +1,5 @@
-//! Answers that are larger than what may be on its way between two nodes: three of them in one thread, over
-//! real sockets.
+//! Large and pipelined replies, including replies that exceed the limit on bytes in flight between
+//! two nodes.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -20,11 +20,11 @@ mod common;
 
 use common::{cluster, config, run, serving};
 
-/// Three nodes with one shard; its leader is the first of them.
+/// Starts three nodes with one shard and returns them with the leader first.
 async fn nodes() -> Vec<Rc<Node>> {
     let cluster = cluster(3, 1);
     let start = |index| {
-        // However slow the machine is.
+        // A long timeout, so that the test also passes on a slow machine.
         let config =
             NodeConfig { request_timeout: Duration::from_secs(60), ..config(&cluster, index) };
         runtime::spawn(async move { Node::start(config, Box::new(MemoryDisk::new())).await })
@@ -38,8 +38,9 @@ async fn nodes() -> Vec<Rc<Node>> {
     nodes
 }
 
-/// All of it begins before anything is answered, as a connection has it.
-async fn pipeline(node: &Rc<Node>, name: &str, keys: &[String]) -> Vec<Reply> {
+/// Runs the command `name` on each key as one pipeline: all commands start before any reply is
+/// awaited.
+async fn run_for_keys(node: &Rc<Node>, name: &str, keys: &[String]) -> Vec<Reply> {
     let order = PipelineOrder::new();
     let begin = |key: &String| {
         let owned = OwnedCommand::of(&[name.as_bytes(), key.as_bytes()]);
@@ -56,10 +57,10 @@ async fn pipeline(node: &Rc<Node>, name: &str, keys: &[String]) -> Vec<Reply> {
     replies
 }
 
-/// Goal: a client gets all that it asks for through a node that does not lead. Method: values that are 24 MB
-/// together, all at once; by GET, and by GETDEL, which has nothing to give twice.
+/// A follower returns every reply of a pipeline that reads 24 MB. `GETDEL` is included because it
+/// cannot return a value a second time.
 #[test]
-fn a_pipeline_of_large_values_comes_back_whole() {
+fn a_forwarded_pipeline_returns_all_large_values() {
     runtime::block_on(async {
         let nodes = nodes().await;
         let value = "v".repeat(100_000);
@@ -67,18 +68,23 @@ fn a_pipeline_of_large_values_comes_back_whole() {
         for key in &keys {
             assert_eq!(run(&nodes[0], &["SET", key, &value]).await, Reply::OK);
         }
-        let whole = Reply::Bulk(Bytes::from(value));
+        let expected = Reply::Bulk(Bytes::from(value));
         for name in ["GET", "GETDEL"] {
-            let replies = pipeline(&nodes[1], name, &keys).await;
-            let odd = replies.iter().filter(|reply| **reply != whole);
-            let odd: Vec<_> = odd.map(|reply| format!("{reply:.200?}")).collect();
-            assert!(odd.is_empty(), "{} of {name}, the first {:.200}", odd.len(), odd[0]);
+            let replies = run_for_keys(&nodes[1], name, &keys).await;
+            let wrong = replies.iter().filter(|reply| **reply != expected);
+            let wrong: Vec<_> = wrong.map(|reply| format!("{reply:.200?}")).collect();
+            assert!(
+                wrong.is_empty(),
+                "{} wrong {name} replies, first: {:.200}",
+                wrong.len(),
+                wrong[0]
+            );
         }
     });
 }
 
-/// Begins all of these, one after the other, and waits for their answers.
-async fn begin_all(node: &Rc<Node>, commands: &[&[&str]]) -> Vec<Reply> {
+/// Starts the commands in order as one pipeline and returns their replies.
+async fn run_pipeline(node: &Rc<Node>, commands: &[&[&str]]) -> Vec<Reply> {
     let order = PipelineOrder::new();
     let mut pending = Vec::new();
     for words in commands {
@@ -98,10 +104,11 @@ async fn begin_all(node: &Rc<Node>, commands: &[&[&str]]) -> Vec<Reply> {
     replies
 }
 
-/// Goal: a write that finds a key over, which nobody has said yet, does not end up behind the next write of its
-/// connection. Method: a key ends, is deleted and set again, in one pipeline; many times, to get there first.
+/// A write that finds a key expired, before the expiry is in the log, must not be reordered after
+/// the next write of its connection. The test repeats a pipelined delete and set to hit that
+/// window.
 #[test]
-fn a_key_that_is_set_after_its_end_stays() {
+fn a_set_pipelined_after_deleting_an_expired_key_is_kept() {
     runtime::block_on(async {
         let cluster = cluster(1, 1);
         let node = Node::start(config(&cluster, 0), Box::new(MemoryDisk::new())).await.unwrap();
@@ -111,16 +118,17 @@ fn a_key_that_is_set_after_its_end_stays() {
             assert_eq!(run(&node, &["SET", &key, "old", "PX", "3"]).await, Reply::OK);
             runtime::sleep(Duration::from_millis(4)).await;
             let first: &[&str] = if round % 2 == 0 { &["DEL", &key] } else { &["GETDEL", &key] };
-            let replies = begin_all(&node, &[first, &["SET", &key, "new"], &["GET", &key]]).await;
+            let replies =
+                run_pipeline(&node, &[first, &["SET", &key, "new"], &["GET", &key]]).await;
             assert_eq!(replies[1..], [Reply::OK, Reply::bulk("new")], "round {round}");
         }
     });
 }
 
-/// Goal: a write may answer with whatever a key may hold. Method: the largest value, by all that change a key and
-/// tell of it; and two of them in one transaction.
+/// Writes that return a value, and transactions with two such replies, work at the maximum value
+/// size.
 #[test]
-fn a_write_answers_with_the_largest_value() {
+fn a_write_can_return_the_largest_value() {
     runtime::block_on(async {
         let cluster = cluster(1, 1);
         let config =

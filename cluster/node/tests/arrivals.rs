@@ -1,4 +1,4 @@
-//! A node that gets a shard's state from a peer that has much, and sends it fast. The peer is played.
+//! Receiving a large snapshot from a fast sender. The test acts as the sending peer.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -22,51 +22,51 @@ use evenkeel_wire::peer::{self, Message as Frame};
 
 mod common;
 
-const PLAYED: &str = "node-1";
-const SNAPSHOT: u64 = 1;
+const FAKE_PEER: &str = "node-1";
+const SNAPSHOT_ID: u64 = 1;
 const VALUE_SIZE: usize = 64 * 1024;
 const VALUES_PER_CHUNK: u64 = 4;
 
-/// Goal: a network that is faster than the disk does not pile up what the disk has yet to write.
-/// Method: the disk stands still; what comes meanwhile is acknowledged when it goes on.
+/// Chunks are acknowledged only after they are written, so a network that is faster than the disk
+/// cannot build up a backlog. The test stalls the disk and then resumes it.
 #[test]
-fn what_arrives_is_acknowledged_when_the_disk_has_it() {
+fn chunks_are_acknowledged_only_after_they_are_written() {
     runtime::block_on(async {
-        let stands = Rc::new(Cell::new(false));
-        let disk = Standing { disk: MemoryDisk::new(), stands: Rc::clone(&stands) };
-        let mut sender = Sender::begin(Box::new(disk)).await;
+        let stalled = Rc::new(Cell::new(false));
+        let disk = StallingDisk { disk: MemoryDisk::new(), stalled: Rc::clone(&stalled) };
+        let mut sender = Sender::start(Box::new(disk)).await;
         sender.send_chunk(0).await;
-        sender.acknowledged(1).await;
-        stands.set(true);
+        sender.wait_for_ack(1).await;
+        stalled.set(true);
         sender.send_chunk(1).await;
         let wait = Duration::from_millis(200);
-        let early = runtime::timeout(wait, sender.acknowledged(2)).await;
-        assert!(early.is_err(), "the disk has not got it yet");
-        stands.set(false);
-        sender.send_chunk(2).await; // Whoever writes wakes the disk.
-        sender.acknowledged(3).await;
+        let early = runtime::timeout(wait, sender.wait_for_ack(2)).await;
+        assert!(early.is_err(), "acknowledged before it was written");
+        stalled.set(false);
+        sender.send_chunk(2).await; // The next write makes the node poll the disk again.
+        sender.wait_for_ack(3).await;
     });
 }
 
-/// Goal: a shard may have more than the node has memory. Method: 64 MiB arrive, and the process grows by
-/// little. (Where the system does not say how large a process is, there is nothing to see.)
+/// A shard may be larger than the node's memory: receiving 64 MiB must grow the process by less
+/// than half of that. Without `/proc/self/statm` the check passes trivially.
 #[test]
-fn what_arrives_does_not_stay_in_memory() {
-    let folder =
-        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("arrivals-{}", std::process::id()));
-    let _missing = fs::remove_dir_all(&folder);
+fn received_values_do_not_stay_in_memory() {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join(format!("snapshot-receive-{}", std::process::id()));
+    let _missing = fs::remove_dir_all(&directory);
     runtime::block_on(async {
-        let mut sender = Sender::begin(open_disk(&folder).unwrap()).await;
+        let mut sender = Sender::start(open_disk(&directory).unwrap()).await;
         let before = resident_bytes();
         let count = (64 << 20) / (VALUES_PER_CHUNK * VALUE_SIZE as u64);
         for index in 0..count {
             sender.send_chunk(index).await;
-            sender.acknowledged(index + 1).await;
+            sender.wait_for_ack(index + 1).await;
         }
         let grown = resident_bytes().saturating_sub(before);
         assert!(grown < 32 << 20, "the process has grown by {grown} bytes");
     });
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&directory).unwrap();
 }
 
 fn resident_bytes() -> u64 {
@@ -75,28 +75,28 @@ fn resident_bytes() -> u64 {
     text.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * PAGE_BYTES
 }
 
-/// The played peer, in the middle of a snapshot.
+/// A fake peer that is sending a snapshot.
 struct Sender {
-    /// What it says.
+    /// The connection on which the fake peer sends frames to the node.
     writer: TcpWriter,
     _reader: TcpReader,
-    /// What it is told.
-    told: Connection,
+    /// The connection on which the node sends frames to the fake peer.
+    inbound: Connection,
     _node: Rc<Node>,
 }
 
 impl Sender {
-    async fn begin(disk: Box<dyn Disk>) -> Sender {
+    async fn start(disk: Box<dyn Disk>) -> Sender {
         let cluster = common::cluster(2, 1);
         let listener = TcpListener::bind(common::peer(&cluster.members[1])).await.unwrap();
         let config = common::config(&cluster, 0);
         let node = runtime::spawn(async move { Node::start(config, disk).await.unwrap() });
-        // It asks whether it may begin; then it says who it is.
-        let (told, to) = loop {
+        // The node first sends a join request. It then reconnects with its replica ID.
+        let (inbound, to) = loop {
             let (stream, _) = listener.accept().await.unwrap();
-            let mut told = Connection::new(stream);
-            if let Some(node) = told.introduced().await {
-                break (told, node);
+            let mut inbound = Connection::new(stream);
+            if let Some(node) = inbound.handshake().await {
+                break (inbound, node);
             }
         };
         let node = node.await.unwrap();
@@ -104,12 +104,12 @@ impl Sender {
         let from = voters[1].voters.iter().find(|voter| voter.0 != to).unwrap().0;
         let stream = TcpStream::connect(common::peer(&cluster.members[0])).await.unwrap();
         let (reader, writer) = stream.into_split();
-        let mut sender = Sender { writer, _reader: reader, told, _node: node };
+        let mut sender = Sender { writer, _reader: reader, inbound, _node: node };
         let version = u32::from(peer::VERSION);
         let hello = Hello {
             cluster: 7,
             node: from,
-            name: PLAYED.to_owned(),
+            name: FAKE_PEER.to_owned(),
             version_min: version,
             version_max: version,
             map_epoch: 1,
@@ -120,15 +120,21 @@ impl Sender {
             birthmarks: Vec::new(),
             durable: 0,
         };
-        sender.say(&Frame::Hello(hello)).await;
-        let slot = 1_000_000;
-        let begin =
-            SnapshotBegin { id: SNAPSHOT, shard: 1, from, to, slot, ..SnapshotBegin::default() };
-        sender.say(&Frame::SnapshotBegin(begin)).await;
+        sender.send(&Frame::Hello(hello)).await;
+        let log_index = 1_000_000;
+        let begin = SnapshotBegin {
+            id: SNAPSHOT_ID,
+            shard: 1,
+            from,
+            to,
+            slot: log_index,
+            ..SnapshotBegin::default()
+        };
+        sender.send(&Frame::SnapshotBegin(begin)).await;
         sender
     }
 
-    async fn say(&mut self, frame: &Frame) {
+    async fn send(&mut self, frame: &Frame) {
         let mut bytes = BytesMut::new();
         peer::encode(frame, &mut bytes).unwrap();
         self.writer.write_all(&bytes).await.unwrap();
@@ -142,15 +148,15 @@ impl Sender {
             expires_at_ms: 0,
         };
         let items = (0..VALUES_PER_CHUNK).map(item).collect();
-        let chunk = SnapshotChunk { id: SNAPSHOT, index, items, ..SnapshotChunk::default() };
-        self.say(&Frame::SnapshotChunk(chunk)).await;
+        let chunk = SnapshotChunk { id: SNAPSHOT_ID, index, items, ..SnapshotChunk::default() };
+        self.send(&Frame::SnapshotChunk(chunk)).await;
     }
 
-    /// Waits until so many chunks have been.
-    async fn acknowledged(&mut self, count: u64) {
+    /// Waits until the node has acknowledged `count` chunks.
+    async fn wait_for_ack(&mut self, count: u64) {
         loop {
             if let Frame::SnapshotAck(SnapshotAck { chunks_taken, refused, .. }) =
-                self.told.next().await
+                self.inbound.next().await
             {
                 assert_eq!(refused, "");
                 if count <= chunks_taken {
@@ -161,7 +167,7 @@ impl Sender {
     }
 }
 
-/// One that the node has dialled.
+/// A connection that the node opened to the fake peer.
 struct Connection {
     reader: TcpReader,
     writer: TcpWriter,
@@ -183,9 +189,10 @@ impl Connection {
         }
     }
 
-    /// The node's life. `None`: it has none yet, and was told that nobody has met it.
-    async fn introduced(&mut self) -> Option<u64> {
-        let Frame::Hello(hello) = self.next().await else { panic!("it does not say who it is") };
+    /// Reads the handshake and returns the node's replica ID. If the node has no ID yet, accepts
+    /// its join request and returns `None`.
+    async fn handshake(&mut self) -> Option<u64> {
+        let Frame::Hello(hello) = self.next().await else { panic!("expected a Hello frame") };
         if hello.node != 0 {
             return Some(hello.node);
         }
@@ -199,13 +206,13 @@ impl Connection {
     }
 }
 
-/// A disk that stands still at times.
-struct Standing {
+/// A disk that reports no completions while `stalled` is set.
+struct StallingDisk {
     disk: MemoryDisk,
-    stands: Rc<Cell<bool>>,
+    stalled: Rc<Cell<bool>>,
 }
 
-impl Disk for Standing {
+impl Disk for StallingDisk {
     fn areas(&mut self) -> io::Result<Vec<(Area, u64)>> {
         self.disk.areas()
     }
@@ -215,10 +222,10 @@ impl Disk for Standing {
     }
 
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
-        if self.stands.get() { Poll::Pending } else { self.disk.poll(context, completions) }
+        if self.stalled.get() { Poll::Pending } else { self.disk.poll(context, completions) }
     }
 
     fn name(&self) -> &'static str {
-        "standing"
+        "stalling"
     }
 }

@@ -1,4 +1,5 @@
-//! What a node believes of members that begin, end, and begin again. The other members are played.
+//! Cluster bootstrap: initial members that restart, start late or change address. In some tests,
+//! fake peers stand in for the other members.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -23,150 +24,165 @@ use evenkeel_wire::reply::Reply;
 
 mod common;
 
-/// The identity that both lives of the played member claim.
-const LIFE: u64 = 99;
-const PLAYED: &str = "played";
+/// The replica ID that both incarnations of the fake peer use.
+const REPLICA_ID: u64 = 99;
+const FAKE_PEER: &str = "fake-peer";
 
-/// Goal: a member that nobody has met may be born again under the same identity, so what its past life
-/// left in a connection must not count for the next one. Method: a connection of the past life that
-/// has said nothing yet, the answer "not met" on a younger one, and then the past life speaks.
+/// A member that no node has recorded may bootstrap again with the same replica ID, so frames from
+/// its previous incarnation must be ignored. The test opens a connection as the old incarnation,
+/// has a join request accepted on a second connection, and then sends a frame on the first.
 #[test]
-fn a_past_life_that_was_never_met_is_not_heard_any_more() {
+fn frames_from_an_unrecorded_previous_incarnation_are_ignored() {
     runtime::block_on(async {
         let cluster = cluster();
-        drop(runtime::spawn(answer_births(common::peer(&cluster.members[1]))));
+        drop(runtime::spawn(run_fake_peer(common::peer(&cluster.members[1]))));
         let node =
             Node::start(common::config(&cluster, 0), Box::new(MemoryDisk::new())).await.unwrap();
-        let met = Rc::new(RefCell::new(Vec::new()));
-        let seen = Rc::clone(&met);
+        let recorded = Rc::new(RefCell::new(Vec::new()));
+        let observed = Rc::clone(&recorded);
         set_observer(Some(Box::new(move |observation| {
             if let Fact::Met(replica) = observation.fact {
-                seen.borrow_mut().push(replica);
+                observed.borrow_mut().push(replica);
             }
         })));
         let to = common::peer(&cluster.members[0]);
 
-        let mut past = Talk::begin(to, LIFE).await;
-        past.nothing_comes().await;
-        assert_eq!(Talk::begin(to, 0).await.asks().await.refused, "", "nobody has met it");
-        past.says_something().await;
-        assert!(past.is_over().await, "the past life is not listened to");
+        let mut old = PeerConnection::open(to, REPLICA_ID).await;
+        old.expect_silence().await;
+        assert_eq!(
+            PeerConnection::open(to, 0).await.request_join().await.refused,
+            "",
+            "the member is not known yet"
+        );
+        old.send_any_frame().await;
+        assert!(old.is_closed().await, "the old connection must be closed");
 
-        let mut next = Talk::begin(to, LIFE).await;
-        next.says_something().await;
-        let known = || async { Talk::begin(to, 0).await.asks().await.refused == "met" };
+        let mut new = PeerConnection::open(to, REPLICA_ID).await;
+        new.send_any_frame().await;
+        let known =
+            || async { PeerConnection::open(to, 0).await.request_join().await.refused == "met" };
         while !known().await {
             runtime::sleep(Duration::from_millis(5)).await;
         }
-        assert_eq!(*met.borrow(), [ReplicaId(LIFE)], "once, by the word of the second life");
+        assert_eq!(
+            *recorded.borrow(),
+            [ReplicaId(REPLICA_ID)],
+            "only the new incarnation is recorded"
+        );
         drop(node);
     });
 }
 
-/// Goal: who has reached another node than it meant learns it. Method: a greeting with another name.
+/// A node closes a connection whose `Hello` is addressed to another node, so the dialer can detect
+/// that it reached the wrong one.
 #[test]
-fn a_greeting_for_somebody_else_is_not_heard() {
+fn a_hello_for_another_node_closes_the_connection() {
     runtime::block_on(async {
         let cluster = cluster();
-        drop(runtime::spawn(answer_births(common::peer(&cluster.members[1]))));
+        drop(runtime::spawn(run_fake_peer(common::peer(&cluster.members[1]))));
         let node =
             Node::start(common::config(&cluster, 0), Box::new(MemoryDisk::new())).await.unwrap();
         let to = common::peer(&cluster.members[0]);
-        let mut meant = Talk::begin(to, 0).await;
-        assert_eq!(meant.asks().await.id, 1);
-        let mut not_meant = Talk::begin_for(to, 0, "somebody").await;
-        assert!(not_meant.is_over().await, "the connection ends");
+        let mut addressed = PeerConnection::open(to, 0).await;
+        assert_eq!(addressed.request_join().await.id, 1);
+        let mut misaddressed = PeerConnection::open_to(to, 0, "other-node").await;
+        assert!(misaddressed.is_closed().await, "the connection must be closed");
         drop(node);
     });
 }
 
-/// One connection to the node under test.
-struct Talk {
+/// A connection from the fake peer to the node under test.
+struct PeerConnection {
     reader: TcpReader,
     writer: TcpWriter,
     buffer: BytesMut,
 }
 
-impl Talk {
-    async fn begin(to: SocketAddr, replica: u64) -> Talk {
-        Talk::begin_for(to, replica, "tested").await
+impl PeerConnection {
+    async fn open(to: SocketAddr, replica: u64) -> PeerConnection {
+        PeerConnection::open_to(to, replica, "tested").await
     }
 
-    async fn begin_for(to: SocketAddr, replica: u64, name: &str) -> Talk {
+    async fn open_to(to: SocketAddr, replica: u64, name: &str) -> PeerConnection {
         let (reader, writer) = TcpStream::connect(to).await.unwrap().into_split();
-        let mut talk = Talk { reader, writer, buffer: BytesMut::new() };
+        let mut connection = PeerConnection { reader, writer, buffer: BytesMut::new() };
         let version = u32::from(peer::VERSION);
-        talk.says(&Frame::Hello(Hello {
-            cluster: 7,
-            node: replica,
-            name: PLAYED.to_owned(),
-            version_min: version,
-            version_max: version,
-            map_epoch: 1,
-            to: name.to_owned(),
-            peer_address: String::new(),
-            age_us: 0,
-            hears_nothing: false,
-            birthmarks: Vec::new(),
-            durable: 0,
-        }))
-        .await;
-        talk
+        connection
+            .send(&Frame::Hello(Hello {
+                cluster: 7,
+                node: replica,
+                name: FAKE_PEER.to_owned(),
+                version_min: version,
+                version_max: version,
+                map_epoch: 1,
+                to: name.to_owned(),
+                peer_address: String::new(),
+                age_us: 0,
+                hears_nothing: false,
+                birthmarks: Vec::new(),
+                durable: 0,
+            }))
+            .await;
+        connection
     }
 
-    async fn says(&mut self, frame: &Frame) {
+    async fn send(&mut self, frame: &Frame) {
         let mut bytes = BytesMut::new();
         peer::encode(frame, &mut bytes).unwrap();
         self.writer.write_all(&bytes).await.unwrap();
     }
 
-    /// Any frame at all: what counts is that it was listened to.
-    async fn says_something(&mut self) {
-        self.says(&Frame::MapRequest(MapRequest { epoch: u64::MAX })).await;
+    /// Sends an arbitrary frame. Only whether the node accepts it matters.
+    async fn send_any_frame(&mut self) {
+        self.send(&Frame::MapRequest(MapRequest { epoch: u64::MAX })).await;
     }
 
-    async fn asks(&mut self) -> JoinReply {
-        self.says(&Frame::Join(Join { id: 1, name: PLAYED.to_owned(), ..Join::default() })).await;
+    async fn request_join(&mut self) -> JoinReply {
+        self.send(&Frame::Join(Join { id: 1, name: FAKE_PEER.to_owned(), ..Join::default() }))
+            .await;
         loop {
             match peer::decode(&mut self.buffer).unwrap() {
                 Some(Frame::JoinReply(reply)) => return reply,
-                Some(other) => panic!("asked to join, and was told {other:?}"),
+                Some(other) => panic!("expected a JoinReply, got {other:?}"),
                 None => assert_ne!(self.reader.read(&mut self.buffer).await.unwrap(), 0),
             }
         }
     }
 
-    /// Long enough for the node to have accepted the connection and read the introduction.
-    async fn nothing_comes(&mut self) {
+    /// Asserts that the node sends nothing. The wait is long enough for it to accept the connection
+    /// and read the `Hello`.
+    async fn expect_silence(&mut self) {
         let wait = Duration::from_millis(100);
         let read = runtime::timeout(wait, self.reader.read(&mut self.buffer)).await;
-        assert!(read.is_err(), "nothing was asked, so nothing is answered");
+        assert!(read.is_err(), "the node sent data without a request");
     }
 
-    async fn is_over(&mut self) -> bool {
+    async fn is_closed(&mut self) -> bool {
         let wait = Duration::from_secs(5);
         let read = runtime::timeout(wait, self.reader.read(&mut self.buffer)).await;
         matches!(read, Ok(Ok(0) | Err(_)))
     }
 }
 
-/// Goal: a founder whose first life nobody has met is found at another address, though the map has changed since
-/// (seed 190007613).
+/// An initial member that no node has recorded can start at a different address, even after the
+/// placement map has changed.
 #[test]
-fn a_late_founder_may_have_moved() {
-    runtime::block_on(found_late(2, 1));
+fn a_late_initial_member_may_change_address() {
+    runtime::block_on(bootstrap_with_late_members(2, 1));
 }
 
-/// Goal: the same for two of them, each of which hears from the other what nobody else knows yet.
+/// Two late initial members can both change address. Each learns the other's new address before the
+/// rest of the cluster does.
 #[test]
-fn two_late_founders_may_have_moved() {
-    runtime::block_on(found_late(3, 2));
+fn two_late_initial_members_may_change_address() {
+    runtime::block_on(bootstrap_with_late_members(3, 2));
 }
 
-/// Goal: where two host names lead to one node, its "never met" does not count for the other one, who may know
-/// better. Method: the third member's name points at the second.
+/// If two host names resolve to one node, its reply to a join request must not count for the other
+/// member, which may already know the joining node. Here the third member's host name points at the
+/// second member.
 #[test]
-fn nobody_answers_for_another_ones_name() {
+fn a_node_does_not_answer_joins_for_another_member() {
     runtime::block_on(async {
         let mut cluster = common::cluster(3, 1);
         let second =
@@ -176,18 +192,21 @@ fn nobody_answers_for_another_ones_name() {
             member.peer = format!("localhost:{port}").parse().unwrap();
         }
         let first = Node::start(common::config(&cluster, 0), Box::new(MemoryDisk::new()));
-        assert!(runtime::timeout(Duration::from_secs(1), first).await.is_err(), "it was born");
+        assert!(
+            runtime::timeout(Duration::from_secs(1), first).await.is_err(),
+            "the node must not start"
+        );
         second.abort();
     });
 }
 
-/// Goal: a founder that comes late with another number of shards is refused, though the map has changed since, as it
-/// does at once where there are host names.
+/// A late initial member with a different shard count is rejected even after the placement map has
+/// changed. With host names, the map changes right after bootstrap.
 #[test]
-fn a_late_founder_must_agree() {
+fn a_late_initial_member_needs_the_same_shard_count() {
     runtime::block_on(async {
         let mut cluster = common::cluster(3, 1);
-        drop(runtime::spawn(answer_births(common::peer(&cluster.members[2]))));
+        drop(runtime::spawn(run_fake_peer(common::peer(&cluster.members[2]))));
         let early = start_all(&cluster, 0..2).await;
         Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
         while early.iter().any(|node| node.placement().0 == 1) {
@@ -200,9 +219,10 @@ fn a_late_founder_must_agree() {
     });
 }
 
-/// Goal: members that know each other by host names found a cluster, and its map learns their addresses.
+/// Members that are configured by host name bootstrap a cluster, and the placement map records
+/// their addresses.
 #[test]
-fn founders_may_have_host_names() {
+fn initial_members_may_use_host_names() {
     runtime::block_on(async {
         let mut cluster = common::cluster(3, 1);
         let addresses: Vec<_> = cluster.members.iter().map(common::peer).collect();
@@ -216,15 +236,19 @@ fn founders_may_have_host_names() {
                 runtime::sleep(Duration::from_millis(5)).await;
             }
         };
-        runtime::timeout(Duration::from_secs(20), learned).await.expect("each says where it is");
+        runtime::timeout(Duration::from_secs(20), learned)
+            .await
+            .expect("the map has every address");
         assert_eq!(common::run(&nodes[2], &["SET", "key", "value"]).await, Reply::OK);
     });
 }
 
-async fn found_late(early_count: usize, late_count: usize) {
+/// Starts `early_count` initial members, changes the placement map, and then starts `late_count`
+/// more at new addresses. Each late member must be able to serve a write.
+async fn bootstrap_with_late_members(early_count: usize, late_count: usize) {
     let mut cluster = common::cluster(early_count + late_count, 1);
     for member in &cluster.members[early_count..] {
-        drop(runtime::spawn(answer_births(common::peer(member))));
+        drop(runtime::spawn(run_fake_peer(common::peer(member))));
     }
     let early = start_all(&cluster, 0..early_count).await;
     Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
@@ -232,18 +256,20 @@ async fn found_late(early_count: usize, late_count: usize) {
         runtime::sleep(Duration::from_millis(5)).await;
     }
 
-    let elsewhere = common::cluster(late_count, 1).members;
-    for (member, moved) in cluster.members[early_count..].iter_mut().zip(elsewhere) {
+    let relocated = common::cluster(late_count, 1).members;
+    for (member, moved) in cluster.members[early_count..].iter_mut().zip(relocated) {
         member.peer = moved.peer;
     }
     for late in start_all(&cluster, early_count..cluster.members.len()).await {
         let served =
             async { while common::run(&late, &["SET", "key", "value"]).await != Reply::OK {} };
-        runtime::timeout(Duration::from_secs(20), served).await.expect("the others find it");
+        runtime::timeout(Duration::from_secs(20), served)
+            .await
+            .expect("the late member serves a write");
     }
 }
 
-/// These members, side by side.
+/// Starts the members at `indexes` concurrently.
 async fn start_all(cluster: &ClusterConfig, indexes: Range<usize>) -> Vec<Rc<Node>> {
     let start = |index| {
         runtime::spawn(Node::start(common::config(cluster, index), Box::new(MemoryDisk::new())))
@@ -255,8 +281,8 @@ async fn start_all(cluster: &ClusterConfig, indexes: Range<usize>) -> Vec<Rc<Nod
     nodes
 }
 
-/// Plays the other member towards a newborn: it has met nobody.
-async fn answer_births(at: SocketAddr) {
+/// Listens at `at` as a fake peer that knows no member and so accepts every join request.
+async fn run_fake_peer(at: SocketAddr) {
     let listener = TcpListener::bind(at).await.unwrap();
     while let Ok((stream, _)) = listener.accept().await {
         drop(runtime::spawn(answer_joins(stream)));
@@ -278,10 +304,10 @@ async fn answer_joins(stream: TcpStream) {
     }
 }
 
-/// Two members: the one that is tested, and the one that is played.
+/// Returns a configuration with two members: the node under test and the fake peer.
 fn cluster() -> ClusterConfig {
     let mut cluster = common::cluster(2, 1);
-    for (member, name) in cluster.members.iter_mut().zip(["tested", PLAYED]) {
+    for (member, name) in cluster.members.iter_mut().zip(["tested", FAKE_PEER]) {
         member.name = name.to_owned();
     }
     cluster

@@ -1,6 +1,6 @@
-//! Whole nodes, without a door: three of them in one thread, over real sockets and disks in memory.
+//! Smoke tests of clusters: commands, restarts and membership changes.
 //!
-//! The simulator looks for what can go wrong; this says, in seconds, whether anything works at all.
+//! These show within seconds whether the basic paths work. The simulator covers faults.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -22,7 +22,7 @@ mod common;
 use common::{cluster, config, run, run_in, serving};
 
 #[test]
-fn one_node_serves_by_itself() {
+fn a_single_node_serves_commands() {
     runtime::block_on(async {
         let cluster = cluster(1, 4);
         let node = start(&cluster, 0, MemoryDisk::new()).await;
@@ -36,8 +36,8 @@ fn one_node_serves_by_itself() {
     });
 }
 
-/// Goal: writes of one connection to one key take effect in their order, though the first has to wait for the disk.
-/// Method: pipelines of two, through each node, for values that are in no memory.
+/// Pipelined writes to one key take effect in order, even if the first must read the value from
+/// disk. The memory budget is too small to hold any value.
 #[test]
 fn pipelined_writes_to_a_key_keep_their_order() {
     runtime::block_on(async {
@@ -49,7 +49,7 @@ fn pipelined_writes_to_a_key_keep_their_order() {
                 Node::start(config, Box::new(MemoryDisk::new())).await.unwrap()
             })
         });
-        let nodes = joined(starting).await;
+        let nodes = join_all(starting).await;
         let value = "v".repeat(10_000);
         for index in 0..30 {
             let (node, key) = (&nodes[index % 3], format!("key-{index}"));
@@ -64,7 +64,7 @@ fn pipelined_writes_to_a_key_keep_their_order() {
     });
 }
 
-/// Begins a command of a pipeline. It goes on by itself.
+/// Starts a pipelined command and runs it in a background task.
 fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> runtime::Task<Reply> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let owned = OwnedCommand::of(&words);
@@ -79,32 +79,30 @@ fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> runtime::Tas
     })
 }
 
-/// Goal: what stands behind FLUSHALL in a pipeline finds nothing. Method: a look, by the shortest way, while
-/// the same connection's FLUSHALL is under way, and after it.
+/// A read on the fast path must not overtake a `FLUSHALL` that precedes it in the pipeline.
 #[test]
-fn no_look_overtakes_a_flush() {
+fn a_fast_path_read_does_not_overtake_flushall() {
     runtime::block_on(async {
         let node = start(&cluster(1, 4), 0, MemoryDisk::new()).await;
         serving(&[&node]).await;
         assert_eq!(run(&node, &["SET", "key", "value"]).await, Reply::OK);
         let order = PipelineOrder::new();
-        let look = || node.get_now(b"key", &order, |value| value.map(<[u8]>::to_vec));
-        assert_eq!(look(), Some(Some(b"value".to_vec())));
+        let read = || node.get_now(b"key", &order, |value| value.map(<[u8]>::to_vec));
+        assert_eq!(read(), Some(Some(b"value".to_vec())));
         let owned = OwnedCommand::of(&[b"FLUSHALL"]);
         let arguments = owned.arguments();
         let command = parse(&arguments).unwrap();
-        let flush = node.execute(KEYSPACE_DEFAULT, &arguments, &command, &order);
-        assert_eq!(look(), None, "it has to wait for its turn");
-        let Execution::Pending(flush) = flush else { panic!("it takes a while") };
-        assert_eq!(flush.await, Reply::OK);
-        assert_eq!(look(), Some(None));
+        let flushall = node.execute(KEYSPACE_DEFAULT, &arguments, &command, &order);
+        assert_eq!(read(), None, "the read must wait for FLUSHALL");
+        let Execution::Pending(flushall) = flushall else { panic!("FLUSHALL must be pending") };
+        assert_eq!(flushall.await, Reply::OK);
+        assert_eq!(read(), Some(None));
     });
 }
 
-/// Goal: FLUSHALL ends although others write all the time. Method: so many of them that there is always another
-/// key.
+/// `FLUSHALL` finishes even though concurrent writers keep the keyspace from ever being empty.
 #[test]
-fn a_flush_takes_what_was_there_and_ends() {
+fn flushall_finishes_under_concurrent_writes() {
     runtime::block_on(async {
         let node = start(&cluster(1, 1), 0, MemoryDisk::new()).await;
         serving(&[&node]).await;
@@ -129,15 +127,15 @@ fn a_flush_takes_what_was_there_and_ends() {
 }
 
 #[test]
-fn any_node_answers_for_any_key() {
+fn any_node_serves_any_key() {
     runtime::block_on(async {
         let cluster = cluster(3, 8);
         let nodes = [
-            start_later(&cluster, 0, MemoryDisk::new()),
-            start_later(&cluster, 1, MemoryDisk::new()),
-            start_later(&cluster, 2, MemoryDisk::new()),
+            spawn_start(&cluster, 0, MemoryDisk::new()),
+            spawn_start(&cluster, 1, MemoryDisk::new()),
+            spawn_start(&cluster, 2, MemoryDisk::new()),
         ];
-        let nodes = joined(nodes).await;
+        let nodes = join_all(nodes).await;
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
         for index in 0..100 {
             let key = format!("key-{index}");
@@ -157,13 +155,13 @@ fn any_node_answers_for_any_key() {
     });
 }
 
-/// Goal: whichever node is asked, `KEYS` gives all keys or says that they are too many.
+/// On every node, `KEYS` returns either all matching keys or an error that the reply is too large.
 #[test]
-fn keys_are_found_from_anywhere_or_refused_from_anywhere() {
+fn keys_returns_all_matches_or_an_error_on_every_node() {
     let cluster = cluster(3, 1);
     runtime::block_on(async move {
-        let nodes = [0, 1, 2].map(|index| start_later(&cluster, index, MemoryDisk::new()));
-        let nodes = joined(nodes).await;
+        let nodes = [0, 1, 2].map(|index| spawn_start(&cluster, index, MemoryDisk::new()));
+        let nodes = join_all(nodes).await;
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
         for batch in 10..52 {
             let keys: Vec<String> =
@@ -175,19 +173,19 @@ fn keys_are_found_from_anywhere_or_refused_from_anywhere() {
         for node in &nodes {
             match run(node, &["KEYS", "{t}2?1*"]).await {
                 Reply::Array(keys) => assert_eq!(keys.len(), 1000),
-                refusal => panic!("{refusal:?}"),
+                other => panic!("{other:?}"),
             }
             match run(node, &["KEYS", "*"]).await {
                 Reply::Error(text) => assert!(text.contains("use SCAN"), "{text}"),
-                _ => panic!("more than fits into a reply"),
+                _ => panic!("expected an error for an oversized reply"),
             }
         }
     });
 }
 
-/// Goal: what was acknowledged is there after everything lost power at once.
+/// Acknowledged writes survive a simultaneous power loss on all nodes.
 #[test]
-fn a_cluster_comes_back_from_a_power_cut_with_its_data() {
+fn acknowledged_writes_survive_a_power_loss() {
     let cluster = cluster(3, 4);
     let disks = [MemoryDisk::new(), MemoryDisk::new(), MemoryDisk::new()];
     let first = disks.clone();
@@ -195,10 +193,10 @@ fn a_cluster_comes_back_from_a_power_cut_with_its_data() {
     runtime::block_on(async move {
         let cluster = before;
         let [one, two, three] = first;
-        let nodes = joined([
-            start_later(&cluster, 0, one),
-            start_later(&cluster, 1, two),
-            start_later(&cluster, 2, three),
+        let nodes = join_all([
+            spawn_start(&cluster, 0, one),
+            spawn_start(&cluster, 1, two),
+            spawn_start(&cluster, 2, three),
         ])
         .await;
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
@@ -207,13 +205,13 @@ fn a_cluster_comes_back_from_a_power_cut_with_its_data() {
             assert_eq!(reply, Reply::OK);
         }
     });
-    let cut = disks.map(|disk| disk.power_cut(|_, _| false));
+    let after_power_loss = disks.map(|disk| disk.power_cut(|_, _| false));
     runtime::block_on(async move {
-        let [one, two, three] = cut;
-        let nodes = joined([
-            start_later(&cluster, 0, one),
-            start_later(&cluster, 1, two),
-            start_later(&cluster, 2, three),
+        let [one, two, three] = after_power_loss;
+        let nodes = join_all([
+            spawn_start(&cluster, 0, one),
+            spawn_start(&cluster, 1, two),
+            spawn_start(&cluster, 2, three),
         ])
         .await;
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
@@ -224,30 +222,34 @@ fn a_cluster_comes_back_from_a_power_cut_with_its_data() {
     });
 }
 
-/// Goal: a cluster that began as one node grows to three copies of everything, an uninvited node is
-/// kept waiting, and a voter is not removed.
+/// A single-node cluster grows to three replicas per shard. A node cannot join before it is added
+/// as a pending member, and a node that is still a voter cannot be removed.
 #[test]
-fn a_cluster_grows_by_the_nodes_that_are_expected() {
+fn a_cluster_grows_by_its_pending_members() {
     runtime::block_on(async {
         let all = cluster(3, 4);
-        let (one, two) = (of_first(&all, 1), of_first(&all, 2));
+        let (one, two) = (first_members(&all, 1), first_members(&all, 2));
         let first = start(&one, 0, MemoryDisk::new()).await;
         serving(&[&first]).await;
         assert_eq!(run(&first, &["SET", "key", "value"]).await, Reply::OK);
 
-        let second = start_later(&two, 1, MemoryDisk::new());
+        let second = spawn_start(&two, 1, MemoryDisk::new());
         runtime::sleep(Duration::from_millis(500)).await;
-        assert_eq!(first.node_states().len(), 1, "nobody comes in who was not expected");
+        assert_eq!(first.node_states().len(), 1, "an unexpected node must not join");
         let epoch = first.expect_node("node-1").await.unwrap();
-        assert_eq!(first.expect_node("node-1").await, Ok(epoch), "asked again, nothing changes");
-        let second = in_time(second).await;
-        let third = start_later(&all, 2, MemoryDisk::new());
+        assert_eq!(first.expect_node("node-1").await, Ok(epoch), "the call is idempotent");
+        let second = wait_started(second).await;
+        let third = spawn_start(&all, 2, MemoryDisk::new());
         second.expect_node("node-2").await.unwrap();
-        let third = in_time(third).await;
+        let third = wait_started(third).await;
 
-        let decided = third.balance(&[]).await.unwrap();
-        assert_eq!((decided.votes_moved, decided.lower_bound), (8, 8), "two copies of four shards");
-        settled(&first).await;
+        let plan = third.balance(&[]).await.unwrap();
+        assert_eq!(
+            (plan.votes_moved, plan.lower_bound),
+            (8, 8),
+            "two new replicas for each of four shards"
+        );
+        wait_settled(&first).await;
         let refused = first.remove_node("node-0").await.unwrap_err();
         assert!(refused.starts_with("ERR `node-0` still votes on shard"), "{refused}");
         for node in [&first, &second, &third] {
@@ -264,20 +266,21 @@ fn a_cluster_grows_by_the_nodes_that_are_expected() {
     });
 }
 
-/// Goal: once a node has been removed, nobody needs its vote, not even after a restart of all the others. Method: a
-/// second node comes and goes; the first loses power and changes the map alone.
+/// A removed node does not count towards the quorum, even after the remaining nodes restart. A
+/// second node joins and is removed. The first then loses power and changes the placement map
+/// alone.
 #[test]
-fn a_removed_node_is_not_asked_for_its_vote() {
+fn a_removed_node_is_not_needed_for_a_quorum() {
     let all = cluster(2, 4);
-    let one = of_first(&all, 1);
+    let one = first_members(&all, 1);
     let disk = MemoryDisk::new();
     runtime::block_on(async {
         let first = start(&one, 0, disk.clone()).await;
         serving(&[&first]).await;
-        let second = start_later(&all, 1, MemoryDisk::new());
+        let second = spawn_start(&all, 1, MemoryDisk::new());
         first.expect_node("node-1").await.unwrap();
-        let _second = in_time(second).await;
-        runtime::sleep(Duration::from_secs(1)).await; // It has a vote on the map by then.
+        let _second = wait_started(second).await;
+        runtime::sleep(Duration::from_secs(1)).await; // Time to become a placement group voter.
         first.remove_node("node-1").await.unwrap();
     });
     let disk = disk.power_cut(|_, _| false);
@@ -288,18 +291,18 @@ fn a_removed_node_is_not_asked_for_its_vote() {
     });
 }
 
-/// Goal: a node that joins relieves the others, and they can have their shards back. Method: count the copies of
-/// all keys that the nodes have, after shards have moved to a fourth node, and after they have moved back.
+/// A node drops the keys of a shard that moves away, and can receive the shard again later. The
+/// test counts the keys on all nodes after shards move to a fourth node and after they move back.
 #[test]
-fn a_shard_that_moves_away_leaves_nothing_behind() {
+fn a_node_drops_the_keys_of_a_shard_that_moves_away() {
     runtime::block_on(async {
         let all = cluster(4, 8);
-        let three = of_first(&all, 3);
+        let three = first_members(&all, 3);
         let disk = MemoryDisk::new;
-        let nodes = joined([
-            start_later(&three, 0, disk()),
-            start_later(&three, 1, disk()),
-            start_later(&three, 2, disk()),
+        let nodes = join_all([
+            spawn_start(&three, 0, disk()),
+            spawn_start(&three, 1, disk()),
+            spawn_start(&three, 2, disk()),
         ]);
         let mut nodes = nodes.await;
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
@@ -307,16 +310,16 @@ fn a_shard_that_moves_away_leaves_nothing_behind() {
             let set = run(&nodes[index % 3], &["SET", &format!("key-{index}"), "kept"]).await;
             assert_eq!(set, Reply::OK);
         }
-        let fourth = start_later(&all, 3, disk());
+        let fourth = spawn_start(&all, 3, disk());
         nodes[0].expect_node("node-3").await.unwrap();
-        nodes.push(in_time(fourth).await);
-        for comes in [true, false] {
-            let decided = match comes {
+        nodes.push(wait_started(fourth).await);
+        for is_joining in [true, false] {
+            let plan = match is_joining {
                 true => nodes[0].balance(&[]).await.unwrap(),
                 false => nodes[0].drain_node("node-3").await.unwrap(),
             };
-            assert!(0 < decided.votes_moved, "it comes: {comes}");
-            settled(&nodes[0]).await;
+            assert!(0 < plan.votes_moved, "joining: {is_joining}");
+            wait_settled(&nodes[0]).await;
             let copies = || nodes.iter().map(|node| node.status().keyspaces[0].keys).sum::<u64>();
             let cleared = async {
                 while copies() != 3 * 200 {
@@ -333,39 +336,42 @@ fn a_shard_that_moves_away_leaves_nothing_behind() {
     });
 }
 
-/// Goal: two clusters do not come of one by accident. Method: two nodes that begin, each with another
-/// list of who else does.
+/// Two nodes with different lists of initial members both refuse to start, so they cannot bootstrap
+/// two clusters by accident.
 #[test]
-fn nodes_that_disagree_about_who_begins_do_not_begin() {
+fn nodes_with_different_initial_members_do_not_start() {
     runtime::block_on(async {
         let all = cluster(3, 4);
-        let two = of_first(&all, 2);
-        let begin = |cluster: &ClusterConfig, index: usize| {
+        let two = first_members(&all, 2);
+        let spawn_node = |cluster: &ClusterConfig, index: usize| {
             let (config, disk) = (config(cluster, index), Box::new(MemoryDisk::new()));
             runtime::spawn(async move { Node::start(config, disk).await.err() })
         };
-        let (large, small) = (begin(&all, 0), begin(&two, 1));
-        for begun in [small, large] {
-            let error = runtime::timeout(Duration::from_secs(20), begun).await.unwrap().unwrap();
-            let text = error.expect("it must not begin").to_string();
+        let (large, small) = (spawn_node(&all, 0), spawn_node(&two, 1));
+        for starting in [small, large] {
+            let error = runtime::timeout(Duration::from_secs(20), starting).await.unwrap().unwrap();
+            let text = error.expect("the node must not start").to_string();
             assert!(text.contains("begins with other nodes"), "{text}");
         }
     });
 }
 
-/// A check that would wait for ever is none.
-async fn in_time(started: runtime::Task<Rc<Node>>) -> Rc<Node> {
+/// Waits for a node to start. Panics after 20 seconds, so that the test cannot hang.
+async fn wait_started(started: runtime::Task<Rc<Node>>) -> Rc<Node> {
     let limit = Duration::from_secs(20);
-    runtime::timeout(limit, started).await.expect("it comes in").expect("it starts")
+    runtime::timeout(limit, started)
+        .await
+        .expect("the node joins in time")
+        .expect("the node starts")
 }
 
-/// The first so many members of a cluster.
-fn of_first(cluster: &ClusterConfig, count: usize) -> ClusterConfig {
+/// Returns the configuration restricted to its first `count` members.
+fn first_members(cluster: &ClusterConfig, count: usize) -> ClusterConfig {
     ClusterConfig { members: cluster.members[..count].to_vec(), ..cluster.clone() }
 }
 
-/// Waits until those vote who should.
-async fn settled(node: &Rc<Node>) {
+/// Waits until every shard has the voters that the placement map assigns to it.
+async fn wait_settled(node: &Rc<Node>) {
     for _ in 0..500 {
         if node.shard_states().await.iter().all(|state| state.is_settled()) {
             return;
@@ -376,7 +382,7 @@ async fn settled(node: &Rc<Node>) {
 }
 
 #[test]
-fn the_cache_keyspace_is_the_nodes_own() {
+fn the_cache_keyspace_is_local_and_separate() {
     runtime::block_on(async {
         let cluster = cluster(1, 1);
         let node = start(&cluster, 0, MemoryDisk::new()).await;
@@ -388,7 +394,7 @@ fn the_cache_keyspace_is_the_nodes_own() {
             let command = parse(&arguments).unwrap();
             match node.execute(KEYSPACE_CACHE, &arguments, &command, &order) {
                 Execution::Done(reply) => reply,
-                Execution::Pending(_) => panic!("the cache never waits"),
+                Execution::Pending(_) => panic!("a cache without a disk tier replies immediately"),
             }
         };
         assert_eq!(in_cache(&["SET", "key", "value"]), Reply::OK);
@@ -399,11 +405,10 @@ fn the_cache_keyspace_is_the_nodes_own() {
     });
 }
 
-/// Goal: a key that was absent, came and went again has changed, in either keyspace: a client may have
-/// seen it meanwhile, and relies on what it saw.
-/// Goal: what is written together with one time to live does not end together, in either keyspace.
+/// With TTL jitter, keys written together with the same TTL expire at different times, in both
+/// keyspaces.
 #[test]
-fn times_to_live_are_spread_as_configured() {
+fn ttl_jitter_applies_in_both_keyspaces() {
     runtime::block_on(async {
         let cluster = cluster(1, 4);
         let jittered = NodeConfig {
@@ -432,29 +437,31 @@ fn times_to_live_are_spread_as_configured() {
     });
 }
 
+/// `WATCH` detects that an absent key was created and deleted again, in both keyspaces. The client
+/// may have read the key in between and may depend on that value.
 #[test]
-fn a_watched_key_that_came_and_went_has_changed() {
+fn watch_detects_a_key_that_was_created_and_deleted() {
     runtime::block_on(async {
         let cluster = cluster(1, 1);
         let node = start(&cluster, 0, MemoryDisk::new()).await;
         serving(&[&node]).await;
         for keyspace in [KEYSPACE_DEFAULT, KEYSPACE_CACHE] {
-            let untouched = watched(&node, keyspace, "other").await;
-            let absent = watched(&node, keyspace, "key").await;
+            let untouched = watch(&node, keyspace, "other").await;
+            let absent = watch(&node, keyspace, "key").await;
             run_in(&node, keyspace, &["SET", "key", "seen"]).await;
-            let present = watched(&node, keyspace, "key").await;
+            let present = watch(&node, keyspace, "key").await;
             run_in(&node, keyspace, &["DEL", "key"]).await;
             assert_eq!(exec(&node, keyspace, &absent).await, Reply::NullArray);
             assert_eq!(exec(&node, keyspace, &present).await, Reply::NullArray);
             assert_eq!(exec(&node, keyspace, &untouched).await, Reply::Array(vec![Reply::OK]));
-            let again = watched(&node, keyspace, "key").await;
+            let again = watch(&node, keyspace, "key").await;
             assert_eq!(exec(&node, keyspace, &again).await, Reply::Array(vec![Reply::OK]));
             assert_eq!(exec(&node, keyspace, &again).await, Reply::NullArray);
         }
     });
 }
 
-/// Goal: `FLUSHALL` is about all keyspaces, wherever it is sent.
+/// `FLUSHALL` empties all keyspaces, whichever one is selected.
 #[test]
 fn flushall_empties_both_keyspaces() {
     runtime::block_on(async {
@@ -472,7 +479,7 @@ fn flushall_empties_both_keyspaces() {
     });
 }
 
-async fn watched(node: &Rc<Node>, keyspace: u8, key: &'static str) -> Vec<Watched> {
+async fn watch(node: &Rc<Node>, keyspace: u8, key: &'static str) -> Vec<Watched> {
     let keys = vec![Bytes::from_static(key.as_bytes())];
     Rc::clone(node).watch(keyspace, keys, PipelineOrder::new()).await.unwrap()
 }
@@ -490,12 +497,12 @@ async fn start(cluster: &ClusterConfig, index: usize, disk: MemoryDisk) -> Rc<No
     Node::start(config(cluster, index), Box::new(disk)).await.unwrap()
 }
 
-fn start_later(cluster: &ClusterConfig, index: usize, disk: MemoryDisk) -> runtime::Task<Rc<Node>> {
+fn spawn_start(cluster: &ClusterConfig, index: usize, disk: MemoryDisk) -> runtime::Task<Rc<Node>> {
     let cluster = cluster.clone();
     runtime::spawn(async move { start(&cluster, index, disk).await })
 }
 
-async fn joined(tasks: [runtime::Task<Rc<Node>>; 3]) -> Vec<Rc<Node>> {
+async fn join_all(tasks: [runtime::Task<Rc<Node>>; 3]) -> Vec<Rc<Node>> {
     let mut nodes = Vec::new();
     for task in tasks {
         nodes.push(task.await.expect("started"));

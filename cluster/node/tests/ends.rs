@@ -1,4 +1,4 @@
-//! What is answered about keys while they end.
+//! Keyspace-wide commands while keys are expiring.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -14,17 +14,17 @@ use common::slow::SlowDisk;
 
 mod common;
 
-/// So long takes whatever is written.
-const COMMIT: Duration = Duration::from_millis(100);
+/// Simulated latency of a disk write.
+const COMMIT_LATENCY: Duration = Duration::from_millis(100);
 
-/// Lets a disk take its time from now on, and counts how often it has.
+/// Makes the disk release its writes once per `COMMIT_LATENCY`. Returns a counter of the releases.
 fn slow_down(mut disk: SlowDisk) -> Rc<Cell<u32>> {
     let commits = Rc::new(Cell::new(0));
     let count = Rc::clone(&commits);
     drop(runtime::spawn(async move {
         loop {
             disk.hold(false);
-            runtime::sleep(COMMIT).await;
+            runtime::sleep(COMMIT_LATENCY).await;
             disk.release();
             count.set(count.get() + 1);
         }
@@ -32,26 +32,30 @@ fn slow_down(mut disk: SlowDisk) -> Rc<Cell<u32>> {
     commits
 }
 
-/// Goal: whoever asks for all keys is answered, however long an entry takes, and however many keys end meanwhile.
-/// Method: one ends every few milliseconds, for three seconds.
+/// `DBSIZE` and `SCAN` finish within a few commits, even if commits are slow and keys keep
+/// expiring. One key expires every 3 ms for three seconds.
 #[test]
-fn all_keys_are_counted_while_keys_end_all_the_time() {
+fn dbsize_and_scan_finish_while_keys_keep_expiring() {
     runtime::block_on(async {
         let disk = SlowDisk::default();
         let cluster = common::cluster(1, 1);
         let node = Node::start(common::config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
         common::serving(&[&node]).await;
         for number in 0..1_000 {
-            let (key, left_ms) = (format!("k{number}"), (200 + 3 * number).to_string());
-            assert_eq!(common::run(&node, &["SET", &key, "v", "PX", &left_ms]).await, Reply::OK);
+            let (key, ttl_ms) = (format!("k{number}"), (200 + 3 * number).to_string());
+            assert_eq!(common::run(&node, &["SET", &key, "v", "PX", &ttl_ms]).await, Reply::OK);
         }
         let commits = slow_down(disk);
-        runtime::sleep(4 * COMMIT).await;
+        runtime::sleep(4 * COMMIT_LATENCY).await;
         for words in [&["DBSIZE"][..], &["SCAN", "0", "COUNT", "2000"]] {
             let before = commits.get();
             let reply = common::run(&node, words).await;
             assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
-            assert!(commits.get() <= before + 4, "{words:?} waited for {}", commits.get() - before);
+            assert!(
+                commits.get() <= before + 4,
+                "{words:?} waited for {} commits",
+                commits.get() - before
+            );
         }
     });
 }

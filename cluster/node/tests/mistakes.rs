@@ -1,4 +1,5 @@
-//! Folders and names that an operator has mixed up, and logs with holes: whole nodes, over real sockets.
+//! Recovery from corrupt logs, mixed-up data directories, duplicate node names and unbalanced
+//! leaders.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -29,8 +30,8 @@ async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node
     nodes
 }
 
-/// Founds a cluster, writes so many keys, and kills it.
-fn found(cluster: &ClusterConfig, prefix: &str, count: usize) -> [MemoryDisk; 3] {
+/// Bootstraps a cluster, writes `count` keys, kills the nodes and returns their disks.
+fn bootstrap_and_kill(cluster: &ClusterConfig, prefix: &str, count: usize) -> [MemoryDisk; 3] {
     let disks = [(); 3].map(|()| MemoryDisk::new());
     runtime::block_on(async {
         let nodes = start_all(cluster, &disks).await;
@@ -43,15 +44,15 @@ fn found(cluster: &ClusterConfig, prefix: &str, count: usize) -> [MemoryDisk; 3]
     disks.map(|disk| disk.process_killed())
 }
 
-/// Goal: a cluster that was founded a second time, on empty folders, does not mix with the first. Method: one node of the
-/// first runs beside two of the second, and then with its own again.
+/// Nodes from two separate bootstraps of the same configuration do not form one cluster. A node of
+/// the first cluster runs beside two nodes of the second, and then with its own peer again.
 #[test]
-fn two_foundings_do_not_mix() {
+fn separately_bootstrapped_clusters_do_not_mix() {
     let cluster = cluster(3, 2);
-    let ([first, second, _], [_, wrong, also_wrong]) =
-        (found(&cluster, "old", 10), found(&cluster, "new", 30));
+    let ([first, second, _], [_, foreign, also_foreign]) =
+        (bootstrap_and_kill(&cluster, "old", 10), bootstrap_and_kill(&cluster, "new", 30));
     runtime::block_on(async {
-        let nodes = start_all(&cluster, &[first.clone(), wrong, also_wrong]).await;
+        let nodes = start_all(&cluster, &[first.clone(), foreign, also_foreign]).await;
         serving(&[&nodes[1], &nodes[2]]).await;
         assert_eq!(run(&nodes[1], &["DBSIZE"]).await, Reply::Integer(30));
         runtime::sleep(Duration::from_millis(500)).await;
@@ -66,36 +67,39 @@ fn two_foundings_do_not_mix() {
     });
 }
 
-/// Turns a bit over in the block that lies so many behind the beginning of a log, or its last one.
-fn spoil(disk: &MemoryDisk, number: usize) {
+/// Flips a bit in block `number` of the first log segment, or in the last written block if `number`
+/// is beyond it.
+fn corrupt_block(disk: &MemoryDisk, number: usize) {
     let bytes = disk.bytes(Area::Segment(1));
     let last = bytes.chunks(BLOCK_SIZE).rposition(|block| block.iter().any(|byte| *byte != 0));
     let at = number.min(last.unwrap()) * BLOCK_SIZE + 8;
     disk.overwrite(Area::Segment(1), at, &[bytes[at] ^ 16]);
 }
 
-async fn repaired(node: &Node) {
+async fn wait_repaired(node: &Node) {
     let is_repaired = async {
         while node.status().shards_in_repair != 0 || node.status().checkpoints == 0 {
             runtime::sleep(Duration::from_millis(5)).await;
         }
     };
-    runtime::timeout(Duration::from_secs(20), is_repaired).await.expect("it is repaired");
+    runtime::timeout(Duration::from_secs(20), is_repaired)
+        .await
+        .expect("the log is repaired in time");
 }
 
-/// Goal: a node whose log has a hole, or has lost its end, gets what it lacks as who it is, and is a full member again.
-/// Method: afterwards it has to make a quorum with one other.
+/// A node whose log is corrupt in the middle or at the tail is repaired by its peers and keeps its
+/// identity. Afterwards it forms a quorum with only one other node.
 #[test]
-fn a_damaged_log_is_repaired_from_the_others() {
+fn a_corrupt_log_is_repaired_from_peers() {
     for block in [25, usize::MAX] {
         let cluster = cluster(3, 2);
-        let disks = found(&cluster, "key", 60);
-        spoil(&disks[0], block);
+        let disks = bootstrap_and_kill(&cluster, "key", 60);
+        corrupt_block(&disks[0], block);
         runtime::block_on(async {
             let nodes = start_all(&cluster, &disks).await;
             assert!(0 < nodes[0].status().shards_in_repair);
-            repaired(&nodes[0]).await;
-            assert_eq!(nodes[0].placement().0, 1, "nobody was replaced");
+            wait_repaired(&nodes[0]).await;
+            assert_eq!(nodes[0].placement().0, 1, "the placement map must not change");
             assert_eq!(nodes[0].keys_of(1).1.len() + nodes[0].keys_of(2).1.len(), 60);
         });
         runtime::block_on(async {
@@ -107,20 +111,21 @@ fn a_damaged_log_is_repaired_from_the_others() {
     }
 }
 
-/// Goal: two damaged nodes of three neither vote nor give anything up; the last resort then still has all that is left.
+/// If two of three logs are corrupt, those nodes neither vote nor discard data. The operator can
+/// then recover the remaining data with `serve_with_holes`.
 #[test]
-fn two_damaged_logs_wait_for_the_operator() {
+fn two_corrupt_logs_wait_for_the_operator() {
     let cluster = cluster(3, 2);
-    let disks = found(&cluster, "key", 60);
-    disks[..2].iter().for_each(|disk| spoil(disk, 25));
+    let disks = bootstrap_and_kill(&cluster, "key", 60);
+    disks[..2].iter().for_each(|disk| corrupt_block(disk, 25));
     let before = disks[0].bytes(Area::Segment(1));
     runtime::block_on(async {
         let mut nodes = Vec::new();
         for (index, disk) in disks.iter().enumerate() {
             nodes.push(Node::start(config(&cluster, index), Box::new(disk.clone())).await.unwrap());
             let status = nodes[index].status();
-            let wanted = if index < 2 { 3 } else { 0 };
-            assert_eq!((status.shards_loading, status.shards_in_repair), (2, wanted));
+            let in_repair = if index < 2 { 3 } else { 0 };
+            assert_eq!((status.shards_loading, status.shards_in_repair), (2, in_repair));
         }
         runtime::sleep(Duration::from_millis(1_500)).await;
         assert!(nodes.iter().all(|node| node.status().shards_with_leader == 0));
@@ -134,33 +139,35 @@ fn two_damaged_logs_wait_for_the_operator() {
             config.engine.serve_with_holes = index == 0;
             nodes.push(Node::start(config, Box::new(disk.process_killed())).await.unwrap());
         }
-        repaired(&nodes[1]).await;
+        wait_repaired(&nodes[1]).await;
         serving(&[&nodes[0]]).await;
-        let Reply::Integer(count) = run(&nodes[0], &["DBSIZE"]).await else { panic!("no count") };
+        let Reply::Integer(count) = run(&nodes[0], &["DBSIZE"]).await else {
+            panic!("expected an integer")
+        };
         assert!(50 < count, "{count}");
     });
 }
 
-/// Goal: a node that runs is not replaced by one that has its name by mistake. Method: its configuration, with another
-/// place to listen at.
+/// A running node is not replaced by a second process that has its name by mistake. The second
+/// process uses the same configuration with another listen address.
 #[test]
-fn the_name_of_a_node_that_runs_is_not_taken() {
+fn a_duplicate_name_does_not_replace_a_running_node() {
     runtime::block_on(async {
         let mut cluster = cluster(4, 2);
         let listen_peer = common::peer(&cluster.members.pop().unwrap());
         let nodes = start_all(&cluster, &[(); 3].map(|()| MemoryDisk::new())).await;
         serving(&nodes.iter().collect::<Vec<_>>()).await;
         let copied = NodeConfig { listen_peer, ..config(&cluster, 0) };
-        let refusal =
-            Node::start(copied, Box::new(MemoryDisk::new())).await.err().expect("refused");
-        assert!(refusal.to_string().contains("another process runs as `node-0`"), "{refusal}");
+        let error =
+            Node::start(copied, Box::new(MemoryDisk::new())).await.err().expect("the start fails");
+        assert!(error.to_string().contains("another process runs as `node-0`"), "{error}");
         assert!(!nodes[0].is_removed());
     });
 }
 
-/// Goal: `balance` spreads leaders. Method: one node leads all.
+/// `balance` spreads leadership evenly after one node has become the leader of every shard.
 #[test]
-fn leaders_that_have_gathered_are_spread() {
+fn balance_spreads_leaders_evenly() {
     runtime::block_on(async {
         let nodes = start_all(&cluster(3, 9), &[(); 3].map(|()| MemoryDisk::new())).await;
         serving(&nodes.iter().collect::<Vec<_>>()).await;
@@ -177,8 +184,8 @@ fn leaders_that_have_gathered_are_spread() {
 
 const ROUNDS: i64 = 5;
 
-/// A copy of the disk for each block that has something in it, in which that block has rotted.
-fn each_rotten(disk: &MemoryDisk) -> Vec<MemoryDisk> {
+/// Returns one copy of the disk per written log block, with that block corrupted.
+fn corrupt_each_block(disk: &MemoryDisk) -> Vec<MemoryDisk> {
     let mut copies = Vec::new();
     for (area, _) in disk.sizes().into_iter().filter(|(area, _)| matches!(area, Area::Segment(_))) {
         let bytes = disk.bytes(area);
@@ -192,17 +199,18 @@ fn each_rotten(disk: &MemoryDisk) -> Vec<MemoryDisk> {
     copies
 }
 
-/// Starts with holes and writes a key; what a start without them finds after a power cut, and the disk as that leaves it.
-/// `None`: it cannot start even so.
+/// Starts a node with `serve_with_holes`, writes `key`, simulates a power loss and restarts without
+/// the option. Returns the replies to `DBSIZE` and `GET count`, and the resulting disk. Returns
+/// `None` if the node cannot start even with the option.
 fn salvage(
     cluster: &ClusterConfig,
     disk: &MemoryDisk,
     key: &str,
 ) -> Option<([Reply; 2], MemoryDisk)> {
-    let mut with_holes = config(cluster, 0);
-    with_holes.engine.serve_with_holes = true;
+    let mut salvage_config = config(cluster, 0);
+    salvage_config.engine.serve_with_holes = true;
     runtime::block_on(async {
-        let node = match Node::start(with_holes, Box::new(disk.clone())).await {
+        let node = match Node::start(salvage_config, Box::new(disk.clone())).await {
             Err(NodeError::MapLost) => return None,
             started => started.unwrap(),
         };
@@ -220,11 +228,11 @@ fn salvage(
     Some((found, disk.process_killed()))
 }
 
-/// Goal: a node that is alone loses what was in a hole, and no more; what it acknowledges afterwards is kept, and its next
-/// start is an ordinary one. Method: each block of a log in turn, of which each has one write; then each block of one
-/// that has a checkpoint.
+/// A single node loses only the data in the corrupt range. Writes that it acknowledges afterwards
+/// are durable, and its next start needs no option. The test corrupts each block in turn, first of
+/// a log with one write per block and then of a log with a checkpoint.
 #[test]
-fn a_hole_takes_no_more_than_was_in_it() {
+fn salvage_loses_only_the_corrupt_range() {
     let (cluster, disk) = (cluster(1, 1), MemoryDisk::new());
     runtime::block_on(async {
         let node = Node::start(config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
@@ -234,20 +242,26 @@ fn a_hole_takes_no_more_than_was_in_it() {
         }
         assert!(node.stop().await);
     });
-    let rotten = each_rotten(&disk);
-    let saved: Vec<_> = rotten.iter().filter_map(|disk| salvage(&cluster, disk, "later")).collect();
-    assert_eq!(saved.len() + 1, rotten.len(), "the first block says which cluster this is");
-    let with = |keys: i64, count: i64| {
+    let corrupted = corrupt_each_block(&disk);
+    let salvaged: Vec<_> =
+        corrupted.iter().filter_map(|disk| salvage(&cluster, disk, "later")).collect();
+    assert_eq!(
+        salvaged.len() + 1,
+        corrupted.len(),
+        "only the block that identifies the cluster is essential"
+    );
+    let count_with = |keys: i64, count: i64| {
         let expected = [Reply::Integer(keys + 2), Reply::bulk(count.to_string())];
-        saved.iter().filter(|(found, _)| *found == expected).count()
+        salvaged.iter().filter(|(found, _)| *found == expected).count()
     };
-    let (key_lost, last_count_lost) = (with(ROUNDS - 1, ROUNDS), with(ROUNDS, ROUNDS - 1));
+    let (key_lost, last_count_lost) =
+        (count_with(ROUNDS - 1, ROUNDS), count_with(ROUNDS, ROUNDS - 1));
     assert_eq!((key_lost, last_count_lost), (ROUNDS as usize, 1));
-    assert_eq!(key_lost + last_count_lost + with(ROUNDS, ROUNDS), saved.len());
+    assert_eq!(key_lost + last_count_lost + count_with(ROUNDS, ROUNDS), salvaged.len());
 
-    let rotten = each_rotten(&saved[saved.len() / 2].1);
-    let sizes = rotten.iter().filter_map(|disk| salvage(&cluster, disk, "last"));
+    let corrupted = corrupt_each_block(&salvaged[salvaged.len() / 2].1);
+    let sizes = corrupted.iter().filter_map(|disk| salvage(&cluster, disk, "last"));
     let sizes: Vec<Reply> = sizes.map(|([size, _], _)| size).collect();
-    let is_few = |size: &Reply| matches!(size, Reply::Integer(..ROUNDS));
-    assert!(sizes.iter().any(is_few), "a page of the index was among them: {sizes:?}");
+    let lost_many_keys = |size: &Reply| matches!(size, Reply::Integer(..ROUNDS));
+    assert!(sizes.iter().any(lost_many_keys), "no index page was corrupted: {sizes:?}");
 }

@@ -1,4 +1,4 @@
-//! Reads that nodes answer though they do not lead: three of them in one thread, over real sockets.
+//! Follower reads in a three-node cluster.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -17,7 +17,7 @@ mod common;
 
 use common::{cluster, config, serving};
 
-/// Three nodes that serve.
+/// Starts three nodes and waits until they serve requests.
 async fn nodes(mode: ClusterMode, replica_staleness_max: Duration) -> Vec<Rc<Node>> {
     let cluster = cluster(3, 4);
     let start = |index| {
@@ -39,24 +39,24 @@ fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Execution {
     node.execute(KEYSPACE_DEFAULT, &arguments, &parse(&arguments).unwrap(), order)
 }
 
-async fn ask(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Reply {
+async fn run(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Reply {
     match begin(node, order, words) {
         Execution::Done(reply) => reply,
         Execution::Pending(reply) => reply.await,
     }
 }
 
-/// As a client that follows `MOVED`.
+/// Tries each node until one accepts the write, like a client that follows `MOVED`.
 async fn set(nodes: &[Rc<Node>], key: &str, value: &str) {
     for node in nodes {
-        if ask(node, &PipelineOrder::new(), &["SET", key, value]).await == Reply::OK {
+        if run(node, &PipelineOrder::new(), &["SET", key, value]).await == Reply::OK {
             return;
         }
     }
-    panic!("nobody took {key}");
+    panic!("no node accepted the write of {key}");
 }
 
-/// As after `READONLY`.
+/// Returns the state of a connection that has sent `READONLY`.
 fn reader() -> PipelineOrder {
     let order = PipelineOrder::new();
     order.set_reads_replicas(true);
@@ -67,11 +67,10 @@ fn sum(nodes: &[Rc<Node>], count: impl Fn(NodeStatus) -> u64) -> u64 {
     nodes.iter().map(|node| count(node.status())).sum()
 }
 
-/// Goal: right after a write was acknowledged, every node answers with it, and none passes the read on or sends
-/// its client on. Method: both modes; one key after the other, and several at once
-/// where one command may have them.
+/// Immediately after a write is acknowledged, every node returns the new value without forwarding
+/// or redirecting the read. The test covers both cluster modes, and `MGET` in proxy mode.
 #[test]
-fn every_replica_answers_as_fresh_as_the_leader() {
+fn follower_reads_see_every_acknowledged_write() {
     for mode in [ClusterMode::Proxy, ClusterMode::Redirect] {
         runtime::block_on(async move {
             let nodes = nodes(mode, Duration::ZERO).await;
@@ -81,52 +80,52 @@ fn every_replica_answers_as_fresh_as_the_leader() {
                 set(&nodes, &key, &value).await;
                 let forwarded_before = forwarded(&nodes);
                 for node in &nodes {
-                    assert_eq!(ask(node, &reader(), &["GET", &key]).await, Reply::bulk(&value));
+                    assert_eq!(run(node, &reader(), &["GET", &key]).await, Reply::bulk(&value));
                 }
                 assert_eq!(forwarded(&nodes), forwarded_before, "a read went to the leader");
             }
             if mode == ClusterMode::Proxy {
-                let many = ask(&nodes[0], &reader(), &["MGET", "key-1", "key-2", "key-3"]).await;
+                let many = run(&nodes[0], &reader(), &["MGET", "key-1", "key-2", "key-3"]).await;
                 assert_eq!(many, Reply::Array(["41", "42", "43"].map(Reply::bulk).to_vec()));
             }
-            // Two of three nodes each time, and one shard or more.
+            // Each of the 60 rounds reads from two followers. The `MGET` may add more.
             assert!(sum(&nodes, |status| status.replica_reads) >= 120);
             assert_eq!(sum(&nodes, |status| status.replica_reads_at_once), 0);
         });
     }
 }
 
-/// Goal: a key is over on every replica when it is on the leader, and not before.
+/// A key expires on every replica at the same time as on the leader.
 #[test]
-fn keys_end_everywhere_at_the_leaders_time() {
+fn keys_expire_on_every_replica_by_the_leaders_clock() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
         assert_eq!(
-            ask(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "300"]).await,
+            run(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "300"]).await,
             Reply::OK
         );
         for node in &nodes {
-            assert_eq!(ask(node, &reader(), &["GET", "k"]).await, Reply::bulk("v"));
+            assert_eq!(run(node, &reader(), &["GET", "k"]).await, Reply::bulk("v"));
         }
-        while ask(&nodes[0], &PipelineOrder::new(), &["GET", "k"]).await != Reply::Null {
+        while run(&nodes[0], &PipelineOrder::new(), &["GET", "k"]).await != Reply::Null {
             runtime::sleep(Duration::from_millis(1)).await;
         }
         for node in &nodes {
-            assert_eq!(ask(node, &reader(), &["GET", "k"]).await, Reply::Null);
+            assert_eq!(run(node, &reader(), &["GET", "k"]).await, Reply::Null);
         }
     });
 }
 
-/// Goal: where answers may be old, a replica that was up to date lately asks nobody; and yet no connection is
-/// told less than it was told before. Method: many reads, then writes and reads in turn on one connection.
+/// With bounded staleness, a follower that was recently up to date serves reads without a ReadIndex
+/// request. A connection still reads its own writes.
 #[test]
-fn a_replica_that_may_be_behind_asks_seldom_and_unsays_nothing() {
+fn stale_reads_skip_read_index_but_see_the_connections_writes() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::from_secs(60)).await;
         set(&nodes, "key", "first").await;
         for node in &nodes {
             for _ in 0..100 {
-                assert_eq!(ask(node, &reader(), &["GET", "key"]).await, Reply::bulk("first"));
+                assert_eq!(run(node, &reader(), &["GET", "key"]).await, Reply::bulk("first"));
             }
         }
         assert_eq!(sum(&nodes, |status| status.replica_questions), 2);
@@ -135,42 +134,42 @@ fn a_replica_that_may_be_behind_asks_seldom_and_unsays_nothing() {
             let order = reader();
             for index in 0..50 {
                 let value = format!("{index}");
-                assert_eq!(ask(node, &order, &["SET", "key", &value]).await, Reply::OK);
-                assert_eq!(ask(node, &order, &["GET", "key"]).await, Reply::bulk(&value));
+                assert_eq!(run(node, &order, &["SET", "key", &value]).await, Reply::OK);
+                assert_eq!(run(node, &order, &["GET", "key"]).await, Reply::bulk(&value));
             }
         }
         assert_eq!(sum(&nodes, |status| status.replica_questions), 102);
     });
 }
 
-/// Goal: one question serves all reads that wait. Method: many at once, of one shard.
+/// Concurrent reads of one shard share a ReadIndex request.
 #[test]
-fn reads_that_wait_share_a_question() {
+fn concurrent_reads_share_a_read_index_request() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
         set(&nodes, "key", "value").await;
         for node in &nodes {
-            let asked = |_| match begin(node, &reader(), &["GET", "key"]) {
+            let start_read = |_| match begin(node, &reader(), &["GET", "key"]) {
                 Execution::Done(reply) => runtime::spawn(std::future::ready(reply)),
                 Execution::Pending(reply) => runtime::spawn(reply),
             };
-            for answer in (0..1_000).map(asked).collect::<Vec<_>>() {
-                assert_eq!(answer.await, Some(Reply::bulk("value")));
+            for reply in (0..1_000).map(start_read).collect::<Vec<_>>() {
+                assert_eq!(reply.await, Some(Reply::bulk("value")));
             }
         }
-        let questions = sum(&nodes, |status| status.replica_questions);
-        assert!((2..=8).contains(&questions), "{questions} questions for 2000 reads");
+        let requests = sum(&nodes, |status| status.replica_questions);
+        assert!((2..=8).contains(&requests), "{requests} ReadIndex requests for 2000 reads");
     });
 }
 
-/// Goal: a client that goes away while its request is with another node leaves nothing behind here. Method:
-/// requests that are begun and dropped before any answer can have come.
+/// Dropping a forwarded request before its reply arrives, as a client disconnect does, releases its
+/// state on the forwarding node.
 #[test]
-fn a_request_whose_client_has_gone_is_forgotten() {
+fn a_dropped_forwarded_request_is_cleaned_up() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
         set(&nodes, "key", "value").await;
-        let mut awaited = 0;
+        let mut in_flight = 0;
         for node in &nodes {
             if let Execution::Pending(mut reply) =
                 begin(node, &PipelineOrder::new(), &["GET", "key"])
@@ -178,12 +177,12 @@ fn a_request_whose_client_has_gone_is_forgotten() {
                 let polled = std::future::poll_fn(|context| {
                     std::task::Poll::Ready(reply.as_mut().poll(context).is_pending())
                 });
-                assert!(polled.await, "it needs another node");
-                awaited += node.status().forwards_awaited;
+                assert!(polled.await, "the request must be forwarded");
+                in_flight += node.status().forwards_awaited;
                 drop(reply);
                 assert_eq!(node.status().forwards_awaited, 0);
             }
         }
-        assert_eq!(awaited, 2);
+        assert_eq!(in_flight, 2);
     });
 }

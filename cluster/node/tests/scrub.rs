@@ -1,4 +1,4 @@
-//! Disks that rot under whole nodes, over real sockets.
+//! Scrubbing and repair of corrupt values.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
 
@@ -17,11 +17,11 @@ mod common;
 
 use common::{cluster, config, run, serving};
 
-const KEYS: usize = 200;
-const BLOCK: usize = 4096;
+const KEY_COUNT: usize = 200;
+const BLOCK_SIZE: usize = 4096;
 
-/// Most values leave memory.
-fn small(cluster: &ClusterConfig, index: usize) -> NodeConfig {
+/// Returns a configuration with so little memory that most values are only on disk.
+fn low_memory_config(cluster: &ClusterConfig, index: usize) -> NodeConfig {
     NodeConfig { default_memory_bytes: 100_000, ..config(cluster, index) }
 }
 
@@ -29,30 +29,36 @@ fn value(index: usize) -> String {
     format!("{index} ").repeat(700)
 }
 
+/// Requests a scrub pass and returns the status after it has finished.
 async fn scrub(node: &Rc<Node>) -> ScrubStatus {
-    let ask = |begin| Rc::clone(node).operate(Operation::Scrub { begin });
-    let Operated::Scrub(begun) = ask(true).await.unwrap() else { panic!("not what was asked") };
-    let over = async {
+    let request = |begin| Rc::clone(node).operate(Operation::Scrub { begin });
+    let Operated::Scrub(begun) = request(true).await.unwrap() else {
+        panic!("expected a scrub status")
+    };
+    let finished = async {
         loop {
-            let Operated::Scrub(now) = ask(false).await.unwrap() else { panic!("the same") };
-            if begun.asked <= now.answered {
-                return now;
+            let Operated::Scrub(status) = request(false).await.unwrap() else {
+                panic!("expected a scrub status")
+            };
+            if begun.asked <= status.answered {
+                return status;
             }
             runtime::sleep(Duration::from_millis(5)).await;
         }
     };
-    runtime::timeout(Duration::from_secs(60), over).await.expect("a pass ends")
+    runtime::timeout(Duration::from_secs(60), finished).await.expect("the scrub pass finishes")
 }
 
-/// Turns a bit over in every `step`th block that has something in it. How many.
-fn rot(disk: &MemoryDisk, step: usize) -> usize {
+/// Flips a bit in every `step`th log block, skipping empty blocks. Returns the number of blocks
+/// corrupted.
+fn corrupt_blocks(disk: &MemoryDisk, step: usize) -> usize {
     let segments = disk.sizes().into_iter().filter(|(area, _)| matches!(area, Area::Segment(_)));
     let mut count = 0;
     for (area, _) in segments {
         let bytes = disk.bytes(area);
-        for (number, block) in bytes.chunks(BLOCK).enumerate().skip(1).step_by(step) {
+        for (number, block) in bytes.chunks(BLOCK_SIZE).enumerate().skip(1).step_by(step) {
             if block.iter().any(|&byte| byte != 0) {
-                let at = number * BLOCK + 1000;
+                let at = number * BLOCK_SIZE + 1000;
                 disk.overwrite(area, at, &[bytes[at] ^ 16]);
                 count += 1;
             }
@@ -61,50 +67,57 @@ fn rot(disk: &MemoryDisk, step: usize) -> usize {
     count
 }
 
-/// Goal: values that rot on one node are never missed by anybody, are put back by a pass, and a restart
-/// of that node finds all that it needs.
+/// Corruption on one node is invisible to clients. A scrub pass repairs the values from peers, and
+/// the node then restarts with all of its data.
 #[test]
-fn what_rots_on_one_node_comes_back_from_the_others() {
+fn corrupt_values_are_repaired_from_peers() {
     let cluster = cluster(3, 4);
     let disks = [MemoryDisk::new(), MemoryDisk::new(), MemoryDisk::new()];
-    let (before, there) = (cluster.clone(), disks.clone());
+    let (before, first_disks) = (cluster.clone(), disks.clone());
     runtime::block_on(async move {
         let start = |index: usize| {
-            let (config, disk) = (small(&before, index), Box::new(there[index].clone()));
+            let (config, disk) =
+                (low_memory_config(&before, index), Box::new(first_disks[index].clone()));
             runtime::spawn(async move { Node::start(config, disk).await.unwrap() })
         };
         let (one, two, three) = (start(0), start(1), start(2));
         let nodes = [one.await.unwrap(), two.await.unwrap(), three.await.unwrap()];
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
-        for index in 0..KEYS {
+        for index in 0..KEY_COUNT {
             let reply =
                 run(&nodes[index % 3], &["SET", &format!("key-{index}"), &value(index)]).await;
             assert_eq!(reply, Reply::OK);
         }
-        // Followers learn what was chosen with the next heartbeat; until then their index does not know it.
+        // Followers learn the commit index from the next heartbeat. Until then the last writes are
+        // not in their key index.
         runtime::sleep(Duration::from_millis(500)).await;
-        let sound = scrub(&nodes[0]).await;
-        assert_eq!((sound.damaged, sound.left, sound.detours), (0, 0, 0), "{sound:?}");
-        assert!(500_000 < sound.bytes_read, "{sound:?}");
+        let intact = scrub(&nodes[0]).await;
+        assert_eq!((intact.damaged, intact.left, intact.detours), (0, 0, 0), "{intact:?}");
+        assert!(500_000 < intact.bytes_read, "{intact:?}");
 
-        assert!(20 < rot(&there[0], 3));
-        for index in 0..KEYS {
+        assert!(20 < corrupt_blocks(&first_disks[0], 3));
+        for index in 0..KEY_COUNT {
             let reply = run(&nodes[index % 3], &["GET", &format!("key-{index}")]).await;
             assert_eq!(reply, Reply::bulk(value(index)), "key-{index}");
         }
-        let passed = scrub(&nodes[0]).await;
-        assert!(5 < passed.mended && passed.left == 0, "{passed:?}");
-        assert_eq!(passed.detours, 1, "a restart would have met it: {passed:?}");
-        let again = scrub(&nodes[0]).await;
-        assert_eq!((again.mended, again.left), (passed.mended, 0), "{again:?}");
+        let first_pass = scrub(&nodes[0]).await;
+        assert!(5 < first_pass.mended && first_pass.left == 0, "{first_pass:?}");
+        assert_eq!(first_pass.detours, 1, "expected one repair checkpoint: {first_pass:?}");
+        let second_pass = scrub(&nodes[0]).await;
+        assert_eq!(
+            (second_pass.mended, second_pass.left),
+            (first_pass.mended, 0),
+            "{second_pass:?}"
+        );
         let others = scrub(&nodes[1]).await;
         assert_eq!((others.damaged, others.detours), (0, 0), "{others:?}");
     });
-    // The node that rotted comes back alone with one other, and has everything.
+    // The repaired node restarts with only one peer and has all of its data.
     let disks = disks.map(|disk| disk.power_cut(|_, _| false));
     runtime::block_on(async move {
         let start = |index: usize| {
-            let (config, disk) = (small(&cluster, index), Box::new(disks[index].clone()));
+            let (config, disk) =
+                (low_memory_config(&cluster, index), Box::new(disks[index].clone()));
             runtime::spawn(async move { Node::start(config, disk).await.unwrap() })
         };
         let (one, two) = (start(0), start(1));
@@ -112,33 +125,41 @@ fn what_rots_on_one_node_comes_back_from_the_others() {
         serving(&[&nodes[0], &nodes[1]]).await;
         let all = scrub(&nodes[0]).await;
         assert_eq!((all.damaged, all.left), (0, 0), "{all:?}");
-        for index in 0..KEYS {
+        for index in 0..KEY_COUNT {
             let reply = run(&nodes[0], &["GET", &format!("key-{index}")]).await;
             assert_eq!(reply, Reply::bulk(value(index)), "key-{index}");
         }
     });
 }
 
-/// Goal: what nobody has is said, to clients and to the operator, and stays within bounds: whoever asks
-/// for room does not try again and again to empty what cannot be emptied.
+/// A corrupt value without another replica is reported to clients and to the operator. Later passes
+/// do not count it again, and overwriting the key clears the error.
 #[test]
-fn what_nobody_has_is_said_and_can_be_written_again() {
+fn unrepairable_values_are_reported_and_can_be_overwritten() {
     let cluster = cluster(1, 4);
     let disk = MemoryDisk::new();
     runtime::block_on(async move {
-        let node = Node::start(small(&cluster, 0), Box::new(disk.clone())).await.unwrap();
+        let node =
+            Node::start(low_memory_config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
         serving(&[&node]).await;
-        for index in 0..KEYS {
+        for index in 0..KEY_COUNT {
             let reply = run(&node, &["SET", &format!("key-{index}"), &value(index)]).await;
             assert_eq!(reply, Reply::OK);
         }
-        assert!(20 < rot(&disk, 3));
-        let passed = scrub(&node).await;
-        assert!(5 < passed.left && passed.damaged == passed.left + passed.mended, "{passed:?}");
-        let again = scrub(&node).await;
-        assert_eq!((again.left, again.damaged), (passed.left, passed.damaged), "{again:?}");
+        assert!(20 < corrupt_blocks(&disk, 3));
+        let first_pass = scrub(&node).await;
+        assert!(
+            5 < first_pass.left && first_pass.damaged == first_pass.left + first_pass.mended,
+            "{first_pass:?}"
+        );
+        let second_pass = scrub(&node).await;
+        assert_eq!(
+            (second_pass.left, second_pass.damaged),
+            (first_pass.left, first_pass.damaged),
+            "{second_pass:?}"
+        );
         let mut missing = 0;
-        for index in 0..KEYS {
+        for index in 0..KEY_COUNT {
             let key = format!("key-{index}");
             match run(&node, &["GET", &key]).await {
                 Reply::Error(text) => {
@@ -149,7 +170,7 @@ fn what_nobody_has_is_said_and_can_be_written_again() {
                 reply => assert_eq!(reply, Reply::bulk(value(index)), "{key}"),
             }
         }
-        assert_eq!(missing, passed.left);
+        assert_eq!(missing, first_pass.left);
         assert_eq!(scrub(&node).await.left, 0);
     });
 }

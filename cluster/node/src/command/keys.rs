@@ -1,4 +1,4 @@
-//! Commands on keys, whatever their values.
+//! Commands that apply to a key of any type: deletion, expiry, renaming and introspection.
 
 use std::collections::BTreeSet;
 
@@ -8,27 +8,28 @@ use evenkeel_wire::command::{Deadline, ExpireCondition, ObjectQuery};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{Evaluated, Evaluation, PresentBytes, Stop, refused};
+use crate::command::{EvalError, EvalResult, Evaluation, ValueLocation, rejected};
 
-/// `OBJECT ENCODING` calls a string this long, in bytes, `embstr`, a longer one `raw`.
+/// Maximum length in bytes of a string that `OBJECT ENCODING` reports as `embstr`. Longer strings
+/// are `raw`.
 const EMBEDDED_SIZE_MAX: usize = 44;
 
-/// And one that is longer than this is no `int`: `-9223372036854775808`.
+/// Maximum length in bytes of a string that can be an `int`: the length of `-9223372036854775808`.
 const INTEGER_SIZE_MAX: usize = 20;
 
 impl<'a> Evaluation<'_, 'a> {
-    pub(super) fn del(&mut self, keys: List<'a>) -> Evaluated<'a> {
+    pub(super) fn del(&mut self, keys: List<'a>) -> EvalResult<'a> {
         let mut deleted = BTreeSet::new();
         for key in keys {
-            if self.look(key).is_some() && deleted.insert(key) {
+            if self.lookup(key).is_some() && deleted.insert(key) {
                 self.delete(key);
             }
         }
         Ok(Reply::Integer(deleted.len() as i64))
     }
 
-    pub(super) fn exists(&mut self, keys: List<'a>) -> Evaluated<'a> {
-        let count = keys.iter().filter(|key| self.look(key).is_some()).count();
+    pub(super) fn exists(&mut self, keys: List<'a>) -> EvalResult<'a> {
+        let count = keys.iter().filter(|key| self.lookup(key).is_some()).count();
         Ok(Reply::Integer(count as i64))
     }
 
@@ -37,8 +38,8 @@ impl<'a> Evaluation<'_, 'a> {
         key: &'a [u8],
         deadline: Deadline,
         condition: Option<ExpireCondition>,
-    ) -> Evaluated<'a> {
-        let Some(present) = self.look(key) else { return Ok(Reply::Integer(0)) };
+    ) -> EvalResult<'a> {
+        let Some(present) = self.lookup(key) else { return Ok(Reply::Integer(0)) };
         let (old, new) = (present.expires_at_ms, self.at_ms(key, deadline));
         let allowed = match condition {
             None => true,
@@ -52,15 +53,16 @@ impl<'a> Evaluation<'_, 'a> {
             return Ok(Reply::Integer(0));
         }
         if new <= self.now_ms {
-            self.delete(key); // Its bytes do not matter any more, wherever they are.
+            self.delete(key); // The value is not needed, so it is not read from disk.
         } else {
-            self.rewrite(key, new)?;
+            self.set_expiry(key, new)?;
         }
         Ok(Reply::Integer(1))
     }
 
-    /// Milliseconds left, -1 without deadline, -2 without key.
-    pub(super) fn ttl(&mut self, key: &'a [u8]) -> Evaluated<'a> {
+    /// Returns the remaining TTL in milliseconds, -1 if the key has no expiry, or -2 if it is
+    /// absent.
+    pub(super) fn ttl(&mut self, key: &'a [u8]) -> EvalResult<'a> {
         let now_ms = self.now_ms;
         self.expire_time(key).map(|reply| match reply {
             Reply::Integer(at_ms) if 0 <= at_ms => Reply::Integer(at_ms - now_ms as i64),
@@ -68,111 +70,112 @@ impl<'a> Evaluation<'_, 'a> {
         })
     }
 
-    /// Unix milliseconds, -1 without deadline, -2 without key.
-    pub(super) fn expire_time(&mut self, key: &'a [u8]) -> Evaluated<'a> {
-        Ok(Reply::Integer(match self.look(key).map(|present| present.expires_at_ms) {
+    /// Returns the expiry time in Unix milliseconds, -1 if the key has no expiry, or -2 if it is
+    /// absent.
+    pub(super) fn expire_time(&mut self, key: &'a [u8]) -> EvalResult<'a> {
+        Ok(Reply::Integer(match self.lookup(key).map(|present| present.expires_at_ms) {
             None => -2,
             Some(0) => -1,
             Some(at_ms) => at_ms as i64,
         }))
     }
 
-    pub(super) fn persist(&mut self, key: &'a [u8]) -> Evaluated<'a> {
-        let volatile = self.look(key).is_some_and(|present| present.expires_at_ms != 0);
+    pub(super) fn persist(&mut self, key: &'a [u8]) -> EvalResult<'a> {
+        let volatile = self.lookup(key).is_some_and(|present| present.expires_at_ms != 0);
         if volatile {
-            self.rewrite(key, 0)?;
+            self.set_expiry(key, 0)?;
         }
         Ok(Reply::Integer(i64::from(volatile)))
     }
 
-    pub(super) fn type_of(&mut self, key: &'a [u8]) -> Evaluated<'a> {
-        Ok(Reply::simple(if self.look(key).is_some() { "string" } else { "none" }))
+    pub(super) fn type_of(&mut self, key: &'a [u8]) -> EvalResult<'a> {
+        Ok(Reply::simple(if self.lookup(key).is_some() { "string" } else { "none" }))
     }
 
-    pub(super) fn rename(&mut self, from: &'a [u8], to: &'a [u8]) -> Evaluated<'a> {
-        self.look(from).ok_or_else(|| refused("ERR no such key"))?;
+    pub(super) fn rename(&mut self, from: &'a [u8], to: &'a [u8]) -> EvalResult<'a> {
+        self.lookup(from).ok_or_else(|| rejected("ERR no such key"))?;
         if from != to {
             self.move_to(from, to)?;
         }
         Ok(Reply::OK)
     }
 
-    pub(super) fn rename_nx(&mut self, from: &'a [u8], to: &'a [u8]) -> Evaluated<'a> {
-        self.look(from).ok_or_else(|| refused("ERR no such key"))?;
-        if self.look(to).is_some() {
+    pub(super) fn rename_nx(&mut self, from: &'a [u8], to: &'a [u8]) -> EvalResult<'a> {
+        self.lookup(from).ok_or_else(|| rejected("ERR no such key"))?;
+        if self.lookup(to).is_some() {
             return Ok(Reply::Integer(0));
         }
         self.move_to(from, to)?;
         Ok(Reply::Integer(1))
     }
 
-    pub(super) fn copy(&mut self, from: &'a [u8], to: &'a [u8], replace: bool) -> Evaluated<'a> {
+    pub(super) fn copy(&mut self, from: &'a [u8], to: &'a [u8], replace: bool) -> EvalResult<'a> {
         if from == to {
-            return Err(refused("ERR source and destination objects are the same"));
+            return Err(rejected("ERR source and destination objects are the same"));
         }
-        if self.look(from).is_none() || (!replace && self.look(to).is_some()) {
+        if self.lookup(from).is_none() || (!replace && self.lookup(to).is_some()) {
             return Ok(Reply::Integer(0));
         }
         self.copy_to(from, to)?;
         Ok(Reply::Integer(1))
     }
 
-    pub(super) fn object(&mut self, question: ObjectQuery, key: &'a [u8]) -> Evaluated<'a> {
-        if self.look(key).is_none() {
+    pub(super) fn object(&mut self, query: ObjectQuery, key: &'a [u8]) -> EvalResult<'a> {
+        if self.lookup(key).is_none() {
             return Ok(Reply::Null);
         }
-        match question {
+        match query {
             ObjectQuery::Encoding => self.encoding(key),
             ObjectQuery::ReferenceCount => Ok(Reply::Integer(1)),
-            ObjectQuery::Frequency => Err(refused(
+            ObjectQuery::Frequency => Err(rejected(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked.",
             )),
-            ObjectQuery::IdleTime => Err(refused(
+            ObjectQuery::IdleTime => Err(rejected(
                 "ERR idle time not tracked: keys are kept in order of use, without times.",
             )),
         }
     }
 
-    /// Bytes in memory: the key, the value unless it is on the SSD only, and what they cost beside, at
-    /// most.
-    pub(super) fn memory_usage(&mut self, key: &'a [u8]) -> Evaluated<'a> {
-        let Some(present) = self.look(key) else { return Ok(Reply::Null) };
-        let value_size = match present.bytes {
-            PresentBytes::Here(value) => value.len(),
-            PresentBytes::Elsewhere { .. } => 0,
+    /// Returns an upper bound on the key's memory use in bytes: the key, the per-item overhead, and
+    /// the value unless it is only on disk.
+    pub(super) fn memory_usage(&mut self, key: &'a [u8]) -> EvalResult<'a> {
+        let Some(present) = self.lookup(key) else { return Ok(Reply::Null) };
+        let value_size = match present.location {
+            ValueLocation::Memory(value) => value.len(),
+            ValueLocation::Disk { .. } => 0,
         };
         Ok(Reply::Integer(Store::item_size_max(key.len(), value_size) as i64))
     }
 
-    fn encoding(&mut self, key: &'a [u8]) -> Evaluated<'a> {
-        let size = self.look(key).map_or(0, |present| present.size());
+    fn encoding(&mut self, key: &'a [u8]) -> EvalResult<'a> {
+        let size = self.lookup(key).map_or(0, |present| present.size());
         if INTEGER_SIZE_MAX < size {
             let embedded = size <= EMBEDDED_SIZE_MAX;
             return Ok(Reply::text(if embedded { "embstr" } else { "raw" }));
         }
-        let held = self.hold(key)?;
-        let is_integer = held.is_some_and(|held| parse_integer(held.value).is_some());
+        let loaded = self.lookup_value(key)?;
+        let is_integer = loaded.is_some_and(|loaded| parse_integer(loaded.value).is_some());
         Ok(Reply::text(if is_integer { "int" } else { "embstr" }))
     }
 
-    /// Gives a key that is there another deadline.
-    fn rewrite(&mut self, key: &'a [u8], expires_at_ms: u64) -> Result<(), Stop<'a>> {
-        if let Some(held) = self.hold(key)? {
-            self.put(key, held.value.to_vec(), expires_at_ms);
+    /// Rewrites an existing key with a new expiry time.
+    fn set_expiry(&mut self, key: &'a [u8], expires_at_ms: u64) -> Result<(), EvalError<'a>> {
+        if let Some(loaded) = self.lookup_value(key)? {
+            self.put(key, loaded.value.to_vec(), expires_at_ms);
         }
         Ok(())
     }
 
-    fn move_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), Stop<'a>> {
+    fn move_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), EvalError<'a>> {
         self.copy_to(from, to)?;
         self.delete(from);
         Ok(())
     }
 
-    /// Copies a key that is there, deadline included.
-    fn copy_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), Stop<'a>> {
-        if let Some(held) = self.hold(from)? {
-            self.put(to, held.value.to_vec(), held.expires_at_ms);
+    /// Copies an existing key, including its expiry time.
+    fn copy_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), EvalError<'a>> {
+        if let Some(loaded) = self.lookup_value(from)? {
+            self.put(to, loaded.value.to_vec(), loaded.expires_at_ms);
         }
         Ok(())
     }

@@ -1,10 +1,13 @@
-//! What commands on keys do: a command and what it sees go in, a reply and plain writes come out.
+//! Command evaluation: turns a command and a view of the keys into a reply and a list of writes.
 //!
-//! Nothing here keeps, sends or waits for anything. The caller decides how the writes become true: at
-//! once (a keyspace in memory), or as one log entry with conditions on the `reads`, so that it has an
-//! effect only where it would have had the same one. `evaluate` may be called again at any time.
+//! Start at `evaluate`. `scatter` splits commands whose keys are in several shards, `scan` defines
+//! the `SCAN` cursor, `reply_size` bounds the replies of transactions, and `request` defines the
+//! requests that are sent to a consensus group.
 //!
-//! Start at `evaluate`; `scatter` takes apart the commands whose keys live in several shards.
+//! **Invariant.** Evaluation has no side effects and does no I/O, so it can be repeated at any
+//! time. The caller applies the writes, either immediately (the `cache` keyspace) or as one log
+//! entry that is conditional on the versions in `reads`. Such an entry takes effect only if the
+//! keys that the command read are unchanged.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -33,153 +36,62 @@ pub mod scan;
 pub mod scatter;
 mod strings;
 
-/// What one reply, or one shard's part of it, may be, in bytes.
+/// Maximum size in bytes of a reply, or of one shard's part of a reply.
 pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;
 
-/// What a reply adds to each value at most, in bytes: its type, its size, two line ends.
+/// Maximum RESP overhead in bytes of one value in a reply: the type byte, the length and two line
+/// endings.
 pub(crate) const VALUE_FRAMING_SIZE: usize = 16;
 
 const _: () = {
-    assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine keeps the keys that parse");
-    assert!(ARGUMENT_COUNT_MAX <= OPERATION_COUNT_MAX, "one command fits a batch");
-    assert!(VALUE_SIZE_MAX < REPLY_SIZE_MAX, "every value can be read");
+    assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
+    assert!(ARGUMENT_COUNT_MAX <= OPERATION_COUNT_MAX, "one command fits in a batch");
+    assert!(VALUE_SIZE_MAX < REPLY_SIZE_MAX, "the largest value fits in a reply");
     assert!(SLOT_COUNT == store::SLOT_COUNT, "the engine has a table for each hash slot");
-    assert!(SLOT_COUNT == limits::SLOT_COUNT, "a hash slot that parses exists");
-    assert!(REPLY_SIZE_MAX < FRAME_BODY_SIZE_MAX, "a reply from another node fits its frame");
+    assert!(SLOT_COUNT == limits::SLOT_COUNT, "every parsed hash slot exists");
+    assert!(REPLY_SIZE_MAX < FRAME_BODY_SIZE_MAX, "a forwarded reply fits in a peer frame");
 };
 
-/// What a command may look at.
+/// Read-only view of the keys that a command is evaluated against.
 pub trait View {
-    /// The key as the command must see it: what is applied, and the leader's own proposals above it.
-    /// Must not change between two calls of one evaluation. A key past its deadline may be `Present`.
+    /// Returns the state of `key`: the applied state, overlaid with the leader's pending proposals.
+    /// The result must not change during one evaluation. An expired key may be returned as
+    /// `Present`.
     fn get(&self, key: &[u8]) -> Seen<'_>;
 
-    /// A time to live may be shorter than asked for by up to so many percent.
+    /// Returns the maximum percentage by which a requested TTL is shortened.
     fn ttl_jitter_percent(&self) -> u8 {
         0
     }
 }
 
-/// A key in a view.
+/// The state of a key in a `View`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen<'a> {
-    /// Not there.
+    /// The key does not exist.
     Absent,
-    /// There.
+    /// The key exists and its value is in memory.
     Present {
-        /// Comes back in `reads`.
+        /// The key's version, which is reported in `reads`.
         version: u64,
-        /// Unix milliseconds, 0 for never.
+        /// Expiry time in Unix milliseconds, or 0 for no expiry.
         expires_at_ms: u64,
-        /// Its bytes.
+        /// The value.
         value: &'a [u8],
     },
-    /// There; its bytes are on the SSD.
+    /// The key exists, but its value is only on disk.
     PresentElsewhere {
-        /// Comes back in `reads`.
+        /// The key's version, which is reported in `reads`.
         version: u64,
-        /// Unix milliseconds, 0 for never.
+        /// Expiry time in Unix milliseconds, or 0 for no expiry.
         expires_at_ms: u64,
-        /// Of the value, in bytes.
+        /// Size of the value in bytes.
         size: u32,
     },
 }
 
-/// What became of a command.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Outcome<'a> {
-    /// It can be answered as soon as the writes are true.
-    Done {
-        /// For the client.
-        reply: Reply,
-        /// In this order. Empty if the reply is an error.
-        writes: Vec<Write<'a>>,
-        /// The keys that the reply and the writes depend on, with their versions in the view; 0 for
-        /// those that are absent or past their deadline. A key may come twice.
-        reads: Vec<(&'a [u8], u64)>,
-    },
-    /// Evaluate again with a view in which these keys are `Present`, all of them at once.
-    NeedValues {
-        /// Each was seen as `PresentElsewhere`. None comes twice.
-        keys: Vec<&'a [u8]>,
-    },
-}
-
-/// One change to one key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Write<'a> {
-    /// The key has this value and this deadline from now on.
-    Put {
-        /// At most `KEY_SIZE_MAX` bytes.
-        key: &'a [u8],
-        /// At most `VALUE_SIZE_MAX` bytes; borrowed from the command where it can be.
-        value: Cow<'a, [u8]>,
-        /// Unix milliseconds, 0 for never; later than the evaluation's `now_ms`.
-        expires_at_ms: u64,
-    },
-    /// The key is gone.
-    Delete {
-        /// It was there.
-        key: &'a [u8],
-    },
-}
-
-/// What a command may do to the keys it names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
-    /// Look.
-    Read,
-    /// Look and change.
-    Write,
-    /// It names no key that `evaluate` could look at.
-    Elsewhere,
-}
-
-/// How a command names its keys.
-enum Named<'a> {
-    Nothing,
-    One(&'a [u8]),
-    Two(&'a [u8], &'a [u8]),
-    List(List<'a>),
-    Pairs(Pairs<'a>),
-}
-
-/// Why an evaluation ends without a reply of its own.
-enum Stop<'a> {
-    /// The error's text, its code included.
-    Refused(Cow<'static, str>),
-    NeedValues(Vec<&'a [u8]>),
-}
-
-type Evaluated<'a> = Result<Reply, Stop<'a>>;
-
-/// One evaluation under way: remembers what was looked at and what is to be written.
-struct Evaluation<'v, 'a> {
-    view: &'v dyn View,
-    now_ms: u64,
-    reads: Vec<(&'a [u8], u64)>,
-    writes: Vec<Write<'a>>,
-}
-
-/// A key that is there.
-struct Present<'v> {
-    expires_at_ms: u64,
-    bytes: PresentBytes<'v>,
-}
-
-enum PresentBytes<'v> {
-    Here(&'v [u8]),
-    Elsewhere { size: usize },
-}
-
-/// A key that is there, with its bytes.
-struct Held<'v> {
-    expires_at_ms: u64,
-    value: &'v [u8],
-}
-
 impl Seen<'_> {
-    /// Of the value, in bytes; 0 if there is none.
+    /// Returns the size of the value in bytes, or 0 if the key is absent.
     pub(crate) fn size(&self) -> usize {
         match self {
             Seen::Absent => 0,
@@ -189,150 +101,80 @@ impl Seen<'_> {
     }
 }
 
-impl Present<'_> {
-    fn size(&self) -> usize {
-        match self.bytes {
-            PresentBytes::Here(value) => value.len(),
-            PresentBytes::Elsewhere { size } => size,
-        }
-    }
+/// The result of evaluating a command.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Outcome<'a> {
+    /// Evaluation finished. The reply may be sent once the writes have taken effect.
+    Done {
+        /// The reply for the client.
+        reply: Reply,
+        /// The writes, in the order in which they must be applied. Empty if the reply is an error.
+        writes: Vec<Write<'a>>,
+        /// The read set: the keys that the reply and the writes depend on, with their versions in
+        /// the view. The version is 0 for an absent or expired key. A key may appear more than
+        /// once.
+        reads: Vec<(&'a [u8], u64)>,
+    },
+    /// The command needs values that are on disk. Evaluate it again with a view in which all of
+    /// these keys are `Present` at the same time.
+    NeedValues {
+        /// The keys that the view returned as `PresentElsewhere`, without duplicates.
+        keys: Vec<&'a [u8]>,
+    },
 }
 
-impl<'v, 'a> Evaluation<'v, 'a> {
-    fn new(view: &'v dyn View, now_ms: u64) -> Evaluation<'v, 'a> {
-        Evaluation { view, now_ms, reads: Vec::new(), writes: Vec::new() }
-    }
-
-    /// Unix milliseconds. What is to end so long from now ends a little earlier, if the keyspace says so:
-    /// another little for each key and moment, so that what was written together does not end together.
-    fn at_ms(&self, key: &[u8], deadline: Deadline) -> u64 {
-        let at_ms = deadline.at_ms(self.now_ms);
-        let percent = u64::from(self.view.ttl_jitter_percent());
-        let ttl_ms = at_ms.saturating_sub(self.now_ms);
-        if percent == 0 || ttl_ms == 0 || matches!(deadline, Deadline::AtMs(_)) {
-            return at_ms;
-        }
-        let span_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
-        let drawn = (u128::from(digest(self.now_ms, key)) * (span_ms + 1)) >> 64;
-        at_ms - drawn as u64
-    }
-
-    fn run(&mut self, command: &Command<'a>) -> Evaluated<'a> {
-        use Command as C;
-        match *command {
-            C::Get { key } => self.get(key),
-            C::Set { key, value, options } => self.set(key, value, options),
-            C::SetNx { key, value } => self.set_nx(key, value),
-            C::GetDel { key } => self.get_del(key),
-            C::GetEx { key, expiry } => self.get_ex(key, expiry),
-            C::Append { key, value } => self.append(key, value),
-            C::StrLen { key } => self.str_len(key),
-            C::GetRange { key, start, end } => self.get_range(key, start, end),
-            C::SetRange { key, offset, value } => self.set_range(key, offset, value),
-            C::IncrBy { key, delta } => self.incr_by(key, delta),
-            C::IncrByFloat { key, delta } => self.incr_by_float(key, delta),
-            C::MGet { keys } => self.m_get(keys),
-            C::MSet { pairs } => self.m_set(pairs),
-            C::MSetNx { pairs } => self.m_set_nx(pairs),
-            C::Del { keys } => self.del(keys),
-            C::Exists { keys } | C::Touch { keys } => self.exists(keys),
-            C::Expire { key, deadline, condition } => self.expire(key, deadline, condition),
-            C::Ttl { key } => self.ttl(key).map(in_seconds),
-            C::PTtl { key } => self.ttl(key),
-            C::ExpireTime { key } => self.expire_time(key).map(in_seconds),
-            C::PExpireTime { key } => self.expire_time(key),
-            C::Persist { key } => self.persist(key),
-            C::Type { key } => self.type_of(key),
-            C::Rename { from, to } => self.rename(from, to),
-            C::RenameNx { from, to } => self.rename_nx(from, to),
-            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
-            C::Object { question, key } => self.object(question, key),
-            C::MemoryUsage { key } => self.memory_usage(key),
-            _ => Err(refused("ERR this command is not about single keys")),
-        }
-    }
-
-    /// Looks at a key, without its bytes.
-    fn look(&mut self, key: &'a [u8]) -> Option<Present<'v>> {
-        let (version, expires_at_ms, bytes) = match self.view.get(key) {
-            Seen::Absent => {
-                self.reads.push((key, 0));
-                return None;
-            }
-            Seen::Present { version, expires_at_ms, value } => {
-                (version, expires_at_ms, PresentBytes::Here(value))
-            }
-            Seen::PresentElsewhere { version, expires_at_ms, size } => {
-                (version, expires_at_ms, PresentBytes::Elsewhere { size: size as usize })
-            }
-        };
-        let expired = expires_at_ms != 0 && expires_at_ms <= self.now_ms;
-        self.reads.push((key, if expired { 0 } else { version }));
-        (!expired).then_some(Present { expires_at_ms, bytes })
-    }
-
-    /// Looks at a key and its bytes.
-    fn hold(&mut self, key: &'a [u8]) -> Result<Option<Held<'v>>, Stop<'a>> {
-        match self.look(key) {
-            None => Ok(None),
-            Some(Present { expires_at_ms, bytes: PresentBytes::Here(value) }) => {
-                Ok(Some(Held { expires_at_ms, value }))
-            }
-            Some(_) => Err(Stop::NeedValues(vec![key])),
-        }
-    }
-
-    /// Writes a value. One whose deadline has passed is as good as deleted, if there is anything; and
-    /// that depends on what is there.
-    fn put(&mut self, key: &'a [u8], value: impl Into<Cow<'a, [u8]>>, expires_at_ms: u64) {
-        if expires_at_ms != 0 && expires_at_ms <= self.now_ms {
-            if self.look(key).is_some() {
-                self.delete(key);
-            }
-        } else {
-            self.writes.push(Write::Put { key, value: value.into(), expires_at_ms });
-        }
-    }
-
-    fn delete(&mut self, key: &'a [u8]) {
-        self.writes.push(Write::Delete { key });
-    }
+/// A change to one key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Write<'a> {
+    /// Sets the key's value and expiry time.
+    Put {
+        /// The key, at most `KEY_SIZE_MAX` bytes.
+        key: &'a [u8],
+        /// The value, at most `VALUE_SIZE_MAX` bytes. Borrowed from the command when possible.
+        value: Cow<'a, [u8]>,
+        /// Expiry time in Unix milliseconds, or 0 for no expiry. If set, it is later than the
+        /// evaluation's `now_ms`.
+        expires_at_ms: u64,
+    },
+    /// Deletes the key.
+    Delete {
+        /// The key, which exists in the view.
+        key: &'a [u8],
+    },
 }
 
-/// What a value takes in a reply, in bytes, about.
-pub(crate) fn value_size(value: &Reply) -> usize {
-    VALUE_FRAMING_SIZE + if let Reply::Bulk(value) = value { value.len() } else { 0 }
+/// How a command accesses its keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// The command only reads its keys.
+    Read,
+    /// The command may read and modify its keys.
+    Write,
+    /// `evaluate` does not handle the command, because it does not read or write individual keys.
+    Elsewhere,
 }
 
-/// The refusal of what would be larger.
-pub(crate) fn reply_too_large() -> Reply {
-    Reply::error(format!(
-        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): ask for fewer keys at \
-         once"
-    ))
-}
-
-/// Evaluates one command on the keys it names. `now_ms` is Unix time; a key whose deadline is at or
-/// before it is absent.
+/// Evaluates one command against `view`. `now_ms` is the time in Unix milliseconds. A key whose
+/// expiry time is at or before it counts as absent.
 ///
-/// Redis 7.0's replies, to the letter, but for sizes (see `check_limits`) and for floating point (see
-/// `number`). A command that names no keys gets an error: it is the
-/// caller's to answer.
+/// Replies match Redis 7.0 exactly, except for size limits (see `check_limits`) and floating-point
+/// arithmetic (see `number`). A command without keys gets an error reply, because the caller must
+/// handle such commands itself.
 ///
-/// Cost: what is in `Outcome`; a plain `SET` copies neither key nor value.
+/// The cost is that of building the `Outcome`. A plain `SET` copies neither the key nor the value.
 pub fn evaluate<'a>(command: &Command<'a>, view: &dyn View, now_ms: u64) -> Outcome<'a> {
     let mut evaluation = Evaluation::new(view, now_ms);
-    let evaluated = match check_limits(command) {
-        Some(refusal) => Ok(refusal),
+    let result = match check_limits(command) {
+        Some(error) => Ok(error),
         None => evaluation.run(command),
     };
     let Evaluation { writes, reads, .. } = evaluation;
-    match evaluated {
+    match result {
         Ok(reply) => Outcome::Done { reply, writes, reads },
-        Err(Stop::Refused(text)) => {
+        Err(EvalError::Rejected(text)) => {
             Outcome::Done { reply: Reply::error(text), writes: Vec::new(), reads }
         }
-        Err(Stop::NeedValues(mut keys)) => {
+        Err(EvalError::NeedValues(mut keys)) => {
             keys.sort_unstable();
             keys.dedup();
             Outcome::NeedValues { keys }
@@ -340,7 +182,7 @@ pub fn evaluate<'a>(command: &Command<'a>, view: &dyn View, now_ms: u64) -> Outc
     }
 }
 
-/// The refusal of a command that brings a value over the engine's limit.
+/// Returns an error reply if the command has a value that exceeds the engine's size limit.
 pub fn check_limits(command: &Command<'_>) -> Option<Reply> {
     let size = match *command {
         Command::Set { value, .. }
@@ -359,22 +201,22 @@ pub fn check_limits(command: &Command<'_>) -> Option<Reply> {
     })
 }
 
-/// The keys that a command names, as often as it names them; none if it is about a whole keyspace, the
-/// connection or the server.
+/// Returns the keys of a command, including duplicates. Commands on a whole keyspace, the
+/// connection or the server have none.
 pub fn keys<'a>(command: &Command<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-    let (first, second, list, pairs) = match named(command) {
-        Named::Nothing => (None, None, None, None),
-        Named::One(key) => (Some(key), None, None, None),
-        Named::Two(from, to) => (Some(from), Some(to), None, None),
-        Named::List(list) => (None, None, Some(list), None),
-        Named::Pairs(pairs) => (None, None, None, Some(pairs)),
+    let (first, second, list, pairs) = match key_arguments(command) {
+        KeyArguments::None => (None, None, None, None),
+        KeyArguments::One(key) => (Some(key), None, None, None),
+        KeyArguments::Two(from, to) => (Some(from), Some(to), None, None),
+        KeyArguments::List(list) => (None, None, Some(list), None),
+        KeyArguments::Pairs(pairs) => (None, None, None, Some(pairs)),
     };
     let listed = list.into_iter().flatten();
     let paired = pairs.into_iter().flat_map(|pairs| pairs.iter().map(|(key, _)| key));
     first.into_iter().chain(second).chain(listed).chain(paired)
 }
 
-/// Whether a command looks at keys, and whether it may change them.
+/// Returns how a command accesses its keys.
 pub fn access(command: &Command<'_>) -> Access {
     use Command as C;
     match command {
@@ -412,8 +254,8 @@ pub fn access(command: &Command<'_>) -> Access {
     }
 }
 
-/// Whether a command uses the values of its keys, which speaks for keeping them in memory. What only asks
-/// about a key does not, as in Redis.
+/// Returns whether the eviction policy should count the command as an access to its keys. As in
+/// Redis, a command that only inspects a key, such as `EXISTS` or `TTL`, does not count.
 pub fn is_use(command: &Command<'_>) -> bool {
     use Command as C;
     matches!(
@@ -427,7 +269,200 @@ pub fn is_use(command: &Command<'_>) -> bool {
     )
 }
 
-fn named<'a>(command: &Command<'a>) -> Named<'a> {
+/// Returns the error for an unknown keyspace number. The text lists the valid keyspaces.
+pub fn unknown_keyspace(number: i64) -> Reply {
+    Reply::error(format!(
+        "ERR DB index is out of range: there is no keyspace {number}; 0 is `{}`, 1 is `{}`",
+        KEYSPACE_NAMES[0], KEYSPACE_NAMES[1]
+    ))
+}
+
+/// Returns whether a command may modify data. Such a command needs a client session.
+pub(crate) fn is_write(command: &Command<'_>) -> bool {
+    access(command) == Access::Write || matches!(command, Command::FlushDb | Command::FlushAll)
+}
+
+/// Returns the hash slots of a command's keys.
+pub(crate) fn slots_named(command: &Command<'_>) -> BTreeSet<u16> {
+    let slots = RefCell::new(BTreeSet::new());
+    let _split = scatter::split(command, |key| {
+        slots.borrow_mut().insert(slots::slot(key));
+        0
+    });
+    slots.into_inner()
+}
+
+/// Returns the approximate encoded size in bytes of one value in a reply.
+pub(crate) fn value_size(value: &Reply) -> usize {
+    VALUE_FRAMING_SIZE + if let Reply::Bulk(value) = value { value.len() } else { 0 }
+}
+
+/// Returns the error for a reply that would exceed `REPLY_SIZE_MAX`.
+pub(crate) fn reply_too_large() -> Reply {
+    Reply::error(format!(
+        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): ask for fewer keys at \
+         once"
+    ))
+}
+
+/// An evaluation in progress. It records the read set and the writes.
+struct Evaluation<'v, 'a> {
+    view: &'v dyn View,
+    now_ms: u64,
+    reads: Vec<(&'a [u8], u64)>,
+    writes: Vec<Write<'a>>,
+}
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    fn new(view: &'v dyn View, now_ms: u64) -> Evaluation<'v, 'a> {
+        Evaluation { view, now_ms, reads: Vec::new(), writes: Vec::new() }
+    }
+
+    /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's
+    /// jitter. The amount is derived from the key and the current time, so that keys written
+    /// together do not expire together.
+    fn at_ms(&self, key: &[u8], deadline: Deadline) -> u64 {
+        let at_ms = deadline.at_ms(self.now_ms);
+        let percent = u64::from(self.view.ttl_jitter_percent());
+        let ttl_ms = at_ms.saturating_sub(self.now_ms);
+        if percent == 0 || ttl_ms == 0 || matches!(deadline, Deadline::AtMs(_)) {
+            return at_ms;
+        }
+        let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
+        let jitter_ms = (u128::from(digest(self.now_ms, key)) * (jitter_max_ms + 1)) >> 64;
+        at_ms - jitter_ms as u64
+    }
+
+    fn run(&mut self, command: &Command<'a>) -> EvalResult<'a> {
+        use Command as C;
+        match *command {
+            C::Get { key } => self.get(key),
+            C::Set { key, value, options } => self.set(key, value, options),
+            C::SetNx { key, value } => self.set_nx(key, value),
+            C::GetDel { key } => self.get_del(key),
+            C::GetEx { key, expiry } => self.get_ex(key, expiry),
+            C::Append { key, value } => self.append(key, value),
+            C::StrLen { key } => self.str_len(key),
+            C::GetRange { key, start, end } => self.get_range(key, start, end),
+            C::SetRange { key, offset, value } => self.set_range(key, offset, value),
+            C::IncrBy { key, delta } => self.incr_by(key, delta),
+            C::IncrByFloat { key, delta } => self.incr_by_float(key, delta),
+            C::MGet { keys } => self.m_get(keys),
+            C::MSet { pairs } => self.m_set(pairs),
+            C::MSetNx { pairs } => self.m_set_nx(pairs),
+            C::Del { keys } => self.del(keys),
+            C::Exists { keys } | C::Touch { keys } => self.exists(keys),
+            C::Expire { key, deadline, condition } => self.expire(key, deadline, condition),
+            C::Ttl { key } => self.ttl(key).map(in_seconds),
+            C::PTtl { key } => self.ttl(key),
+            C::ExpireTime { key } => self.expire_time(key).map(in_seconds),
+            C::PExpireTime { key } => self.expire_time(key),
+            C::Persist { key } => self.persist(key),
+            C::Type { key } => self.type_of(key),
+            C::Rename { from, to } => self.rename(from, to),
+            C::RenameNx { from, to } => self.rename_nx(from, to),
+            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
+            C::Object { question, key } => self.object(question, key),
+            C::MemoryUsage { key } => self.memory_usage(key),
+            _ => Err(rejected("ERR this command is not about single keys")),
+        }
+    }
+
+    /// Looks up a key and adds it to the read set. Does not need the value to be in memory. Returns
+    /// `None` if the key is absent or expired.
+    fn lookup(&mut self, key: &'a [u8]) -> Option<LiveKey<'v>> {
+        let (version, expires_at_ms, location) = match self.view.get(key) {
+            Seen::Absent => {
+                self.reads.push((key, 0));
+                return None;
+            }
+            Seen::Present { version, expires_at_ms, value } => {
+                (version, expires_at_ms, ValueLocation::Memory(value))
+            }
+            Seen::PresentElsewhere { version, expires_at_ms, size } => {
+                (version, expires_at_ms, ValueLocation::Disk { size: size as usize })
+            }
+        };
+        let expired = expires_at_ms != 0 && expires_at_ms <= self.now_ms;
+        self.reads.push((key, if expired { 0 } else { version }));
+        (!expired).then_some(LiveKey { expires_at_ms, location })
+    }
+
+    /// Like `lookup`, but also returns the value. Fails with `NeedValues` if the value is only on
+    /// disk.
+    fn lookup_value(&mut self, key: &'a [u8]) -> Result<Option<LoadedKey<'v>>, EvalError<'a>> {
+        match self.lookup(key) {
+            None => Ok(None),
+            Some(LiveKey { expires_at_ms, location: ValueLocation::Memory(value) }) => {
+                Ok(Some(LoadedKey { expires_at_ms, value }))
+            }
+            Some(_) => Err(EvalError::NeedValues(vec![key])),
+        }
+    }
+
+    /// Records a put. If the expiry time has already passed, deletes the key instead, provided that
+    /// it exists. That check adds the key to the read set.
+    fn put(&mut self, key: &'a [u8], value: impl Into<Cow<'a, [u8]>>, expires_at_ms: u64) {
+        if expires_at_ms != 0 && expires_at_ms <= self.now_ms {
+            if self.lookup(key).is_some() {
+                self.delete(key);
+            }
+        } else {
+            self.writes.push(Write::Put { key, value: value.into(), expires_at_ms });
+        }
+    }
+
+    fn delete(&mut self, key: &'a [u8]) {
+        self.writes.push(Write::Delete { key });
+    }
+}
+
+/// The reason why an evaluation ended early.
+enum EvalError<'a> {
+    /// The command failed. Holds the error text, including the error code.
+    Rejected(Cow<'static, str>),
+    /// The values of these keys must be read from disk first.
+    NeedValues(Vec<&'a [u8]>),
+}
+
+type EvalResult<'a> = Result<Reply, EvalError<'a>>;
+
+/// A key that exists and has not expired.
+struct LiveKey<'v> {
+    expires_at_ms: u64,
+    location: ValueLocation<'v>,
+}
+
+impl LiveKey<'_> {
+    fn size(&self) -> usize {
+        match self.location {
+            ValueLocation::Memory(value) => value.len(),
+            ValueLocation::Disk { size } => size,
+        }
+    }
+}
+
+enum ValueLocation<'v> {
+    Memory(&'v [u8]),
+    Disk { size: usize },
+}
+
+/// A live key whose value is in memory.
+struct LoadedKey<'v> {
+    expires_at_ms: u64,
+    value: &'v [u8],
+}
+
+/// The key arguments of a command.
+enum KeyArguments<'a> {
+    None,
+    One(&'a [u8]),
+    Two(&'a [u8], &'a [u8]),
+    List(List<'a>),
+    Pairs(Pairs<'a>),
+}
+
+fn key_arguments<'a>(command: &Command<'a>) -> KeyArguments<'a> {
     use Command as C;
     match *command {
         C::Get { key }
@@ -449,20 +484,21 @@ fn named<'a>(command: &Command<'a>) -> Named<'a> {
         | C::Persist { key }
         | C::Type { key }
         | C::Object { key, .. }
-        | C::MemoryUsage { key } => Named::One(key),
+        | C::MemoryUsage { key } => KeyArguments::One(key),
         C::Rename { from, to } | C::RenameNx { from, to } | C::Copy { from, to, .. } => {
-            Named::Two(from, to)
+            KeyArguments::Two(from, to)
         }
         C::MGet { keys } | C::Del { keys } | C::Exists { keys } | C::Touch { keys } => {
-            Named::List(keys)
+            KeyArguments::List(keys)
         }
-        C::Watch { keys } => Named::List(keys),
-        C::MSet { pairs } | C::MSetNx { pairs } => Named::Pairs(pairs),
-        _ => Named::Nothing,
+        C::Watch { keys } => KeyArguments::List(keys),
+        C::MSet { pairs } | C::MSetNx { pairs } => KeyArguments::Pairs(pairs),
+        _ => KeyArguments::None,
     }
 }
 
-/// Milliseconds to the nearest second; the special negative replies stay.
+/// Rounds a reply in milliseconds to the nearest second. The special negative replies are
+/// unchanged.
 fn in_seconds(reply: Reply) -> Reply {
     match reply {
         Reply::Integer(ms) if 0 <= ms => Reply::Integer(ms / 1000 + i64::from(500 <= ms % 1000)),
@@ -470,31 +506,8 @@ fn in_seconds(reply: Reply) -> Reply {
     }
 }
 
-fn refused<'a>(text: impl Into<Cow<'static, str>>) -> Stop<'a> {
-    Stop::Refused(text.into())
-}
-
-/// Whether a command can change anything; if so it needs a session.
-pub(crate) fn is_write(command: &Command<'_>) -> bool {
-    access(command) == Access::Write || matches!(command, Command::FlushDb | Command::FlushAll)
-}
-
-/// The hash slots of a command's keys.
-pub(crate) fn slots_named(command: &Command<'_>) -> BTreeSet<u16> {
-    let slots = RefCell::new(BTreeSet::new());
-    let _where = scatter::split(command, |key| {
-        slots.borrow_mut().insert(slots::slot(key));
-        0
-    });
-    slots.into_inner()
-}
-
-/// Names the keyspaces there are.
-pub fn unknown_keyspace(number: i64) -> Reply {
-    Reply::error(format!(
-        "ERR DB index is out of range: there is no keyspace {number}; 0 is `{}`, 1 is `{}`",
-        KEYSPACE_NAMES[0], KEYSPACE_NAMES[1]
-    ))
+fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
+    EvalError::Rejected(text.into())
 }
 
 #[cfg(test)]

@@ -1,44 +1,45 @@
-//! What `INCRBYFLOAT` adds.
+//! Decimal arithmetic for `INCRBYFLOAT`.
 
 use std::borrow::Cow;
 use std::str;
 
 use evenkeel_wire::number::{float_text, parse_float};
 
-/// Decimal places that are kept, as many as Redis keeps.
+/// Number of decimal places that are kept, the same as in Redis.
 const PLACES: usize = 17;
 
 const ONE: i128 = 10i128.pow(PLACES as u32);
 
-/// `value + delta`, without exponent and without trailing zeros.
+/// Returns `value + delta` as text, without an exponent or trailing zeros.
 ///
-/// Where Redis adds 80-bit floats, this adds decimal fractions with 17 places, exactly: 0.1 + 0.2 is
-/// 0.3 as there, and 10000000000 + 0.1 has no odd digits at its end. Numbers from 10^21 on, for which
-/// 17 places do not fit, are added as 64-bit floats.
+/// Redis adds 80-bit floats. This function adds fixed-point decimals with 17 places exactly, so
+/// 0.1 + 0.2 is 0.3 as in Redis, and 10000000000 + 0.1 has no rounding error. Numbers from about 10^21
+/// do not fit the fixed-point format and are added as 64-bit floats.
 ///
 /// # Errors
-/// One of them is no number, or the sum is not finite; the text is for the client.
+/// Returns the error text for the client if an operand is not a number or the sum is not finite.
 pub(super) fn add_float(value: &[u8], delta: &[u8]) -> Result<String, Cow<'static, str>> {
     let numbers = parse_float(value).zip(parse_float(delta));
-    let (number, more) = numbers.ok_or("ERR value is not a valid float")?;
-    let sum = number + more;
+    let (number, increment) = numbers.ok_or("ERR value is not a valid float")?;
+    let sum = number + increment;
     if !sum.is_finite() {
         return Err("ERR increment would produce NaN or Infinity".into());
     }
-    let text = |number| str::from_utf8(number).expect("it was a number");
-    let exact = fixed(text(value)).zip(fixed(text(delta))).and_then(|(a, b)| a.checked_add(b));
+    let text = |number| str::from_utf8(number).expect("a valid float is ASCII");
+    let exact =
+        parse_fixed(text(value)).zip(parse_fixed(text(delta))).and_then(|(a, b)| a.checked_add(b));
     Ok(exact.map_or_else(|| float_text(sum), fixed_to_string))
 }
 
-/// A finite decimal number as a multiple of 10^-17, rounded. `None` if it is too large.
-fn fixed(text: &str) -> Option<i128> {
+/// Parses a finite decimal number as a rounded multiple of 10^-17. Returns `None` on overflow.
+fn parse_fixed(text: &str) -> Option<i128> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse().ok()?),
         None => (unsigned, 0i64),
     };
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    // How many digits, counted from the first one, are worth 10^-17 or more.
+    // Number of leading digits whose place value is at least 10^-17.
     let kept = (whole.len() as i64).checked_add(exponent)?.checked_add(PLACES as i64)?;
 
     let mut sum: i128 = 0;

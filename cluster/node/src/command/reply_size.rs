@@ -1,7 +1,8 @@
-//! How large a reply will be, before anything is done for it: a few bytes may ask for any number of megabytes.
+//! Bounds the size of a reply before the command runs, because a small request can ask for an
+//! arbitrarily large reply.
 //!
-//! What is read in one go, a command in one shard, has its bound where it is evaluated. Here are those of what
-//! is put together: transactions, and `MGET` over several shards.
+//! A single command in one shard is checked during evaluation. This module covers replies that are
+//! assembled from parts: transactions, and `MGET` across shards.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,16 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::{self, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
 
-/// So many values fit into a reply, however large they are.
+/// Number of values that always fit in a reply, even at the maximum value size.
 pub(crate) const VALUE_COUNT_SAFE: usize = 14;
 
-/// The longest number that `INCRBYFLOAT` leaves, in bytes.
+/// Upper bound on the length in bytes of an `INCRBYFLOAT` result.
 const NUMBER_SIZE_MAX: usize = 512;
 
 const _: () = assert!(VALUE_COUNT_SAFE * (VALUE_SIZE_MAX + VALUE_FRAMING_SIZE) <= REPLY_SIZE_MAX);
 
-/// The refusal of a transaction whose reply would be too large, given the sizes of values before it begins.
+/// Returns an error reply if the transaction's reply could exceed `REPLY_SIZE_MAX`. `size_before`
+/// returns the size of a key's value before the transaction.
 pub(crate) fn refuse_transaction(
     commands: &[OwnedCommand],
     size_before: impl Fn(&[u8]) -> usize,
@@ -44,7 +46,7 @@ pub(crate) fn refuse_transaction(
     (REPLY_SIZE_MAX < size).then(reply_too_large)
 }
 
-/// Whether the reply has the values of the command's keys, or parts of them.
+/// Returns whether the command's reply contains the values of its keys, or parts of them.
 pub(crate) fn returns_values(command: &Command<'_>) -> bool {
     use Command as C;
     match command {
@@ -58,7 +60,8 @@ pub(crate) fn returns_values(command: &Command<'_>) -> bool {
     }
 }
 
-/// The most that a command returns of a value, if that can be told without it.
+/// Returns the maximum number of bytes of one value that the command returns, or `usize::MAX` if
+/// the arguments alone give no bound.
 fn part_size_max(command: &Command<'_>) -> usize {
     match *command {
         Command::GetRange { start, end, .. } if (start < 0) == (end < 0) => {
@@ -68,7 +71,7 @@ fn part_size_max(command: &Command<'_>) -> usize {
     }
 }
 
-/// The keys that a command changes, with the sizes that their values have then, at most.
+/// Returns the keys that a command modifies, each with an upper bound on its new value size.
 fn changes<'a>(command: &Command<'a>, size_now: impl Fn(&[u8]) -> usize) -> Vec<(&'a [u8], usize)> {
     use Command as C;
     match *command {

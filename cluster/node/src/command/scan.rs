@@ -1,15 +1,19 @@
-//! The cursor of `SCAN`, and which keys it shows.
+//! The cursor, the key filter and the reply of `SCAN`.
 //!
-//! A scan walks the hash slots in order, and within a slot the keys by a hash of their names, as the index has them. So its
-//! cursor is a place that is the same on every replica, for ever: it needs no memory on any node,
-//! survives a change of leader, and a key that stays is shown.
+//! A scan visits the hash slots in order. Within a slot it visits the keys in index order, that is,
+//! by key hash.
+//!
+//! **Invariant.** A cursor denotes the same position on every replica and at any time. It therefore
+//! needs no server-side state and stays valid after a leader change. A key that exists during the
+//! whole scan is returned.
 //!
 //! ```text
 //!   63 ─ 53 52 ──────────── 14 13 ──────── 0
-//!      0   │ hash, 39 bits    │ slot       │      0: the start, and the end
+//!      0   │ hash, 39 bits    │ slot       │      cursor 0: start and end of a scan
 //! ```
 //!
-//! Some clients keep it in a double, which has 53 bits. A scan uses the lowest 24 of the 39, a flush has a hash of its own.
+//! The cursor has 53 bits because some clients store it in a double. `SCAN` uses the lowest 24 of
+//! the 39 hash bits. `FLUSHDB` uses a different hash function, `hash`.
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots::SLOT_COUNT;
@@ -27,47 +31,48 @@ const HASH_MAX: u64 = (1 << HASH_BITS) - 1;
 const _: () =
     assert!(SLOT_COUNT.is_power_of_two() && SLOT_BITS + HASH_BITS <= f64::MANTISSA_DIGITS);
 
-/// Where a scan goes on.
+/// A decoded cursor: the position at which a scan resumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Everything in the slots before it was looked at.
+    /// The hash slot. All earlier slots have been visited.
     pub slot: u16,
-    /// And everything in this slot whose hash is below this one.
+    /// Keys in `slot` with a lower hash have been visited.
     pub hash: u64,
 }
 
 impl Place {
-    /// Where a cursor of a client leads; `None`: it is none of ours.
+    /// Decodes a client's cursor. Returns `None` if it is out of range.
     pub fn of(cursor: u64) -> Option<Place> {
-        let slot = (cursor % u64::from(SLOT_COUNT)) as u16; // Below `SLOT_COUNT`.
+        let slot = (cursor % u64::from(SLOT_COUNT)) as u16; // Less than `SLOT_COUNT`, so it fits.
         let hash = cursor >> SLOT_BITS;
         (hash <= HASH_MAX).then_some(Place { slot, hash })
     }
 
-    /// The beginning of a slot.
+    /// Returns the position at the start of a hash slot.
     pub fn start(slot: u16) -> Place {
         Place { slot, hash: 0 }
     }
 
-    /// What a client gets to come back with; 0 when there is nothing left.
+    /// Encodes the position as a cursor. Returns 0 if the scan is complete.
     pub fn cursor(self) -> u64 {
         assert!(self.slot <= SLOT_COUNT && self.hash <= HASH_MAX);
         if self.slot == SLOT_COUNT { 0 } else { self.hash << SLOT_BITS | u64::from(self.slot) }
     }
 }
 
-/// Where in its slot a key is for a flush. It must never change: cursors outlive nodes.
+/// Returns the hash that orders keys within a slot for `FLUSHDB`. The function must never change,
+/// because cursors remain in use across node restarts.
 pub fn hash(key: &[u8]) -> u64 {
     digest(0, key) >> (u64::BITS - HASH_BITS)
 }
 
-/// What the client gets: the cursor, as text, and the keys.
+/// Builds a `SCAN` reply: the cursor as a string, and the keys.
 pub fn reply(cursor: u64, keys: Vec<Bytes>) -> Reply {
     let keys = keys.into_iter().map(Reply::Bulk).collect();
     Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
 }
 
-/// The cursor and the keys of such a reply. `None`: it is another one.
+/// Splits a `SCAN` reply into its cursor and keys. Returns `None` for any other reply.
 pub fn parts(reply: Reply) -> Option<(u64, Vec<Reply>)> {
     let Reply::Array(parts) = reply else { return None };
     match <[Reply; 2]>::try_from(parts) {
@@ -78,31 +83,32 @@ pub fn parts(reply: Reply) -> Option<(u64, Vec<Reply>)> {
     }
 }
 
-/// Which keys a scan shows.
+/// Selects the keys that a scan returns.
 #[derive(Debug, Clone, Copy)]
 pub struct Filter<'a> {
     pattern: Option<&'a [u8]>,
-    /// False if the client asked for a type that we do not have.
-    strings: bool,
+    /// False if `TYPE` names a type other than `string`, the only supported type.
+    matches_type: bool,
 }
 
 impl<'a> Filter<'a> {
-    /// From `MATCH` and `TYPE`.
+    /// Creates a filter from the `MATCH` and `TYPE` arguments.
     pub fn new(pattern: Option<&'a [u8]>, kind: Option<&[u8]>) -> Filter<'a> {
-        let strings = kind.is_none_or(|kind| kind.eq_ignore_ascii_case(b"string"));
-        Filter { pattern: pattern.filter(|&pattern| pattern != b"*"), strings }
+        let matches_type = kind.is_none_or(|kind| kind.eq_ignore_ascii_case(b"string"));
+        Filter { pattern: pattern.filter(|&pattern| pattern != b"*"), matches_type }
     }
 
-    /// The steps that `shows` takes at most.
+    /// Returns an upper bound on the number of matching steps that `shows` takes for `key`.
     pub fn cost(&self, key: &[u8]) -> usize {
-        // Only what is behind a star is tried again.
-        let tried = |pattern: &[u8]| pattern.iter().skip_while(|byte| **byte != b'*').count();
-        self.pattern.map_or(0, |pattern| pattern.len() + tried(pattern) * key.len())
+        // The matcher backtracks only over the part of the pattern from the first `*`.
+        let backtracked_len =
+            |pattern: &[u8]| pattern.iter().skip_while(|byte| **byte != b'*').count();
+        self.pattern.map_or(0, |pattern| pattern.len() + backtracked_len(pattern) * key.len())
     }
 
-    /// Whether a key is shown.
+    /// Returns whether `key` passes the filter.
     pub fn shows(&self, key: &[u8]) -> bool {
-        self.strings && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
+        self.matches_type && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
     }
 }
 

@@ -1,7 +1,8 @@
-//! Commands on keys of several shards: taken apart, and their replies put together.
+//! Scatter-gather for multi-key commands: splits a command by shard and merges the replies.
 //!
-//! The parts run on their own: `MGET`, `MSET`, `DEL`, `EXISTS` and `TOUCH` are atomic within a shard
-//! and not across shards. What promises more (`MSETNX`, `RENAME`, `COPY`) is refused across shards.
+//! The parts run independently, so `MGET`, `MSET`, `DEL`, `EXISTS` and `TOUCH` are atomic within a
+//! shard but not across shards. Commands that must be atomic (`MSETNX`, `RENAME`, `RENAMENX`,
+//! `COPY`) are rejected if their keys span shards.
 
 use std::collections::BTreeMap;
 
@@ -11,48 +12,48 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::{REPLY_SIZE_MAX, reply_too_large, value_size};
 
-/// Where a command goes.
+/// How a command is routed to shards.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Split {
-    /// It names no keys: it is about a whole keyspace, the connection or the server.
+    /// The command has no keys. It applies to a whole keyspace, the connection or the server.
     NoKeys,
-    /// To one shard, as it is.
+    /// All keys are in one shard, which receives the command unchanged.
     One {
-        /// The shard.
+        /// The target shard.
         shard: u32,
     },
-    /// To several shards, in parts.
+    /// The keys span several shards, and each shard receives one part.
     Many {
-        /// At least two, in the order in which the command first names their keys.
+        /// At least two parts, ordered by the position of their first key in the command.
         parts: Vec<Part>,
-        /// For `merge`.
+        /// How `merge` combines the replies.
         plan: Plan,
     },
-    /// It would have to be atomic across shards. The error for the client.
+    /// The command must be atomic, but its keys span shards. Holds the error reply.
     Refused(Reply),
 }
 
-/// What one shard gets of a command.
+/// The part of a command that is sent to one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// The shard.
+    /// The target shard.
     pub shard: u32,
-    /// The same command with the shard's keys only, in their order.
+    /// The command, restricted to this shard's keys in their original order.
     pub command: OwnedCommand,
 }
 
-/// How the parts' replies become one.
+/// How the replies of the parts are merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plan {
-    /// Arrays become one array: for each part, where its elements go.
+    /// Merges arrays into one. Holds, for each part, the positions of its elements in the result.
     Gather(Vec<Vec<u32>>),
-    /// Integers are added up.
+    /// Adds up integer replies.
     Sum,
-    /// All must be `OK`.
+    /// Replies `OK` if every part replied `OK`.
     AllOk,
 }
 
-/// Says where a command goes. `shard_of` a key must not change meanwhile.
+/// Splits a command by shard. `shard_of` must return the same shard for a key throughout the call.
 pub fn split<'a>(command: &Command<'a>, shard_of: impl Fn(&[u8]) -> u32) -> Split {
     use Command as C;
     match *command {
@@ -64,9 +65,9 @@ pub fn split<'a>(command: &Command<'a>, shard_of: impl Fn(&[u8]) -> u32) -> Spli
             let items = pairs.iter().map(|(key, value)| Item { key, value: Some(value) });
             scatter(b"MSET", items, &shard_of, |_| Plan::AllOk)
         }
-        C::MSetNx { pairs } => together(pairs.iter().map(|(key, _)| key), &shard_of),
+        C::MSetNx { pairs } => require_one_shard(pairs.iter().map(|(key, _)| key), &shard_of),
         C::Rename { from, to } | C::RenameNx { from, to } | C::Copy { from, to, .. } => {
-            together([from, to].into_iter(), &shard_of)
+            require_one_shard([from, to].into_iter(), &shard_of)
         }
         C::Get { key }
         | C::Set { key, .. }
@@ -92,11 +93,11 @@ pub fn split<'a>(command: &Command<'a>, shard_of: impl Fn(&[u8]) -> u32) -> Spli
     }
 }
 
-/// Puts the replies of `Split::Many` together; `replies` in the order of the parts. The first error
-/// among them is the reply; the other parts may have had their effect.
+/// Merges the replies to a `Split::Many`. `replies` must be in the order of the parts. If any part
+/// failed, returns the first error, although the other parts may have taken effect.
 ///
 /// # Panics
-/// The count of replies is not that of the parts.
+/// If the plan is `Gather` and the number of replies differs from the number of parts.
 pub fn merge(plan: &Plan, replies: Vec<Reply>) -> Reply {
     if let Some(error) = replies.iter().find(|reply| reply.is_error()) {
         return error.clone();
@@ -109,14 +110,14 @@ pub fn merge(plan: &Plan, replies: Vec<Reply>) -> Reply {
         return reply_too_large();
     }
     let merged = match plan {
-        Plan::Gather(positions) => gathered(positions, replies),
+        Plan::Gather(positions) => gather(positions, replies),
         Plan::Sum => replies.iter().map(as_integer).sum::<Option<i64>>().map(Reply::Integer),
         Plan::AllOk => replies.iter().all(|reply| *reply == Reply::OK).then_some(Reply::OK),
     };
     merged.unwrap_or_else(|| Reply::error("ERR a shard gave a reply of another command"))
 }
 
-/// A key as the command names it, with the value that goes with it.
+/// A key argument and, for `MSET`, its value.
 struct Item<'a> {
     key: &'a [u8],
     value: Option<&'a [u8]>,
@@ -126,11 +127,11 @@ fn items_of_keys<'a>(keys: List<'a>) -> impl Iterator<Item = Item<'a>> {
     keys.iter().map(|key| Item { key, value: None })
 }
 
-/// What one shard gets, while it is being put together.
-struct Draft<'a> {
+/// A `Part` under construction.
+struct PartBuilder<'a> {
     shard: u32,
     arguments: Vec<&'a [u8]>,
-    /// Where in the command its keys stand.
+    /// Positions of this part's keys among the keys of the command.
     positions: Vec<u32>,
 }
 
@@ -140,36 +141,37 @@ fn scatter<'a>(
     shard_of: &impl Fn(&[u8]) -> u32,
     plan: impl Fn(Vec<Vec<u32>>) -> Plan,
 ) -> Split {
-    let mut drafts: Vec<Draft<'_>> = Vec::new();
+    let mut builders: Vec<PartBuilder<'_>> = Vec::new();
     let mut index_of: BTreeMap<u32, usize> = BTreeMap::new();
     for (position, item) in items.enumerate() {
         let shard = shard_of(item.key);
-        let index = *index_of.entry(shard).or_insert(drafts.len());
-        if index == drafts.len() {
-            drafts.push(Draft { shard, arguments: vec![name], positions: Vec::new() });
+        let index = *index_of.entry(shard).or_insert(builders.len());
+        if index == builders.len() {
+            builders.push(PartBuilder { shard, arguments: vec![name], positions: Vec::new() });
         }
-        let draft = &mut drafts[index];
-        draft.arguments.push(item.key);
-        draft.arguments.extend(item.value);
-        draft.positions.push(position as u32);
+        let builder = &mut builders[index];
+        builder.arguments.push(item.key);
+        builder.arguments.extend(item.value);
+        builder.positions.push(position as u32);
     }
-    match &drafts[..] {
+    match &builders[..] {
         [] => Split::NoKeys,
         [only] => Split::One { shard: only.shard },
         _ => {
-            let parts = drafts.iter().map(Draft::part).collect();
-            Split::Many { parts, plan: plan(drafts.into_iter().map(|it| it.positions).collect()) }
+            let parts = builders.iter().map(PartBuilder::build).collect();
+            Split::Many { parts, plan: plan(builders.into_iter().map(|it| it.positions).collect()) }
         }
     }
 }
 
-impl Draft<'_> {
-    fn part(&self) -> Part {
+impl PartBuilder<'_> {
+    fn build(&self) -> Part {
         Part { shard: self.shard, command: OwnedCommand::of(&self.arguments) }
     }
 }
 
-fn together<'a>(
+/// Routes a command whose keys must all be in one shard.
+fn require_one_shard<'a>(
     mut keys: impl Iterator<Item = &'a [u8]>,
     shard_of: &impl Fn(&[u8]) -> u32,
 ) -> Split {
@@ -181,9 +183,10 @@ fn together<'a>(
     }
 }
 
-/// `None` if the replies do not have the shape that the parts ask for.
-fn gathered(positions: &[Vec<u32>], replies: Vec<Reply>) -> Option<Reply> {
-    assert!(positions.len() == replies.len(), "one reply a part");
+/// Merges array replies in key order. Returns `None` if a reply is not an array of the expected
+/// length.
+fn gather(positions: &[Vec<u32>], replies: Vec<Reply>) -> Option<Reply> {
+    assert!(positions.len() == replies.len(), "one reply per part");
     let mut merged = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
     for (positions, reply) in positions.iter().zip(replies) {
         let Reply::Array(values) = reply else { return None };

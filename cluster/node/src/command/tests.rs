@@ -1,5 +1,5 @@
-//! Each line says: after these commands, this command has this reply. The replies are those of a real
-//! Redis 7.0.15, unless a comment says why not.
+//! Tests of command evaluation. Each `check` runs setup commands and compares the reply to one more
+//! command. The expected replies are those of Redis 7.0.15, unless a comment notes a difference.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use super::*;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
-/// A keyspace as a map; `elsewhere` plays the SSD.
+/// A keyspace backed by a map. If `on_disk` is set, values must be fetched before they can be read.
 #[derive(Default)]
 struct Keyspace {
     keys: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
-    elsewhere: bool,
-    /// Brought back from there.
+    on_disk: bool,
+    /// Keys whose values have been fetched for the current command.
     fetched: RefCell<Vec<Vec<u8>>>,
 }
 
@@ -24,7 +24,7 @@ impl View for Keyspace {
     fn get(&self, key: &[u8]) -> Seen<'_> {
         let Some((value, expires_at_ms)) = self.keys.get(key) else { return Seen::Absent };
         let (version, expires_at_ms) = (1, *expires_at_ms);
-        if self.elsewhere && !self.fetched.borrow().iter().any(|fetched| fetched == key) {
+        if self.on_disk && !self.fetched.borrow().iter().any(|fetched| fetched == key) {
             return Seen::PresentElsewhere { version, expires_at_ms, size: value.len() as u32 };
         }
         Seen::Present { version, expires_at_ms, value }
@@ -43,18 +43,19 @@ impl Keyspace {
         }
     }
 
-    /// Runs one line. `at +500` sets the clock.
+    /// Runs one command and returns its rendered reply. The line `at +500` sets the clock to
+    /// `NOW_MS + 500`.
     fn run(&mut self, line: &str, now_ms: &mut u64) -> String {
         if let Some(ms) = line.strip_prefix("at +") {
             *now_ms = NOW_MS + ms.parse::<u64>().unwrap();
             return String::new();
         }
-        let words: Vec<Vec<u8>> = line.split(' ').map(unquoted).collect();
+        let words: Vec<Vec<u8>> = line.split(' ').map(unescape).collect();
         let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
         let arguments = Arguments::from_slices(&words);
         let command = match command::parse(&arguments) {
             Ok(command) => command,
-            Err(error) => return rendered(&Reply::error(error.to_string())),
+            Err(error) => return render(&Reply::error(error.to_string())),
         };
         self.fetched.borrow_mut().clear();
         loop {
@@ -63,18 +64,24 @@ impl Keyspace {
                     for write in &writes {
                         let (Write::Put { key, .. } | Write::Delete { key }) = write;
                         assert_eq!(access(&command), Access::Write, "{line}");
-                        assert!(keys(&command).any(|named| named == *key), "{line}");
+                        assert!(keys(&command).any(|argument| argument == *key), "{line}");
                     }
-                    assert!(!reply.is_error() || writes.is_empty(), "{line}: failed and wrote");
+                    assert!(
+                        !reply.is_error() || writes.is_empty(),
+                        "{line}: a failed command wrote"
+                    );
                     assert!(reads.iter().all(|(read, _)| keys(&command).any(|key| key == *read)));
                     self.apply(writes);
-                    return rendered(&reply);
+                    return render(&reply);
                 }
                 Outcome::NeedValues { keys } => {
-                    assert!(self.elsewhere, "{line}: {keys:?} are here");
+                    assert!(self.on_disk, "{line}: {keys:?} are already in memory");
                     let mut fetched = self.fetched.borrow_mut();
                     for key in keys {
-                        assert!(!fetched.iter().any(|other| other == key), "{line}: asked twice");
+                        assert!(
+                            !fetched.iter().any(|other| other == key),
+                            "{line}: key requested twice"
+                        );
                         fetched.push(key.to_vec());
                     }
                 }
@@ -83,11 +90,11 @@ impl Keyspace {
     }
 }
 
-/// After `setup` (lines separated by `;`), the reply to `line` is `expected`, be the values in memory or
-/// not.
+/// Runs `setup` (commands separated by `;`) and asserts that the reply to `line` is `expected`,
+/// once with the values in memory and once with them on disk.
 fn check(setup: &str, line: &str, expected: &str) {
-    for elsewhere in [false, true] {
-        let mut keyspace = Keyspace { elsewhere, ..Keyspace::default() };
+    for on_disk in [false, true] {
+        let mut keyspace = Keyspace { on_disk, ..Keyspace::default() };
         let mut now_ms = NOW_MS;
         for line in setup.split(';').map(str::trim).filter(|line| !line.is_empty()) {
             let reply = keyspace.run(line, &mut now_ms);
@@ -97,8 +104,8 @@ fn check(setup: &str, line: &str, expected: &str) {
     }
 }
 
-/// `\x00` is a byte, `\_` a space, and `""` nothing.
-fn unquoted(word: &str) -> Vec<u8> {
+/// Decodes escapes: `\x00` is a byte, `\_` is a space and `""` is the empty string.
+fn unescape(word: &str) -> Vec<u8> {
     let word = word.replace(r"\_", " ").replace("\"\"", "");
     let mut bytes = Vec::new();
     let mut rest = &word[..];
@@ -111,7 +118,7 @@ fn unquoted(word: &str) -> Vec<u8> {
     bytes
 }
 
-fn rendered(reply: &Reply) -> String {
+fn render(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => text.to_string(),
         Reply::Error(text) => format!("(error) {text}"),
@@ -119,7 +126,7 @@ fn rendered(reply: &Reply) -> String {
         Reply::Bulk(bytes) => format!("\"{}\"", bytes.escape_ascii()),
         Reply::Null => "(nil)".to_string(),
         Reply::Array(replies) => {
-            format!("[{}]", replies.iter().map(rendered).collect::<Vec<_>>().join(" "))
+            format!("[{}]", replies.iter().map(render).collect::<Vec<_>>().join(" "))
         }
         other => format!("{other:?}"),
     }
@@ -162,7 +169,7 @@ fn set_and_get() {
 }
 
 #[test]
-fn set_and_time() {
+fn set_with_expiry() {
     check("SET k v EX 100", "TTL k", "(integer) 100");
     check("SET k v PX 100500", "TTL k", "(integer) 101");
     check("SET k v PX 100499", "TTL k", "(integer) 100");
@@ -176,39 +183,39 @@ fn set_and_time() {
     check("SET k v EX 100; SET k w KEEPTTL", "GET k", r#""w""#);
     check("SET k v KEEPTTL", "TTL k", "(integer) -1");
     check("SET k v EX 100; SET k w XX KEEPTTL GET", "TTL k", "(integer) 100");
-    // Its time is over before it begins.
+    // The expiry time is already in the past.
     check("SET old v", "SET k v PXAT 1", "OK");
     check("SET k v PXAT 1", "GET k", "(nil)");
     check("SET k v; SET k w EXAT 1", "EXISTS k", "(integer) 0");
 }
 
 #[test]
-fn a_key_past_its_deadline_is_absent() {
-    let gone = |line, expected| check("SET k 5 PX 500; SET l 1; at +500", line, expected);
+fn an_expired_key_is_absent() {
+    let check_expired = |line, expected| check("SET k 5 PX 500; SET l 1; at +500", line, expected);
     check("SET k 5 PX 500; at +499", "GET k", r#""5""#);
     check("SET k 5 PX 500; at +499", "PTTL k", "(integer) 1");
-    gone("GET k", "(nil)");
-    gone("EXISTS k l", "(integer) 1");
-    gone("DEL k l", "(integer) 1");
-    gone("TTL k", "(integer) -2");
-    gone("PEXPIRETIME k", "(integer) -2");
-    gone("TYPE k", "none");
-    gone("SET k v NX", "OK");
-    gone("SET k v XX", "(nil)");
-    gone("SET k v GET", "(nil)");
-    gone("GETDEL k", "(nil)");
-    gone("INCR k", "(integer) 1");
-    gone("APPEND k v", "(integer) 1");
-    gone("STRLEN k", "(integer) 0");
-    gone("EXPIRE k 10", "(integer) 0");
-    gone("PERSIST k", "(integer) 0");
-    gone("RENAME k l", "(error) ERR no such key");
-    gone("RENAMENX l k", "(integer) 1");
-    gone("COPY l k", "(integer) 1");
-    gone("MSETNX k v", "(integer) 1");
-    gone("MGET k l", r#"[(nil) "1"]"#);
-    gone("OBJECT ENCODING k", "(nil)");
-    gone("MEMORY USAGE k", "(nil)");
+    check_expired("GET k", "(nil)");
+    check_expired("EXISTS k l", "(integer) 1");
+    check_expired("DEL k l", "(integer) 1");
+    check_expired("TTL k", "(integer) -2");
+    check_expired("PEXPIRETIME k", "(integer) -2");
+    check_expired("TYPE k", "none");
+    check_expired("SET k v NX", "OK");
+    check_expired("SET k v XX", "(nil)");
+    check_expired("SET k v GET", "(nil)");
+    check_expired("GETDEL k", "(nil)");
+    check_expired("INCR k", "(integer) 1");
+    check_expired("APPEND k v", "(integer) 1");
+    check_expired("STRLEN k", "(integer) 0");
+    check_expired("EXPIRE k 10", "(integer) 0");
+    check_expired("PERSIST k", "(integer) 0");
+    check_expired("RENAME k l", "(error) ERR no such key");
+    check_expired("RENAMENX l k", "(integer) 1");
+    check_expired("COPY l k", "(integer) 1");
+    check_expired("MSETNX k v", "(integer) 1");
+    check_expired("MGET k l", r#"[(nil) "1"]"#);
+    check_expired("OBJECT ENCODING k", "(nil)");
+    check_expired("MEMORY USAGE k", "(nil)");
     check("SET k 5 PX 500; at +500; INCR k", "TTL k", "(integer) -1");
     check("SET k 5 PX 500; at +500; SET k 6 KEEPTTL", "TTL k", "(integer) -1");
 }
@@ -273,7 +280,7 @@ fn ranges() {
 
 #[test]
 fn integers() {
-    let no_integer = "(error) ERR value is not an integer or out of range";
+    let not_an_integer = "(error) ERR value is not an integer or out of range";
     check("", "INCR k", "(integer) 1");
     check("", "DECR k", "(integer) -1");
     check("SET k 10", "INCRBY k 5", "(integer) 15");
@@ -281,23 +288,23 @@ fn integers() {
     check("SET k 10; DECRBY k 15", "GET k", r#""-5""#);
     check("SET k 10 EX 100; INCR k", "TTL k", "(integer) 100");
     check("SET k 9223372036854775806", "INCR k", "(integer) 9223372036854775807");
-    let disk_tier = "(error) ERR increment or decrement would overflow";
-    check("SET k 9223372036854775807", "INCR k", disk_tier);
-    check("SET k -9223372036854775808", "DECR k", disk_tier);
-    check("SET k -1", "INCRBY k -9223372036854775808", disk_tier);
+    let overflow = "(error) ERR increment or decrement would overflow";
+    check("SET k 9223372036854775807", "INCR k", overflow);
+    check("SET k -9223372036854775808", "DECR k", overflow);
+    check("SET k -1", "INCRBY k -9223372036854775808", overflow);
     check("SET k -1", "DECRBY k 9223372036854775807", "(integer) -9223372036854775808");
     check("SET k -1", "DECRBY k -9223372036854775808", "(error) ERR decrement would overflow");
-    check("SET k 9223372036854775808", "INCR k", no_integer);
-    check("SET k abc", "INCR k", no_integer);
-    check(r#"SET k """#, "INCR k", no_integer);
-    check(r"SET k \_1", "INCR k", no_integer);
-    check(r"SET k 1\_", "INCR k", no_integer);
-    check("SET k +1", "INCR k", no_integer);
-    check("SET k 01", "INCR k", no_integer);
-    check("SET k -0", "INCR k", no_integer);
-    check("SET k 1.0", "INCR k", no_integer);
+    check("SET k 9223372036854775808", "INCR k", not_an_integer);
+    check("SET k abc", "INCR k", not_an_integer);
+    check(r#"SET k """#, "INCR k", not_an_integer);
+    check(r"SET k \_1", "INCR k", not_an_integer);
+    check(r"SET k 1\_", "INCR k", not_an_integer);
+    check("SET k +1", "INCR k", not_an_integer);
+    check("SET k 01", "INCR k", not_an_integer);
+    check("SET k -0", "INCR k", not_an_integer);
+    check("SET k 1.0", "INCR k", not_an_integer);
     check("SET k abc; SET l 1", "GET k", r#""abc""#);
-    check("", "INCRBY k x", no_integer);
+    check("", "INCRBY k x", not_an_integer);
 }
 
 #[test]
@@ -322,15 +329,16 @@ fn floats() {
     check("SET k nan", "INCRBYFLOAT k 1", "(error) ERR value is not a valid float");
     check(r"SET k \_1", "INCRBYFLOAT k 1", "(error) ERR value is not a valid float");
     check("SET k 1", "INCRBYFLOAT k abc", "(error) ERR value is not a valid float");
-    // Redis: 10000000000.09999999962747097, since 80 bits do not have more.
+    // Redis replies 10000000000.09999999962747097, because of the limited precision of 80-bit
+    // floats.
     check("SET k 10000000000", "INCRBYFLOAT k 0.1", r#""10000000000.1""#);
-    // Redis has a larger range, and no error here.
+    // Redis' floats have a larger range, so it returns no error here.
     let infinite = "(error) ERR increment would produce NaN or Infinity";
     check("SET k 1e308", "INCRBYFLOAT k 1e308", infinite);
 }
 
 #[test]
-fn many_keys() {
+fn multi_key_commands() {
     check("SET a 1; SET c 3", "MGET a b c a", r#"["1" (nil) "3" "1"]"#);
     check("", "MSET a 1 b 2 a 3", "OK");
     check("MSET a 1 b 2 a 3", "MGET a b", r#"["3" "2"]"#);
@@ -394,7 +402,7 @@ fn expiry() {
 }
 
 #[test]
-fn names() {
+fn rename_and_copy() {
     check("", "RENAME a b", "(error) ERR no such key");
     check("", "RENAME a a", "(error) ERR no such key");
     check("SET a 1", "RENAME a a", "OK");
@@ -422,7 +430,7 @@ fn names() {
 }
 
 #[test]
-fn what_a_key_is() {
+fn type_and_object() {
     check("", "TYPE k", "none");
     check("SET k v", "TYPE k", "string");
     check("", "OBJECT ENCODING k", "(nil)");
@@ -439,15 +447,15 @@ fn what_a_key_is() {
 }
 
 #[test]
-fn sizes_over_the_limits_are_refused_by_name() {
+fn oversized_values_are_rejected_with_the_limit() {
     let large = "x".repeat(VALUE_SIZE_MAX);
-    let over = format!("{large}x");
-    let refused = "(error) ERR value is 1048577 bytes, at most 1048576 are allowed \
+    let oversized = format!("{large}x");
+    let rejected = "(error) ERR value is 1048577 bytes, at most 1048576 are allowed \
                    (`value_size_max`)";
     check("", &format!("SET k {large}"), "OK");
-    check("", &format!("SET k {over}"), refused);
-    check("", &format!("MSET k v l {over}"), refused);
-    check("", &format!("APPEND k {over}"), refused);
+    check("", &format!("SET k {oversized}"), rejected);
+    check("", &format!("MSET k v l {oversized}"), rejected);
+    check("", &format!("APPEND k {oversized}"), rejected);
     let string = |size: usize| {
         format!(
             "(error) ERR string exceeds maximum allowed size: it would be {size} bytes, at most \
@@ -461,12 +469,12 @@ fn sizes_over_the_limits_are_refused_by_name() {
 }
 
 #[test]
-fn a_large_value_named_often_is_refused_before_it_is_copied() {
+fn an_oversized_mget_is_rejected_before_values_are_copied() {
     let large = format!("SET k {}", "x".repeat(VALUE_SIZE_MAX));
-    let refused = "(error) ERR the reply would be more than 15728640 bytes (`reply_size_max`): ask \
+    let rejected = "(error) ERR the reply would be more than 15728640 bytes (`reply_size_max`): ask \
                    for fewer keys at once";
-    check(&large, &format!("MGET{}", " k".repeat(15)), refused);
-    check(&large, &format!("MGET{}", " k".repeat(1_000_000)), refused);
+    check(&large, &format!("MGET{}", " k".repeat(15)), rejected);
+    check(&large, &format!("MGET{}", " k".repeat(1_000_000)), rejected);
 }
 
 #[test]
@@ -484,7 +492,7 @@ fn memory_usage_counts_key_value_and_overhead() {
 }
 
 #[test]
-fn commands_depend_on_what_they_looked_at_and_nothing_else() {
+fn the_read_set_has_only_the_keys_that_a_command_depends_on() {
     let reads = |line: &str| -> Vec<String> {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let arguments = Arguments::from_slices(&words);
@@ -510,8 +518,8 @@ fn commands_depend_on_what_they_looked_at_and_nothing_else() {
 }
 
 #[test]
-fn a_command_asks_for_all_the_values_it_needs_at_once() {
-    let mut keyspace = Keyspace { elsewhere: true, ..Keyspace::default() };
+fn a_command_requests_all_missing_values_at_once() {
+    let mut keyspace = Keyspace { on_disk: true, ..Keyspace::default() };
     for key in ["a", "b", "c"] {
         keyspace.keys.insert(key.into(), ("v".into(), 0));
     }
@@ -522,12 +530,12 @@ fn a_command_asks_for_all_the_values_it_needs_at_once() {
     assert_eq!(outcome, Outcome::NeedValues { keys: vec![b"a", b"b"] });
 }
 
-/// A keyspace in which times to live end up to a fifth earlier.
+/// A view with a TTL jitter of 20 percent.
 struct Jittered;
 
 impl View for Jittered {
     fn get(&self, _: &[u8]) -> Seen<'_> {
-        Seen::Present { version: 1, expires_at_ms: 0, value: b"there" }
+        Seen::Present { version: 1, expires_at_ms: 0, value: b"value" }
     }
 
     fn ttl_jitter_percent(&self) -> u8 {
@@ -535,8 +543,8 @@ impl View for Jittered {
     }
 }
 
-fn deadline_of(line: &str) -> u64 {
-    let words: Vec<Vec<u8>> = line.split(' ').map(unquoted).collect();
+fn expiry_of(line: &str) -> u64 {
+    let words: Vec<Vec<u8>> = line.split(' ').map(unescape).collect();
     let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
     let arguments = Arguments::from_slices(&words);
     let command = command::parse(&arguments).unwrap();
@@ -549,10 +557,10 @@ fn deadline_of(line: &str) -> u64 {
     }
 }
 
-/// Goal: times to live end earlier by up to the jitter and never later, spread evenly, and a moment that a
-/// client names stays what it is.
+/// Jitter shortens relative TTLs uniformly by up to the configured percentage and never extends
+/// them. Absolute expiry times are unchanged.
 #[test]
-fn times_to_live_are_spread() {
+fn ttl_jitter_is_uniform_and_bounded() {
     let mut counts = [0; 4];
     for key in 0..4_000 {
         for line in [
@@ -561,15 +569,15 @@ fn times_to_live_are_spread() {
             format!("EXPIRE key-{key} 100"),
             format!("GETEX key-{key} PX 100000"),
         ] {
-            let ttl_ms = deadline_of(&line) - NOW_MS;
+            let ttl_ms = expiry_of(&line) - NOW_MS;
             assert!((80_000..=100_000).contains(&ttl_ms), "{line}: {ttl_ms}");
             counts[(ttl_ms.min(99_999) - 80_000) as usize / 5_000] += 1;
         }
     }
     assert!(counts.iter().all(|count| (3_600..=4_400).contains(count)), "{counts:?}");
-    assert_eq!(deadline_of("SET key v PX 1"), NOW_MS + 1, "too short to be shorter");
+    assert_eq!(expiry_of("SET key v PX 1"), NOW_MS + 1, "1 ms cannot be shortened");
     let at_ms = NOW_MS + 50_000;
-    assert_eq!(deadline_of(&format!("SET key v PXAT {at_ms}")), at_ms);
-    assert_eq!(deadline_of(&format!("PEXPIREAT key {at_ms}")), at_ms);
-    assert_eq!(deadline_of("SET key v"), 0);
+    assert_eq!(expiry_of(&format!("SET key v PXAT {at_ms}")), at_ms);
+    assert_eq!(expiry_of(&format!("PEXPIREAT key {at_ms}")), at_ms);
+    assert_eq!(expiry_of("SET key v"), 0);
 }

@@ -1,5 +1,6 @@
-//! Members of clusters on this machine, and questions to them.
-#![allow(dead_code, reason = "each test that takes this in needs another part of it")]
+//! Helpers that configure local clusters and run commands on their nodes. The unit tests and the
+//! integration tests both include this module.
+#![allow(dead_code, reason = "each test binary uses a different subset")]
 
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
@@ -16,6 +17,7 @@ use evenkeel_wire::reply::Reply;
 
 pub(crate) mod slow;
 
+/// Returns a cluster configuration whose members have loopback ports that are currently free.
 pub(crate) fn cluster(members: usize, shard_count: u32) -> ClusterConfig {
     let free = || TcpListener::bind("127.0.0.1:0").unwrap();
     let listeners: Vec<TcpListener> = (0..members * 2).map(|_| free()).collect();
@@ -28,7 +30,7 @@ pub(crate) fn cluster(members: usize, shard_count: u32) -> ClusterConfig {
     ClusterConfig { id: 7, members: (0..members).map(member).collect(), shard_count }
 }
 
-/// Where a member listens for peers.
+/// Returns the address on which a member listens for peers.
 pub(crate) fn peer(member: &Member) -> SocketAddr {
     match member.peer {
         Endpoint::Address(address) => address,
@@ -36,6 +38,7 @@ pub(crate) fn peer(member: &Member) -> SocketAddr {
     }
 }
 
+/// Returns the default test configuration for member `index`.
 pub(crate) fn config(cluster: &ClusterConfig, index: usize) -> NodeConfig {
     NodeConfig {
         name: cluster.members[index].name.clone(),
@@ -61,6 +64,7 @@ pub(crate) fn config(cluster: &ClusterConfig, index: usize) -> NodeConfig {
     }
 }
 
+/// Waits until all of `nodes` serve requests. Panics after 20 seconds.
 pub(crate) async fn serving(nodes: &[&Rc<Node>]) {
     let served = async {
         while !nodes.iter().all(|node| node.is_serving()) {
@@ -70,15 +74,17 @@ pub(crate) async fn serving(nodes: &[&Rc<Node>]) {
     runtime::timeout(Duration::from_secs(20), served).await.expect("the cluster serves");
 }
 
+/// Runs a command in the `default` keyspace, as if on a new connection.
 pub(crate) async fn run(node: &Rc<Node>, words: &[&str]) -> Reply {
     run_in(node, KEYSPACE_DEFAULT, words).await
 }
 
+/// Runs a command in `keyspace`, as if on a new connection.
 pub(crate) async fn run_in(node: &Rc<Node>, keyspace: u8, words: &[&str]) -> Reply {
     begin(node, keyspace, words, &PipelineOrder::new()).await
 }
 
-/// Begins a command of a connection at once.
+/// Starts a command immediately in the pipeline `order` and returns a future for its reply.
 pub(crate) fn begin(
     node: &Rc<Node>,
     keyspace: u8,
@@ -91,6 +97,7 @@ pub(crate) fn begin(
     reply(node.execute(keyspace, &arguments, &parse(&arguments).unwrap(), order))
 }
 
+/// Waits for the reply of a started command.
 pub(crate) async fn reply(execution: Execution) -> Reply {
     match execution {
         Execution::Done(reply) => reply,

@@ -1,4 +1,4 @@
-//! A disk that waits until a test lets it go on.
+//! A disk whose operations a test can delay.
 
 use std::cell::RefCell;
 use std::io;
@@ -8,23 +8,26 @@ use std::task::{Context, Poll};
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::disk::{Area, Completion, Disk, Operation, Ticket};
 
-/// Does nothing about reads, or about all the rest, for as long as a test wants.
+/// An in-memory disk that can hold back either reads or all other operations.
 #[derive(Clone, Default)]
 pub(crate) struct SlowDisk {
     pub(crate) disk: MemoryDisk,
     pub(crate) held: Rc<RefCell<Option<Held>>>,
 }
 
+/// The operations that are being held back.
 pub(crate) struct Held {
     reads: bool,
     operations: Vec<(Ticket, Operation)>,
 }
 
 impl SlowDisk {
+    /// Holds back reads if `reads` is true, and otherwise all other operations, until `release`.
     pub(crate) fn hold(&self, reads: bool) {
         *self.held.borrow_mut() = Some(Held { reads, operations: Vec::new() });
     }
 
+    /// Submits the held operations and stops holding new ones.
     pub(crate) fn release(&mut self) {
         let held = self.held.take();
         for (ticket, operation) in held.into_iter().flat_map(|held| held.operations) {

@@ -1,3 +1,5 @@
+//! Tests of the `INCRBYFLOAT` arithmetic.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -30,14 +32,14 @@ fn sums_are_exact_to_seventeen_places() {
 }
 
 #[test]
-fn what_seventeen_places_cannot_hold_is_added_as_floats() {
+fn numbers_beyond_the_fixed_point_range_are_added_as_floats() {
     check("1e300", "1.0", &format!("1{}", "0".repeat(300)));
     check("1", "-1e25", "-10000000000000000000000000");
     assert!(add_float(b"1e308", b"1e308").unwrap_err().contains("Infinity"));
 }
 
 #[test]
-fn what_is_no_number_is_refused() {
+fn invalid_numbers_are_rejected() {
     for value in ["", " 1", "1 ", "nan", "inf", "-infinity", "0x10", "1e", "e5", ".", "--1", "1_0"]
     {
         assert!(add_float(value.as_bytes(), b"1").is_err(), "{value}");
@@ -47,7 +49,7 @@ fn what_is_no_number_is_refused() {
 }
 
 proptest! {
-    /// Of two numbers with few places the sum is that of the integers they are multiples of.
+    /// For numbers with three decimal places, the sum matches integer addition of the thousandths.
     #[test]
     fn thousandths_add_up(a in -1_000_000_000i64..1_000_000_000, b in -1_000_000_000i64..1_000_000_000) {
         let text = |n: i64| {
@@ -55,12 +57,12 @@ proptest! {
             format!("{sign}{}.{:03}", n.abs() / 1000, n.abs() % 1000)
         };
         let sum = add_float(text(a).as_bytes(), text(b).as_bytes()).unwrap();
-        prop_assert_eq!(fixed(&sum), fixed(&text(a + b)));
+        prop_assert_eq!(parse_fixed(&sum), parse_fixed(&text(a + b)));
         prop_assert!(!sum.contains('.') || !sum.ends_with('0'));
     }
 
     #[test]
-    fn any_bytes_are_a_number_or_refused(
+    fn arbitrary_bytes_give_a_valid_sum_or_an_error(
         value in prop_oneof!["[0-9.eE+-]{0,12}".prop_map(String::into_bytes), prop::collection::vec(any::<u8>(), 0..9)],
         delta in any::<f64>().prop_filter("finite", |delta| delta.is_finite()),
     ) {
@@ -71,7 +73,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_rounded_up_beyond_the_exact_numbers_keeps_its_sign() {
+fn rounding_past_the_fixed_point_range_keeps_the_sign() {
     let sum = add_float(b"0", b"1701411834604692317316.873037158841057275").unwrap();
     assert!(sum.starts_with("1701411834604692"), "{sum}");
 }

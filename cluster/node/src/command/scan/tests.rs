@@ -1,7 +1,9 @@
+//! Tests of the `SCAN` cursor, filter and reply.
+
 use super::*;
 
 #[test]
-fn a_cursor_is_a_slot_and_a_place_in_it() {
+fn a_cursor_encodes_a_slot_and_a_hash() {
     assert_eq!(Place::of(0), Some(Place::start(0)));
     assert_eq!(Place::start(1).cursor(), 1);
     assert_eq!(Place::start(SLOT_COUNT).cursor(), 0);
@@ -15,7 +17,7 @@ fn a_cursor_is_a_slot_and_a_place_in_it() {
 }
 
 #[test]
-fn the_place_of_a_key_is_for_ever() {
+fn the_key_hash_is_stable() {
     assert_eq!(
         [hash(b""), hash(b"k"), hash(b"{tag}:12345")],
         [0, 506_143_192_042, 306_777_668_569]
@@ -23,7 +25,7 @@ fn the_place_of_a_key_is_for_ever() {
 }
 
 #[test]
-fn a_filter_knows_patterns_and_types() {
+fn a_filter_matches_by_pattern_and_type() {
     let check = |pattern: Option<&str>, kind: Option<&str>, key: &str, expected| {
         let filter = Filter::new(pattern.map(str::as_bytes), kind.map(str::as_bytes));
         assert_eq!(filter.shows(key.as_bytes()), expected, "{filter:?} {key}");
@@ -43,10 +45,11 @@ fn the_reply_has_the_cursor_as_text() {
 }
 
 #[test]
-fn a_reply_is_read_as_it_was_written() {
+fn a_reply_round_trips() {
     let keys = vec![Bytes::from_static(b"k"), Bytes::new()];
     assert_eq!(parts(reply(12, keys)), Some((12, vec![Reply::text("k"), Reply::text("")])));
-    for strange in [Reply::OK, Reply::Array(Vec::new()), Reply::Array(vec![Reply::text("x"); 2])] {
-        assert_eq!(parts(strange), None);
+    for malformed in [Reply::OK, Reply::Array(Vec::new()), Reply::Array(vec![Reply::text("x"); 2])]
+    {
+        assert_eq!(parts(malformed), None);
     }
 }

@@ -1,9 +1,11 @@
+//! Tests of splitting commands by shard and merging the replies.
+
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command;
 
 use super::*;
 
-/// A key's shard is its first digit.
+/// Maps a key to the shard given by its first digit.
 fn shard_of(key: &[u8]) -> u32 {
     u32::from(key.iter().find(|byte| byte.is_ascii_digit()).expect("test keys have a digit") - b'0')
 }
@@ -15,7 +17,7 @@ fn split_line(line: &str) -> Split {
 }
 
 fn parts_of(line: &str) -> (Vec<(u32, String)>, Plan) {
-    let Split::Many { parts, plan } = split_line(line) else { panic!("{line} is for one shard") };
+    let Split::Many { parts, plan } = split_line(line) else { panic!("{line} was not split") };
     let text = |part: Part| {
         let words = part.command.arguments.iter().map(|word| str::from_utf8(word).unwrap());
         (part.shard, words.collect::<Vec<_>>().join(" "))
@@ -36,7 +38,7 @@ fn texts(texts: &[&'static str]) -> Reply {
 }
 
 #[test]
-fn values_come_back_where_their_keys_were() {
+fn mget_values_are_merged_in_key_order() {
     check(
         "mget a1 b2 c1 b2 d3 a1",
         &[(1, "MGET a1 c1 a1"), (2, "MGET b2 b2"), (3, "MGET d3")],
@@ -64,7 +66,7 @@ fn counts_add_up() {
 }
 
 #[test]
-fn pairs_stay_together() {
+fn mset_keeps_each_value_with_its_key() {
     check(
         "MSET a1 x b2 y a1 z",
         &[(1, "MSET a1 x a1 z"), (2, "MSET b2 y")],
@@ -74,14 +76,14 @@ fn pairs_stay_together() {
 }
 
 #[test]
-fn the_first_error_wins() {
+fn the_first_error_is_returned() {
     let (_, plan) = parts_of("DEL a1 b2 c3");
     let replies = vec![Reply::Integer(1), Reply::error("ERR first"), Reply::error("ERR second")];
     assert_eq!(merge(&plan, replies), Reply::error("ERR first"));
 }
 
 #[test]
-fn replies_of_another_shape_are_an_error() {
+fn unexpected_replies_are_an_error() {
     for (line, reply) in [
         ("MGET a1 b2", Reply::Integer(1)),
         ("MGET a1 b2", texts(&["one", "too many"])),
@@ -94,8 +96,8 @@ fn replies_of_another_shape_are_an_error() {
 }
 
 #[test]
-fn what_must_be_atomic_is_refused() {
-    for (line, beside) in [
+fn atomic_commands_are_rejected_across_shards() {
+    for (line, same_shard) in [
         ("MSETNX a1 x b2 y", "MSETNX a1 x b1 y"),
         ("RENAME a1 b2", "RENAME a1 b1"),
         ("RENAMENX a1 b2", "RENAMENX a1 b1"),
@@ -103,12 +105,12 @@ fn what_must_be_atomic_is_refused() {
     ] {
         let Split::Refused(Reply::Error(text)) = split_line(line) else { panic!("{line}") };
         assert!(text.starts_with("CROSSSLOT "), "{text}");
-        assert_eq!(split_line(beside), Split::One { shard: 1 });
+        assert_eq!(split_line(same_shard), Split::One { shard: 1 });
     }
 }
 
 #[test]
-fn what_is_of_one_shard_goes_there_as_it_is() {
+fn single_shard_and_keyless_commands_are_not_split() {
     for line in ["GET a3", "SET a3 x", "MGET a3 b3 a3", "MSET a3 x b3 y", "DEL a3", "TTL a3"] {
         assert_eq!(split_line(line), Split::One { shard: 3 }, "{line}");
     }
