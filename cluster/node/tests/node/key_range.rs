@@ -1,7 +1,5 @@
 //! `KEYRANGE` across shards and nodes, and in the `cache` keyspace.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::rc::Rc;
 
 use evenkeel_engine::disk::memory::MemoryDisk;
@@ -11,9 +9,7 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-mod common;
-
-use common::{cluster, config, run, run_in, serving};
+use crate::common::{cluster, config, run, run_in, serving};
 
 const KEY_COUNT: usize = 500;
 

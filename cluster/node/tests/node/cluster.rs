@@ -2,8 +2,6 @@
 //!
 //! These show within seconds whether the basic paths work. The simulator covers faults.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,9 +15,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-mod common;
-
-use common::{cluster, config, run, run_in, serving};
+use crate::common::{cluster, config, run, run_in, serving};
 
 #[test]
 fn a_single_node_serves_commands() {

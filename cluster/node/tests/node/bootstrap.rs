@@ -1,8 +1,6 @@
 //! Cluster bootstrap: initial members that restart, start late or change address. In some tests,
 //! fake peers stand in for the other members.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -22,7 +20,7 @@ use evenkeel_wire::peer::messages::{Hello, Join, JoinReply, MapRequest};
 use evenkeel_wire::peer::{self, Message as Frame};
 use evenkeel_wire::reply::Reply;
 
-mod common;
+use crate::common;
 
 /// The replica ID that both incarnations of the fake peer use.
 const REPLICA_ID: u64 = 99;
@@ -69,6 +67,7 @@ fn frames_from_an_unrecorded_previous_incarnation_are_ignored() {
             [ReplicaId(REPLICA_ID)],
             "only the new incarnation is recorded"
         );
+        set_observer(None);
         drop(node);
     });
 }

@@ -1,13 +1,12 @@
 //! Receiving a large snapshot from a fast sender. The test acts as the sending peer.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::cell::Cell;
 use std::path::Path;
+use std::process::Command;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use std::{fs, io};
+use std::{env, fs, io};
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_engine::disk::memory::MemoryDisk;
@@ -20,12 +19,15 @@ use evenkeel_wire::peer::messages::{
 };
 use evenkeel_wire::peer::{self, Message as Frame};
 
-mod common;
+use crate::common;
 
 const FAKE_PEER: &str = "node-1";
 const SNAPSHOT_ID: u64 = 1;
 const VALUE_SIZE: usize = 64 * 1024;
 const VALUES_PER_CHUNK: u64 = 4;
+
+/// Environment variable that is set in a process started by `run_in_child_process`.
+const CHILD_PROCESS_VARIABLE: &str = "EVENKEEL_TEST_CHILD_PROCESS";
 
 /// Chunks are acknowledged only after they are written, so a network that is faster than the disk
 /// cannot build up a backlog. The test stalls the disk and then resumes it.
@@ -52,6 +54,10 @@ fn chunks_are_acknowledged_only_after_they_are_written() {
 /// than half of that. Without `/proc/self/statm` the check passes trivially.
 #[test]
 fn received_values_do_not_stay_in_memory() {
+    // Resident memory is per process, so other tests would distort the measurement.
+    if env::var_os(CHILD_PROCESS_VARIABLE).is_none() {
+        return run_in_child_process("snapshot_receive::received_values_do_not_stay_in_memory");
+    }
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR"))
         .join(format!("snapshot-receive-{}", std::process::id()));
     let _missing = fs::remove_dir_all(&directory);
@@ -67,6 +73,19 @@ fn received_values_do_not_stay_in_memory() {
         assert!(grown < 32 << 20, "the process has grown by {grown} bytes");
     });
     fs::remove_dir_all(&directory).unwrap();
+}
+
+/// Runs only the named test in a new process of this binary, and asserts that it passed.
+fn run_in_child_process(test: &str) {
+    let output = Command::new(env::current_exe().unwrap())
+        .args(["--exact", test])
+        .env(CHILD_PROCESS_VARIABLE, "1")
+        .output()
+        .unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    // A name that matches no test also exits successfully.
+    assert!(output.status.success() && stdout.contains(" 1 passed;"), "{stdout}{stderr}");
 }
 
 fn resident_bytes() -> u64 {

@@ -1,8 +1,6 @@
 //! Large and pipelined replies, including replies that exceed the limit on bytes in flight between
 //! two nodes.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,9 +14,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-mod common;
-
-use common::{cluster, config, run, serving};
+use crate::common::{cluster, config, run, serving};
 
 /// Starts three nodes with one shard and returns them with the leader first.
 async fn nodes() -> Vec<Rc<Node>> {

@@ -1,7 +1,5 @@
 //! The disk tier of the `cache` keyspace: replies, pipeline order and recovery after a kill.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,10 +14,8 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-use common::slow::SlowDisk;
-use common::{cluster, config, run_in};
-
-mod common;
+use crate::common::slow::SlowDisk;
+use crate::common::{cluster, config, run_in};
 
 const KEY_COUNT: usize = 400;
 const VALUE_SIZE: usize = 2_000;

@@ -1,7 +1,5 @@
 //! Scrubbing and repair of corrupt values.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,9 +11,7 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-mod common;
-
-use common::{cluster, config, run, serving};
+use crate::common::{cluster, config, run, serving};
 
 const KEY_COUNT: usize = 200;
 const BLOCK_SIZE: usize = 4096;

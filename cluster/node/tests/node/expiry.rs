@@ -1,7 +1,5 @@
 //! Keyspace-wide commands while keys are expiring.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,9 +8,8 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-use common::slow::SlowDisk;
-
-mod common;
+use crate::common;
+use crate::common::slow::SlowDisk;
 
 /// Simulated latency of a disk write.
 const COMMIT_LATENCY: Duration = Duration::from_millis(100);

@@ -1,7 +1,5 @@
 //! Follower reads in a three-node cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,9 +11,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-mod common;
-
-use common::{cluster, config, serving};
+use crate::common::{cluster, config, serving};
 
 /// Starts three nodes and waits until they serve requests.
 async fn nodes(mode: ClusterMode, replica_staleness_max: Duration) -> Vec<Rc<Node>> {

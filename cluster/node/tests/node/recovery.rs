@@ -1,8 +1,6 @@
 //! Recovery from corrupt logs, mixed-up data directories, duplicate node names and unbalanced
 //! leaders.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on may stop")]
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,9 +12,7 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-mod common;
-
-use common::{cluster, config, run, serving};
+use crate::common::{self, cluster, config, run, serving};
 
 async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node>> {
     let start = |(index, disk): (usize, &MemoryDisk)| {
