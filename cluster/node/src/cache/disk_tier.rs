@@ -1,12 +1,12 @@
-//! The keyspace `cache` beyond its memory: what has to go may overflow to this node's SSD, and is read back
-//! from there when somebody asks.
+//! The disk tier of the keyspace `cache`: keeps evicted values on SSD and reads them back on
+//! demand.
 //!
-//! Memory has the last word: what it has of a key is never older than what the SSD has.
+//! Memory takes precedence: a value in memory is never older than the copy on disk.
 //!
-//! **Invariant.** Before anybody can see another value of a key, or hear that it is gone, the SSD has
-//! forgotten the key, on record. So a command that changes keys first sees to it that none of them is there
-//! (`settle`), and then runs in one go, as if memory were all there is. Commands on other keys, which is
-//! most of them, do not notice.
+//! Invariant: before any client can see a new value of a key or its absence, the disk copy is
+//! invalidated and its tombstone is written. A command that changes keys therefore first
+//! invalidates them (`prepare`) and then runs synchronously on memory alone. Commands on keys that
+//! are not on disk, which are the majority, do not wait.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use evenkeel_engine::store::Evicted;
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
-use self::dirty::Changed;
+use self::dirty::DirtyKeys;
 use self::fetched::Changes;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::PipelineOrder;
@@ -32,110 +32,83 @@ mod execute;
 pub(super) mod fetched;
 mod prepare;
 
-/// What an earlier process has left is sifted in steps of so many parts.
-const SIFTED_PARTS: u16 = 16;
+/// Number of index parts that are checked for stale keys between yields at startup.
+const PARTS_PER_YIELD: u16 = 16;
 
-/// How long a stopping node waits for the disk.
-const CLOSE_MAX: Duration = Duration::from_secs(5);
+/// Maximum time that shutdown waits for the disk.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What there is of an SSD.
+/// The lifecycle state of the disk tier.
 #[derive(Default)]
 enum Stage {
     #[default]
     Absent,
-    /// What an earlier process has left is being read; these keys have changed since.
-    Loading(Changed),
-    There(Box<Flash>),
+    /// The previous process's data is being loaded. Holds the keys that have changed since startup.
+    Loading(DirtyKeys),
+    Ready(Box<Flash>),
 }
 
-/// See the module's text.
+/// The engine's `Flash` tier, and the commands that wait for it.
 #[derive(Default)]
-pub(crate) struct DiskTier {
+pub(super) struct DiskTier {
     stage: RefCell<Stage>,
-    /// Whether the stage is another one than `Absent`: what every command asks.
-    is_there: Cell<bool>,
-    /// Commands that wait for the disk: others of their connections must not overtake them.
-    awaited: Cell<u32>,
-    /// What runs now changes these keys, and has not come to all of them yet.
+    /// Whether `stage` is other than `Absent`. Kept separately because every command checks it.
+    is_enabled: Cell<bool>,
+    /// Number of commands that wait for the disk. Later commands of their connections must not
+    /// overtake them.
+    waiting: Cell<u32>,
+    /// The keys that the running command changes. It may not have written all of them yet.
     changing: RefCell<BTreeSet<KeyHash>>,
-    /// For commands that wait: what they know may not be true any more.
+    /// Lets waiting commands detect that a fetched value is stale.
     changes: Rc<Changes>,
     reads: RefCell<BTreeMap<ReadTicket, oneshot::Sender<Option<Found>>>>,
-    notes: RefCell<Vec<(u64, oneshot::Sender<()>)>>,
+    tombstone_waiters: RefCell<Vec<(u64, oneshot::Sender<()>)>>,
 }
 
 impl DiskTier {
-    /// Whether a key may be on the SSD.
+    /// Returns whether a key may be on disk.
     #[inline]
-    pub(crate) fn has(&self, key: &[u8]) -> bool {
-        self.is_there.get() && self.position(key).is_some()
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        self.is_enabled.get() && self.position(key).is_some()
     }
 
-    pub(crate) fn position(&self, key: &[u8]) -> Option<Position> {
-        match &*self.stage.borrow() {
-            Stage::There(flash) => flash.position(key),
-            Stage::Absent | Stage::Loading(_) => None,
-        }
+    /// Returns whether a read must wait for an earlier command of its connection.
+    #[inline]
+    pub(super) fn blocks_read(&self, order: &PipelineOrder) -> bool {
+        self.waiting.get() != 0 && !order.is_idle() && !(order.reads_may_run() && reads_overtake())
     }
 
-    /// Whether a read of this connection must wait for an earlier command.
+    /// Returns whether a write to `key` must wait for an earlier command of its connection or for
+    /// the disk.
     #[inline]
-    pub(crate) fn holds_up_read(&self, order: &PipelineOrder) -> bool {
-        self.awaited.get() != 0 && !order.is_idle() && !(order.reads_may_run() && overtakes())
-    }
-
-    /// Whether a change to a key must wait, for an earlier command of its connection or for the SSD.
-    #[inline]
-    pub(crate) fn holds_up_write(&self, key: &[u8], order: &PipelineOrder) -> bool {
-        if !self.is_there.get() {
+    pub(super) fn blocks_write(&self, key: &[u8], order: &PipelineOrder) -> bool {
+        if !self.is_enabled.get() {
             return false;
         }
-        self.will_change(key);
-        self.awaited.get() != 0 && !order.is_idle() || self.position(key).is_some()
+        self.mark_dirty(key);
+        self.waiting.get() != 0 && !order.is_idle() || self.position(key).is_some()
     }
 
-    /// A key is about to change: what an earlier process has left of it does not count.
-    fn will_change(&self, key: &[u8]) {
-        if let Stage::Loading(changed) = &mut *self.stage.borrow_mut() {
-            changed.add(key);
-        }
-    }
-
-    /// A key has another value from now on, or none.
+    /// Records that a key was written or deleted.
     #[inline]
-    pub(crate) fn has_changed(&self, key: &[u8]) {
-        self.changes.note(key);
+    pub(super) fn record_change(&self, key: &[u8]) {
+        self.changes.record_change(key);
     }
 
-    /// Nothing is left of the keyspace.
-    pub(crate) fn was_emptied(&self) {
-        self.changes.note_all();
+    /// Records that all keys were deleted.
+    pub(super) fn record_clear(&self) {
+        self.changes.record_clear();
     }
 
-    /// Memory has no room for a key.
-    pub(crate) fn admit(&self, evicted: &Evicted<'_>) {
-        let Evicted { key, value, expires_at_ms, was_read } = *evicted;
-        if is_past(expires_at_ms) {
-            return; // Somebody may have heard so, and must not see it again if the clock goes back.
-        }
-        let changing = self.changing.borrow();
-        if !changing.is_empty() && changing.contains(&KeyHash::of(key)) {
-            return; // It may have another value in a moment, and nobody would have this one forgotten.
-        }
-        if let Stage::There(flash) = &mut *self.stage.borrow_mut() {
-            flash.admit(&Candidate { key, value, expires_at_ms, was_read });
-        }
-    }
-
-    /// Runs what changes these keys one after the other. What it does first may need the memory of those that
-    /// come later.
-    pub(crate) fn while_changing<T>(
+    /// Runs `run`, which changes `keys` one by one, and admits none of them meanwhile. An early
+    /// write may evict a key that is written later.
+    pub(super) fn while_changing<T>(
         &self,
         keys: impl FnOnce() -> BTreeSet<KeyHash>,
         run: impl FnOnce() -> T,
     ) -> T {
-        // A transaction has named the keys of all its commands.
-        if !self.is_there.get() || !self.changing.borrow().is_empty() {
+        // Inside a transaction, `changing` already holds the keys of all its commands.
+        if !self.is_enabled.get() || !self.changing.borrow().is_empty() {
             return run();
         }
         self.changing.replace(keys());
@@ -144,73 +117,104 @@ impl DiskTier {
         result
     }
 
-    /// There will be an SSD, as soon as it is known what is on it.
-    pub(crate) fn expect(&self) {
-        *self.stage.borrow_mut() = Stage::Loading(Changed::default());
-        self.is_there.set(true);
-    }
-
-    /// Has what is not true any more forgotten. Nobody else could take the ring yet, so nothing has to be waited for.
-    async fn begin(&self, mut flash: Flash) {
-        while let Some(crowd) = self.changed_crowd() {
-            for part in 0..PART_COUNT {
-                flash.invalidate_matching(part, &crowd);
-                if part.is_multiple_of(SIFTED_PARTS) {
-                    runtime::yield_now().await;
-                    // What others have changed meanwhile is few: it need not become another crowd.
-                    let _at_once = flash.invalidate_hashed(self.last_changed().into_iter());
-                }
-            }
-        }
-        let stage = &mut *self.stage.borrow_mut();
-        if let Stage::Loading(changed) = stage {
-            if changed.are_all {
-                flash.pause();
-                let _at_once = flash.clear();
-                flash.resume();
-            }
-            let _at_once = flash.invalidate_hashed(changed.last.iter().copied());
-            *stage = Stage::There(Box::new(flash));
-        } // Else the node has stopped meanwhile.
-    }
-
-    fn last_changed(&self) -> BTreeSet<KeyHash> {
-        match &mut *self.stage.borrow_mut() {
-            Stage::Loading(changed) => std::mem::take(&mut changed.last),
-            Stage::Absent | Stage::There(_) => BTreeSet::new(),
-        }
-    }
-
-    fn changed_crowd(&self) -> Option<KeyFilter> {
-        match &mut *self.stage.borrow_mut() {
-            Stage::Loading(changed) => changed.crowd.take(),
-            Stage::Absent | Stage::There(_) => None,
-        }
-    }
-
-    pub(crate) fn tick(&self, now_us: u64) {
-        if let Stage::There(flash) = &mut *self.stage.borrow_mut() {
-            flash.tick(now_us);
-        }
-    }
-
-    /// `None`: there is no SSD for this keyspace.
-    pub(crate) fn status(&self) -> Option<Status> {
+    /// Returns `None` if no disk tier is configured.
+    pub(super) fn status(&self) -> Option<Status> {
         match &*self.stage.borrow() {
             Stage::Absent => None,
             Stage::Loading(_) => Some(Status::default()),
-            Stage::There(flash) => Some(flash.status()),
+            Stage::Ready(flash) => Some(flash.status()),
         }
     }
 
-    fn with<T>(&self, ask: impl FnOnce(&mut Flash) -> T) -> Option<T> {
-        match &mut *self.stage.borrow_mut() {
-            Stage::There(flash) => Some(ask(flash)),
+    fn position(&self, key: &[u8]) -> Option<Position> {
+        match &*self.stage.borrow() {
+            Stage::Ready(flash) => flash.position(key),
             Stage::Absent | Stage::Loading(_) => None,
         }
     }
 
-    /// Asks for a value.
+    /// Records that a key is about to change, so that the previous process's copy is discarded.
+    fn mark_dirty(&self, key: &[u8]) {
+        if let Stage::Loading(dirty) = &mut *self.stage.borrow_mut() {
+            dirty.add(key);
+        }
+    }
+
+    /// Offers an item that was evicted from memory to the disk tier.
+    fn admit(&self, evicted: &Evicted<'_>) {
+        let Evicted { key, value, expires_at_ms, was_read } = *evicted;
+        if has_expired(expires_at_ms) {
+            return; // A client may have seen it expired; a clock step back must not revive it.
+        }
+        let changing = self.changing.borrow();
+        if !changing.is_empty() && changing.contains(&KeyHash::of(key)) {
+            return; // The key is about to change, and nothing would invalidate this copy.
+        }
+        if let Stage::Ready(flash) = &mut *self.stage.borrow_mut() {
+            flash.admit(&Candidate { key, value, expires_at_ms, was_read });
+        }
+    }
+
+    /// Enters the `Loading` stage, in which changed keys are recorded.
+    fn begin_loading(&self) {
+        *self.stage.borrow_mut() = Stage::Loading(DirtyKeys::default());
+        self.is_enabled.set(true);
+    }
+
+    /// Invalidates the keys that changed during loading and enters the `Ready` stage. No other
+    /// process can reuse the tier yet, so there is no need to wait for tombstones.
+    async fn finish_loading(&self, mut flash: Flash) {
+        while let Some(filter) = self.take_dirty_filter() {
+            for part in 0..PART_COUNT {
+                flash.invalidate_matching(part, &filter);
+                if part.is_multiple_of(PARTS_PER_YIELD) {
+                    runtime::yield_now().await;
+                    // Few keys change during one yield. Invalidate them now, before they need
+                    // another filter.
+                    let _no_wait = flash.invalidate_hashed(self.take_recent_dirty().into_iter());
+                }
+            }
+        }
+        let stage = &mut *self.stage.borrow_mut();
+        if let Stage::Loading(dirty) = stage {
+            if dirty.is_cleared {
+                flash.pause();
+                let _no_wait = flash.clear();
+                flash.resume();
+            }
+            let _no_wait = flash.invalidate_hashed(dirty.recent.iter().copied());
+            *stage = Stage::Ready(Box::new(flash));
+        } // Otherwise the node has stopped in the meantime.
+    }
+
+    fn take_recent_dirty(&self) -> BTreeSet<KeyHash> {
+        match &mut *self.stage.borrow_mut() {
+            Stage::Loading(dirty) => std::mem::take(&mut dirty.recent),
+            Stage::Absent | Stage::Ready(_) => BTreeSet::new(),
+        }
+    }
+
+    fn take_dirty_filter(&self) -> Option<KeyFilter> {
+        match &mut *self.stage.borrow_mut() {
+            Stage::Loading(dirty) => dirty.filter.take(),
+            Stage::Absent | Stage::Ready(_) => None,
+        }
+    }
+
+    fn tick(&self, now_us: u64) {
+        if let Stage::Ready(flash) = &mut *self.stage.borrow_mut() {
+            flash.tick(now_us);
+        }
+    }
+
+    fn with<T>(&self, action: impl FnOnce(&mut Flash) -> T) -> Option<T> {
+        match &mut *self.stage.borrow_mut() {
+            Stage::Ready(flash) => Some(action(flash)),
+            Stage::Absent | Stage::Loading(_) => None,
+        }
+    }
+
+    /// Starts to read a key's value. Returns `None` if the key is not on disk.
     fn read(&self, key: &[u8]) -> Option<oneshot::Receiver<Option<Found>>> {
         let ticket = self.with(|flash| flash.read(key))??;
         let (sender, receiver) = oneshot::channel();
@@ -218,16 +222,17 @@ impl DiskTier {
         Some(receiver)
     }
 
-    async fn noted(&self, number: u64) {
-        let is_noted = self.with(|flash| flash.is_invalidated(number)).unwrap_or(true);
-        if !is_noted {
+    /// Waits until the tombstones of invalidation `number` are written.
+    async fn wait_for_tombstones(&self, number: u64) {
+        let is_written = self.with(|flash| flash.is_invalidated(number)).unwrap_or(true);
+        if !is_written {
             let (sender, receiver) = oneshot::channel();
-            self.notes.borrow_mut().push((number, sender));
+            self.tombstone_waiters.borrow_mut().push((number, sender));
             let _ended = receiver.await;
         }
     }
 
-    fn tell(&self, event: Event) {
+    fn dispatch(&self, event: Event) {
         match event {
             Event::Read { ticket, found } => {
                 if let Some(sender) = self.reads.borrow_mut().remove(&ticket) {
@@ -235,32 +240,33 @@ impl DiskTier {
                 }
             }
             Event::Noted(upto) => {
-                let mut notes = self.notes.borrow_mut();
-                for (_, sender) in notes.extract_if(.., |(number, _)| *number <= upto) {
+                let mut tombstone_waiters = self.tombstone_waiters.borrow_mut();
+                for (_, sender) in tombstone_waiters.extract_if(.., |(number, _)| *number <= upto) {
                     let _gone = sender.send(());
                 }
             }
         }
     }
 
-    /// Writes and flushes what there is.
-    pub(crate) async fn close(&self) {
-        self.is_there.set(false);
-        if let Stage::There(flash) = self.stage.take() {
+    /// Writes and flushes all buffered data.
+    async fn close(&self) {
+        self.is_enabled.set(false);
+        if let Stage::Ready(flash) = self.stage.take() {
             let mut closing = Box::pin(flash.close());
-            if runtime::timeout(CLOSE_MAX, closing.as_mut()).await.is_err() {
-                // A disk that is dropped waits for what it is doing, and this one hangs. The process ends soon.
+            if runtime::timeout(CLOSE_TIMEOUT, closing.as_mut()).await.is_err() {
+                // Dropping a disk waits for its pending I/O, which hangs here. The process exits
+                // soon.
                 std::mem::forget(closing);
             }
         }
     }
 }
 
-fn overtakes() -> bool {
+fn reads_overtake() -> bool {
     planted(Bug::CachedReadOvertakes)
 }
 
-/// Most keys never expire: for them nobody asks for the time.
-fn is_past(expires_at_ms: u64) -> bool {
+/// Returns whether an expiry time has passed. Reads the clock only for keys that have one.
+fn has_expired(expires_at_ms: u64) -> bool {
     expires_at_ms != 0 && is_over(expires_at_ms, runtime::clock::wall_ms())
 }

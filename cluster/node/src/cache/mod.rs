@@ -1,5 +1,7 @@
-//! The `cache` keyspace: this node's memory. No log, no peer, and no waiting, unless some of it has
-//! overflowed to disk (`disk_tier`).
+//! The keyspace `cache`: node-local and in memory, with no log and no replication.
+//!
+//! Commands run synchronously, unless they need the optional disk tier (`disk_tier`), which keeps
+//! evicted values on SSD.
 
 use evenkeel_wire::error::ErrorKind;
 use std::cell::{Cell, Ref, RefCell, RefMut};
@@ -15,7 +17,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions, parse};
 use evenkeel_wire::reply::Reply;
 
-use self::disk_tier::fetched::Recalled;
+use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
 use crate::api::{KEYSPACE_CACHE, NodeStatus};
 use crate::command::{
@@ -27,10 +29,10 @@ use crate::state_machine::{ABSENT, Fetched, is_over, key_scan, look, touch_keys,
 
 mod disk_tier;
 
-/// How many expired keys one turn removes at most: a few milliseconds.
+/// Maximum number of expired keys removed per call, a few milliseconds of work.
 const EXPIRED_COUNT_MAX: usize = 2000;
 
-/// A random key whose time is over is drawn again, so many times.
+/// Maximum number of keys that `RANDOMKEY` draws to find one that has not expired.
 const RANDOM_TRIES_MAX: usize = 64;
 
 /// The keyspace `cache`.
@@ -44,8 +46,8 @@ pub(crate) struct LocalCache {
 
 struct CacheView<'a> {
     store: &'a Store,
-    /// What the SSD had of keys that are not in memory.
-    recalled: &'a Recalled,
+    /// Values fetched from the disk tier for keys that are not in memory.
+    fetched: &'a FetchedValues,
     ttl_jitter_percent: u8,
 }
 
@@ -69,36 +71,25 @@ impl LocalCache {
         })
     }
 
-    /// A command on what is in memory, and on what was recalled for it.
-    pub(crate) fn execute_in_memory(&self, command: &Command<'_>, recalled: &Recalled) -> Reply {
-        let now_ms = runtime::clock::wall_ms();
-        let store = &mut *self.store_mut();
-        if let Command::Get { key } = *command
-            && recalled.is_empty()
-        {
-            return cached(store, key).map_or(Reply::Null, Reply::bulk);
-        }
-        self.evaluate_cache(store, command, recalled, now_ms)
-    }
-
-    /// The common case without a `Reply` in between: hands the value of a key in `cache` to `take`.
-    /// `None`: nothing was done, go the long way.
+    /// Fast path for `GET`: passes the value to `take` without building a `Reply`. Returns `None`
+    /// if the caller must use `execute_command`.
     pub(crate) fn cache_get<T>(
         &self,
         key: &[u8],
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        if self.disk_tier.holds_up_read(order) {
+        if self.disk_tier.blocks_read(order) {
             return None;
         }
-        match cached(&mut self.store_mut(), key) {
+        match get_unexpired(&mut self.store_mut(), key) {
             None if self.disk_tier.has(key) => None,
             value => Some(take(value)),
         }
     }
 
-    /// The common `SET` without a `Reply` in between. False: nothing was done, go the long way.
+    /// Fast path for a `SET` without options. Returns `false` if nothing was written and the caller
+    /// must use `execute_command`.
     pub(crate) fn cache_set(
         &self,
         key: &[u8],
@@ -108,50 +99,113 @@ impl LocalCache {
     ) -> bool {
         let store = &mut *self.store_mut();
         let is_small = key.len() <= KEY_SIZE_MAX && value.len() <= VALUE_SIZE_MAX;
-        let takes = is_plain(options)
+        let is_accepted = is_plain(options)
             && is_small
             && store.fits(key.len(), value.len())
-            && !self.disk_tier.holds_up_write(key, order);
-        if takes {
-            self.disk_tier.has_changed(key);
+            && !self.disk_tier.blocks_write(key, order);
+        if is_accepted {
+            self.disk_tier.record_change(key);
             store.put(slots::slot(key), key, value, self.next_version(), 0, None);
         }
-        takes
+        is_accepted
     }
 
-    fn evaluate_cache(
+    /// Returns the token that `WATCH` stores for a key. For an existing key it is the version of
+    /// the latest write to the keyspace. For an absent key it is the removal counter of its hash
+    /// slot, so that a key which is created and deleted in between counts as changed.
+    pub(crate) fn watch_token(&self, key: &[u8]) -> u64 {
+        let now_ms = runtime::clock::wall_ms();
+        let (store, slot) = (self.store(), slots::slot(key));
+        match store.peek(slot, key) {
+            Some(found) if is_over(found.expires_at_ms, now_ms) => ABSENT | found.version,
+            Some(_) => self.last_version.get(),
+            None => ABSENT | store.removal_counter(slot),
+        }
+    }
+
+    /// Removes a batch of expired keys. Returns whether more may remain.
+    pub(crate) fn expire_keys(&self) -> bool {
+        let now_ms = runtime::clock::wall_ms();
+        self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX
+    }
+
+    pub(crate) fn store(&self) -> Ref<'_, Store> {
+        self.store.borrow()
+    }
+
+    pub(crate) fn store_mut(&self) -> RefMut<'_, Store> {
+        self.store.borrow_mut()
+    }
+
+    /// Returns the size of a key's value, 0 if the key is absent, or `None` if it may be on disk
+    /// only.
+    pub(crate) fn value_size(&self, key: &[u8]) -> Option<usize> {
+        let found = self.store().peek(slots::slot(key), key).map(|found| found.size as usize);
+        found.or_else(|| (!self.disk_tier.has(key)).then_some(0))
+    }
+
+    /// Returns an upper bound on the bytes that a command reads from the disk tier, even if its
+    /// reply contains no value.
+    pub(crate) fn disk_read_size(&self, command: &Command<'_>) -> usize {
+        if !access::inspects(command) {
+            return 0;
+        }
+        let is_on_disk = |key: &&[u8]| self.value_size(key).is_none();
+        REPLY_SIZE_MAX.min(command::keys(command).filter(is_on_disk).count() * VALUE_SIZE_MAX)
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.cache_disk = self.disk_tier.status();
+    }
+
+    /// Executes a command on the keys in memory and the values that were fetched for it from disk.
+    fn execute_in_memory(&self, command: &Command<'_>, fetched: &FetchedValues) -> Reply {
+        let now_ms = runtime::clock::wall_ms();
+        let store = &mut *self.store_mut();
+        if let Command::Get { key } = *command
+            && fetched.is_empty()
+        {
+            return get_unexpired(store, key).map_or(Reply::Null, Reply::bulk);
+        }
+        self.evaluate(store, command, fetched, now_ms)
+    }
+
+    fn evaluate(
         &self,
         store: &mut Store,
         command: &Command<'_>,
-        recalled: &Recalled,
+        fetched: &FetchedValues,
         now_ms: u64,
     ) -> Reply {
         if key_scan::is_about_all_keys(command) {
-            return self.sweep_cache(store, command, now_ms);
+            return self.evaluate_on_all_keys(store, command, now_ms);
         }
         let ttl_jitter_percent = self.context.config().cache_ttl_jitter_percent;
-        let view = CacheView { store, recalled, ttl_jitter_percent };
+        let view = CacheView { store, fetched, ttl_jitter_percent };
         match command::evaluate(command, &view, now_ms) {
             Outcome::NeedValues { .. } => Reply::error("ERR a value in memory was not in memory"),
             Outcome::Done { reply, writes, reads } => {
-                // Somebody is told that these are not there: no value that a waiting command knows comes back.
+                // The client sees these keys as absent, so values that waiting commands have
+                // fetched for them must not be promoted later.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
-                absent.for_each(|(key, _)| self.disk_tier.has_changed(key));
+                absent.for_each(|(key, _)| self.disk_tier.record_change(key));
                 if let Some(size) = too_large(store, &writes) {
-                    store.reclaim(taken_by(&writes));
+                    store.reclaim(memory_needed(&writes));
                     if too_large(store, &writes).is_some() {
                         return out_of_memory(store, size);
                     }
                 }
                 let has_several = 1 < writes.len();
                 let write_all =
-                    || writes.into_iter().for_each(|write| self.write_cache(store, write));
+                    || writes.into_iter().for_each(|write| self.apply_write(store, write));
                 match has_several {
                     true => self.disk_tier.while_changing(|| hashes(command).collect(), write_all),
                     false => write_all(),
                 }
-                // Behind the writes: to make room for what is used, it may go itself, as it is then.
-                if command::is_use(command) && recalled.is_empty() {
+                // Touch after the writes: touching a key can evict it, and the evicted value must
+                // be the new one.
+                if command::is_use(command) && fetched.is_empty() {
                     touch_keys(store, command);
                 }
                 reply
@@ -159,21 +213,21 @@ impl LocalCache {
         }
     }
 
-    fn write_cache(&self, store: &mut Store, write: Write<'_>) {
+    fn apply_write(&self, store: &mut Store, write: Write<'_>) {
         match write {
             Write::Put { key, value, expires_at_ms } => {
-                self.disk_tier.has_changed(key);
+                self.disk_tier.record_change(key);
                 let version = self.next_version();
                 store.put(slots::slot(key), key, &value, version, expires_at_ms, None);
             }
             Write::Delete { key } => {
-                self.disk_tier.has_changed(key);
+                self.disk_tier.record_change(key);
                 store.remove(slots::slot(key), key);
             }
         }
     }
 
-    fn sweep_cache(&self, store: &mut Store, command: &Command<'_>, now_ms: u64) -> Reply {
+    fn evaluate_on_all_keys(&self, store: &mut Store, command: &Command<'_>, now_ms: u64) -> Reply {
         match command {
             Command::DbSize => Reply::Integer(store.len() as i64),
             Command::RandomKey => {
@@ -188,64 +242,52 @@ impl LocalCache {
             }
             Command::FlushDb | Command::FlushAll => {
                 store.clear_slots(0..SLOT_COUNT);
-                self.disk_tier.was_emptied();
+                self.disk_tier.record_clear();
                 Reply::OK
             }
             Command::KeyRange(range) => self.key_range(store, range, now_ms),
             _ => {
                 key_scan::evaluate(command, store, 0..SLOT_COUNT, now_ms, None)
-                    .expect("no key of a cache is shelved")
+                    .expect("keys of `cache` are never spilled")
                     .0
             }
         }
     }
 
-    pub(crate) fn run_transaction(
+    fn run_transaction(
         &self,
         commands: &[OwnedCommand],
         watches: &[(Bytes, u64)],
-        recalled: &Recalled,
+        fetched: &FetchedValues,
     ) -> Reply {
         if watches.iter().any(|(key, token)| !self.is_unchanged(key, *token)) {
             return Reply::NullArray;
         }
-        // What was carried out stays so: the reply must fit before the first command is.
-        if let Some(refusal) = self.refuse_cache_transaction(commands, recalled) {
+        // There is no rollback, so check the reply size before executing the first command.
+        if let Some(refusal) = self.check_reply_size(commands, fetched) {
             return refusal;
         }
         let run = |owned: &OwnedCommand| match parse(&owned.arguments()) {
-            Ok(command) => self.execute_in_memory(&command, recalled),
+            Ok(command) => self.execute_in_memory(&command, fetched),
             Err(error) => Reply::error(error.to_string()),
         };
         let run_all = || Reply::Array(commands.iter().map(run).collect());
         self.disk_tier.while_changing(|| changed_by(commands), run_all)
     }
 
-    fn refuse_cache_transaction(
+    fn check_reply_size(
         &self,
         commands: &[OwnedCommand],
-        recalled: &Recalled,
+        fetched: &FetchedValues,
     ) -> Option<Reply> {
         let store = &*self.store();
-        let view = CacheView { store, recalled, ttl_jitter_percent: 0 };
+        let view = CacheView { store, fetched, ttl_jitter_percent: 0 };
         refuse_transaction(commands, |key| view.get(key).size())
     }
 
-    /// What `WATCH` remembers of a key: the number of the last write of all, or, of one that is not
-    /// there, how many of its hash slot have vanished, so that one that came and went meanwhile does not
-    /// look untouched.
-    pub(crate) fn watch_token(&self, key: &[u8]) -> u64 {
-        let now_ms = runtime::clock::wall_ms();
-        let (store, slot) = (self.store(), slots::slot(key));
-        match store.peek(slot, key) {
-            Some(found) if is_over(found.expires_at_ms, now_ms) => ABSENT | found.version,
-            Some(_) => self.last_version.get(),
-            None => ABSENT | store.removal_counter(slot),
-        }
-    }
-
-    /// Whether a key is what it was when the token was made. The store keeps 32 bits of a version: what
-    /// was written longer ago than that many writes may look changed, and never the other way round.
+    /// Returns whether a key is unchanged since `token` was taken. The store keeps only 32 bits of
+    /// a version, so a key written more than 2^32 writes ago may appear changed. A changed key
+    /// never appears unchanged.
     fn is_unchanged(&self, key: &[u8], token: u64) -> bool {
         let now_ms = runtime::clock::wall_ms();
         let found = self
@@ -262,26 +304,20 @@ impl LocalCache {
         }
     }
 
-    /// Memory is empty then; what has overflowed is `disk_tier`'s business.
-    pub(crate) fn clear_memory(&self) {
+    /// Removes all keys from memory. The caller clears the disk tier.
+    fn clear_memory(&self) {
         self.store_mut().clear_slots(0..SLOT_COUNT);
-        self.disk_tier.was_emptied();
+        self.disk_tier.record_clear();
     }
 
-    /// Removes keys whose time is over. Whether there may be more of them.
-    pub(crate) fn expire_keys(&self) -> bool {
-        let now_ms = runtime::clock::wall_ms();
-        self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX
-    }
-
-    pub(crate) fn next_version(&self) -> u64 {
+    fn next_version(&self) -> u64 {
         let version = self.last_version.get() + 1;
         self.last_version.set(version);
         version
     }
 
-    /// The reply to `KEYRANGE` in `cache`, which is all here.
-    pub(crate) fn key_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
+    /// Returns the reply to `KEYRANGE`. All keys of `cache` are local.
+    fn key_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
         if !store.is_ordered() {
             return unordered(KEYSPACE_CACHE, &self.context.config().name);
         }
@@ -289,34 +325,6 @@ impl LocalCache {
             Ok(part) => part.reply(range),
             Err(_) => Reply::error("ERR a value in memory was not in memory"),
         }
-    }
-
-    pub(crate) fn store(&self) -> Ref<'_, Store> {
-        self.store.borrow()
-    }
-
-    pub(crate) fn store_mut(&self) -> RefMut<'_, Store> {
-        self.store.borrow_mut()
-    }
-
-    /// The size of a key's value, 0 if there is none. `None` if it may be in the disk tier only.
-    pub(crate) fn value_size(&self, key: &[u8]) -> Option<usize> {
-        let found = self.store().peek(slots::slot(key), key).map(|found| found.size as usize);
-        found.or_else(|| (!self.disk_tier.has(key)).then_some(0))
-    }
-
-    /// Bytes that a command which returns no value may still read from the disk tier.
-    pub(crate) fn disk_read_size(&self, command: &Command<'_>) -> usize {
-        if !access::looks(command) {
-            return 0;
-        }
-        let is_away = |key: &&[u8]| self.value_size(key).is_none();
-        REPLY_SIZE_MAX.min(command::keys(command).filter(is_away).count() * VALUE_SIZE_MAX)
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.cache_disk = self.disk_tier.status();
     }
 }
 
@@ -329,9 +337,9 @@ impl View for CacheView<'_> {
                     expires_at_ms: found.expires_at_ms,
                     value,
                 },
-                Value::Log(..) => Seen::Absent, // Nothing of this keyspace is in the log.
+                Value::Log(..) => Seen::Absent, // This keyspace has no values in the log.
             },
-            None => self.recalled.seen(key),
+            None => self.fetched.seen(key),
         }
     }
 
@@ -340,14 +348,14 @@ impl View for CacheView<'_> {
     }
 }
 
-/// Touches the key, and hides it when its time is over.
-fn cached<'a>(store: &'a mut Store, key: &[u8]) -> Option<&'a [u8]> {
+/// Returns a key's value and records the access. Returns `None` if the key has expired.
+fn get_unexpired<'a>(store: &'a mut Store, key: &[u8]) -> Option<&'a [u8]> {
     let found = store.get(slots::slot(key), key)?;
-    // Most keys never expire: for them nobody asks for the time.
-    let is_over =
+    // Most keys have no expiry, so avoid reading the clock for them.
+    let is_expired =
         found.expires_at_ms != 0 && is_over(found.expires_at_ms, runtime::clock::wall_ms());
     match found.value {
-        Value::Memory(value) if !is_over => Some(value),
+        Value::Memory(value) if !is_expired => Some(value),
         Value::Memory(_) | Value::Log(..) => None,
     }
 }
@@ -356,7 +364,7 @@ fn hashes<'a>(command: &Command<'a>) -> impl Iterator<Item = KeyHash> + use<'a> 
     command::keys(command).map(KeyHash::of)
 }
 
-/// The keys that a transaction may change.
+/// Returns the hashes of the keys that a transaction may change.
 fn changed_by(commands: &[OwnedCommand]) -> BTreeSet<KeyHash> {
     let mut changed = BTreeSet::new();
     for owned in commands {
@@ -369,8 +377,8 @@ fn changed_by(commands: &[OwnedCommand]) -> BTreeSet<KeyHash> {
     changed
 }
 
-/// The bytes of what would not be kept, if something would not. If nobody has to go for others, there must be
-/// room for all of it.
+/// Returns the size of the writes that do not fit, or `None` if all fit. Without an eviction
+/// policy, they must all fit into the free part of the budget.
 fn too_large(store: &Store, writes: &[Write<'_>]) -> Option<usize> {
     let puts = puts(writes);
     if let Some((key_size, value_size)) =
@@ -378,17 +386,17 @@ fn too_large(store: &Store, writes: &[Write<'_>]) -> Option<usize> {
     {
         return Some(key_size + value_size);
     }
-    let left = store.memory_bytes_max().saturating_sub(store.bytes_used());
-    let is_kept = store.eviction() != Eviction::None || taken_by(writes) <= left;
-    (!is_kept).then(|| puts.map(|(key_size, value_size)| key_size + value_size).sum())
+    let free = store.memory_bytes_max().saturating_sub(store.bytes_used());
+    let fits = store.eviction() != Eviction::None || memory_needed(writes) <= free;
+    (!fits).then(|| puts.map(|(key_size, value_size)| key_size + value_size).sum())
 }
 
-/// The most that they take of the budget, in bytes.
-fn taken_by(writes: &[Write<'_>]) -> u64 {
+/// Returns an upper bound on the memory that `writes` use, in bytes.
+fn memory_needed(writes: &[Write<'_>]) -> u64 {
     puts(writes).map(|(key_size, value_size)| Store::item_size_max(key_size, value_size)).sum()
 }
 
-/// The sizes of each key and its value.
+/// Returns the key size and value size of each put.
 fn puts(writes: &[Write<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
     writes.iter().filter_map(|write| match write {
         Write::Put { key, value, .. } => Some((key.len(), value.len())),
@@ -399,7 +407,7 @@ fn puts(writes: &[Write<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
 fn out_of_memory(store: &Store, size: usize) -> Reply {
     let memory_bytes_max = store.memory_bytes_max();
     match store.eviction() {
-        // As Redis begins it: clients look for these words.
+        // The message starts with the Redis text, which clients match on.
         Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
             "command not allowed when used memory > 'maxmemory': the keyspace `cache` has \
              {memory_bytes_max} bytes (`keyspaces.cache.memory_max`) and evicts nothing \

@@ -1,10 +1,11 @@
-//! Checkpoints: what a restart must know of every group, so that it need not read the log before.
+//! Checkpoints: write the state of every group, so that recovery can skip the log before the mark.
 //!
-//! **Invariant.** What a checkpoint says of a group (its state, its keys' places, its open entries) is
-//! read and appended without waiting in between. Between the mark and a group's turn nothing of that
-//! group may be half way: no snapshot is being installed, and one that is arriving is given up.
-//! What is large of it is written before that turn, which then says only what has changed since: everybody
-//! waits while it lasts, and a shard may have millions of keys.
+//! Invariant: a group's state, value pointers and unapplied entries are captured and appended in
+//! one step, without yielding (`checkpoint_group`). No snapshot may be partly done at that point:
+//! the step waits for one that is being installed and abandons one that is being received.
+//!
+//! That step blocks all other tasks, and a shard may have millions of keys. Most index pages are
+//! therefore written incrementally beforehand (`write_ahead`), and the step writes only the rest.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -28,22 +29,23 @@ use crate::snapshot::SnapshotReceiver;
 use crate::state_machine::{CheckpointState, MetaRecord, meta_record};
 use crate::storage::{Hold, KeySpill, Quota, Storage, to_log_record};
 
-/// The pause before a condition is checked again.
-const WAIT: Duration = Duration::from_millis(5);
+/// Pause before a condition is checked again.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// After so many waits a checkpoint is taken, though much would be written again.
-const WAITS_MAX: u32 = 2_000;
+/// After this many polls, a checkpoint starts even if it must re-append many unapplied entries.
+const POLLS_MAX: u32 = 2_000;
 
-/// After so many of them no more snapshots may begin to arrive.
-const SNAPSHOT_WAITS_MAX: u32 = 200;
+/// After this many polls, new incoming snapshots are refused so that the checkpoint can start.
+const SNAPSHOT_POLLS_MAX: u32 = 200;
 
-/// So many hash slots are looked at before others have their turn.
+/// Number of hash slots that `write_ahead` processes in one step.
 const AHEAD_SLOT_COUNT: u16 = 64;
 
-/// And so many pages are written of them, unless clients change keys faster.
+/// Number of pages that `write_ahead` writes in one step, unless clients change keys faster.
 const AHEAD_PAGE_COUNT: usize = 8;
 
-/// What takes less is left for the group's turn: two small pages cost more than one.
+/// `write_ahead` leaves smaller changes to `checkpoint_group`, because two small pages cost more
+/// than one.
 const AHEAD_SIZE_MIN: u64 = 32 * 1024;
 
 /// Takes checkpoints.
@@ -92,12 +94,22 @@ impl Checkpointer {
             return;
         }
         self.storage.set_checkpointing(true);
-        self.checkpoint_from_here(plan).await;
+        self.write_checkpoint(plan).await;
         self.storage.set_checkpointing(false);
     }
 
-    async fn checkpoint_from_here(&self, plan: Plan) {
-        self.quota.grant(&plan); // Others may have given it back while this waited.
+    /// Returns whether a checkpoint would re-append little and abandon no snapshot.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.has_few_unapplied() && !self.snapshot_receiver.are_snapshots_arriving()
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.checkpoint_bytes = self.page_bytes.get();
+    }
+
+    async fn write_checkpoint(&self, plan: Plan) {
+        self.quota.grant(&plan); // An earlier grant may have ended during the wait.
         let mut start = self.storage.engine_mut().mark();
         let mut upto = Sequence(0);
         {
@@ -112,9 +124,9 @@ impl Checkpointer {
             loop {
                 self.write_ahead(number).await;
                 if self.context.is_stopping() {
-                    return; // Nothing may be appended to a log that is being closed.
+                    return; // Nothing may be appended while the log is closing.
                 }
-                // What a turn appends is not small if much is open, and the log takes only so much at once.
+                // A group may have many unapplied entries, and the log's write backlog is limited.
                 let must_wait = self.groups.get(number).is_installing()
                     || self.storage.is_backlogged()
                     || !self.groups.can_reappend_unapplied(number);
@@ -125,17 +137,17 @@ impl Checkpointer {
                         start.weight += self.storage.engine().replay_weight() - weight;
                         break;
                     }
-                    None => runtime::sleep(WAIT).await,
+                    None => runtime::sleep(POLL_INTERVAL).await,
                 }
             }
-            // A restart reads the pages that this group has now, and the values that they name, whatever makes them
-            // superfluous meanwhile.
-            let is_named = |victim| {
+            // Recovery reads the group's current pages and the values that they refer to, even if
+            // those become obsolete later. Their segments must stay.
+            let is_referenced = |victim| {
                 self.storage.holds_live_bytes(victim) && !planted(Bug::VictimNotAskedAgain)
             };
             if !victims.is_empty() {
-                let with_pages = self.page_segments(number);
-                victims.retain(|victim| !with_pages.contains(victim) && !is_named(*victim));
+                let page_segments = self.page_segments(number);
+                victims.retain(|victim| !page_segments.contains(victim) && !is_referenced(*victim));
             }
             if buggify(BuggifyPoint::SpillAll) {
                 self.spill.spill_all();
@@ -145,50 +157,49 @@ impl Checkpointer {
                 return;
             }
         }
-        // What was applied, or installed, before its group's turn may lie in a victim; what was not applied
-        // then has been written again, and lies elsewhere.
-        let open = self.groups.unapplied_segments();
+        // Data applied or installed before its group was checkpointed may be in a victim. Entries
+        // that were unapplied at that point have been re-appended elsewhere.
+        let unapplied = self.groups.unapplied_segments();
         let is_needed =
-            |victim: &u32| self.storage.holds_live_bytes(*victim) || open.contains(victim);
+            |victim: &u32| self.storage.holds_live_bytes(*victim) || unapplied.contains(victim);
         victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotAskedAgain));
-        let aside_upto = self.storage.engine().cold_appended();
-        let checkpoint = Checkpoint { start, upto, aside_upto, victims };
+        let cold_upto = self.storage.engine().cold_appended();
+        let checkpoint = Checkpoint { start, upto, aside_upto: cold_upto, victims };
         self.storage.engine_mut().commit_checkpoint(checkpoint);
         while self.storage.engine().is_committing() && !self.context.is_stopping() {
-            runtime::sleep(WAIT).await;
+            runtime::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until what a checkpoint appends again is little, and until snapshots have arrived.
+    /// Waits until few entries are unapplied and no snapshot is being received, within limits.
     async fn wait_for_quiet(&self) {
         let is_hasty = buggify(BuggifyPoint::HastyCheckpoint);
-        let waits_max = if is_hasty { 40 } else { WAITS_MAX };
-        for waits in 0.. {
-            let are_arriving = self.snapshot_receiver.are_snapshots_arriving();
-            // A shard may take minutes to arrive; given up, it would begin anew, and again be given up.
-            let may_go_on = are_arriving && !is_hasty && !self.quota.is_low_on_space();
-            let is_patient = waits < waits_max || may_go_on;
-            // Nothing is accepted any more then, so nothing would be applied either.
-            // Nor while the snapshot that it needs waits for the room that this makes.
-            let may_wait = is_patient
+        let polls_max = if is_hasty { 40 } else { POLLS_MAX };
+        for polls in 0.. {
+            let is_receiving = self.snapshot_receiver.are_snapshots_arriving();
+            // Receiving a shard may take minutes. An abandoned transfer would restart and be
+            // abandoned again by the next checkpoint.
+            let may_finish_receiving = is_receiving && !is_hasty && !self.quota.is_low_on_space();
+            let is_within_limit = polls < polls_max || may_finish_receiving;
+            // Waiting is useless when the log is out of space: no entry is accepted, so none would
+            // be applied. The same holds while a needed snapshot waits for the space that this
+            // checkpoint frees.
+            let may_wait = is_within_limit
                 && !self.quota.is_out_of_space()
                 && !self.snapshot_receiver.needs_space();
             if self.is_quiet() || !may_wait || self.context.is_stopping() {
                 break;
             }
-            // Entries that are open for long may be open for want of a snapshot: that one must come.
-            self.snapshot_receiver.set_paused(self.is_little_open() && SNAPSHOT_WAITS_MAX <= waits);
-            runtime::sleep(WAIT).await;
+            // Entries may stay unapplied because a snapshot is needed, so do not block snapshots
+            // then.
+            self.snapshot_receiver
+                .set_paused(self.has_few_unapplied() && SNAPSHOT_POLLS_MAX <= polls);
+            runtime::sleep(POLL_INTERVAL).await;
         }
         self.snapshot_receiver.set_paused(false);
     }
 
-    /// Whether a checkpoint would append little again, and give up no snapshot.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.is_little_open() && !self.snapshot_receiver.are_snapshots_arriving()
-    }
-
-    fn is_little_open(&self) -> bool {
+    fn has_few_unapplied(&self) -> bool {
         self.storage.unapplied_bytes() <= self.storage.engine().segment_size() / 4
     }
 
@@ -197,10 +208,11 @@ impl Checkpointer {
         self.storage.store().page_segments(&slots).collect()
     }
 
-    /// What a restart must know of a group, as of now. `None`: later.
+    /// Appends a group's current state, remaining pages and unapplied entries. Returns the sequence
+    /// number of the last record, or `None` if the caller must retry later.
     fn checkpoint_group(&self, number: u32) -> Option<Sequence> {
         let mut group = self.groups.get_mut(number);
-        // What is arriving has its items before the group's new beginning.
+        // The records of a partly received snapshot would precede the group's new replay start.
         self.snapshot_receiver.abandon(number);
         group.count_checkpoint();
         let mut pages = Vec::new();
@@ -210,8 +222,8 @@ impl Checkpointer {
             self.write_pages(number, |store, append| store.write_pages(&slots, size_min, append))?;
             pages = self.storage.store().page_list(&slots);
         }
-        let slot = group.machine().applied;
-        let configuration = group.core().configuration_at(slot)?.clone();
+        let applied = group.machine().applied;
+        let configuration = group.core().configuration_at(applied)?.clone();
         let is_placement = number == PLACEMENT_GROUP;
         let state = CheckpointState {
             promised: group.core().status().promised,
@@ -234,19 +246,19 @@ impl Checkpointer {
         self.quota
             .grant_space_for_group(sizes.clone().map(u64::from).sum(), group.unapplied().bytes());
         if self.storage.engine().device_lacks_space_for(sizes.chain(group.unapplied().sizes())) {
-            return None; // The pages may have taken the last segment.
+            return None; // The pages may have used the last free segment.
         }
         let mut upto = None;
         for (index, part) in (0..).zip(&parts) {
             let part =
                 MetaRecord::Checkpoint { index, count: parts.len() as u32, bytes: part.to_vec() };
             let part = part.encode();
-            upto = Some(self.storage.append(&to_log_record(number, slot, &part)).0);
+            upto = Some(self.storage.append(&to_log_record(number, applied, &part)).0);
         }
         upto.max(self.groups.reappend_unapplied(&mut group))
     }
 
-    /// Writes what is large of a group's pages: see the module's text.
+    /// Writes most of a group's index pages in small steps, ahead of `checkpoint_group`.
     async fn write_ahead(&self, number: u32) {
         if number == PLACEMENT_GROUP {
             return;
@@ -262,35 +274,37 @@ impl Checkpointer {
                 return;
             }
             if self.groups.get(number).is_installing() {
-                runtime::sleep(WAIT).await;
-                slots = self.context.slots_of(number); // All of it will be new.
+                runtime::sleep(POLL_INTERVAL).await;
+                slots = self.context.slots_of(number); // The snapshot replaces all keys.
                 continue;
             }
-            let some = slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
-            // Nothing is shelved again of a bucket that is chosen.
-            let spilled_slot = self.storage.store().base_needing_reload(&some);
+            let step_slots =
+                slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
+            // A bucket that is selected for a new base is not spilled again, so this loop ends.
+            let spilled_slot = self.storage.store().base_needing_reload(&step_slots);
             if let Some(slot) = spilled_slot {
                 self.spill.reload_bucket(slot, &mut Hold::default()).await;
                 continue;
             }
             let mut is_slice = false;
             let written = self.write_pages(number, |store, append| {
-                let slice = store.write_slice(&some, page_count, append)?;
+                let slice = store.write_slice(&step_slots, page_count, append)?;
                 is_slice = slice.is_some();
-                slice.map_or_else(|| store.write_pages(&some, size_min, append), Ok)
+                slice.map_or_else(|| store.write_pages(&step_slots, size_min, append), Ok)
             });
             if written.is_some() && !is_slice {
-                slots.start = some.end;
+                slots.start = step_slots.end;
             }
             match written {
                 Some(0) if !is_slice => (),
                 Some(_) => runtime::yield_now().await,
-                None => runtime::sleep(WAIT).await,
+                None => runtime::sleep(POLL_INTERVAL).await,
             }
         }
     }
 
-    /// Has the store `write` pages of a group, and returns their bytes. `None`: later.
+    /// Lets `write` append index pages of a group. Returns the bytes written, or `None` if the
+    /// caller must retry later.
     fn write_pages(
         &self,
         number: u32,
@@ -308,16 +322,12 @@ impl Checkpointer {
             }
             Err(EngineError::Busy { .. }) => None,
             Err(EngineError::Full { .. }) => {
-                self.quota.grant_room(); // What fills a log up meanwhile goes when this checkpoint is in effect.
+                // The data that filled the log is freed when this checkpoint takes effect.
+                self.quota.grant_room();
                 None
             }
             Err(error) => runtime::process::fail_now(format!("cannot append a page: {error}")),
         }
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.checkpoint_bytes = self.page_bytes.get();
     }
 }
 
@@ -333,7 +343,7 @@ fn append_page(engine: &mut Engine, number: u32, page: &[u8]) -> Result<Location
     engine.append_cold(&record).map(|(_, location)| location)
 }
 
-/// The ranges of slots that checkpoints are taken of.
+/// Tells the store the slot range of each shard, so that it tracks changes for checkpoints.
 pub(crate) fn track_changes(store: &mut Store, shard_count: u32) {
     let shards: Vec<_> = (1..=shard_count).map(|group| slots_of(group, shard_count)).collect();
     store.track_changes(&shards);

@@ -1,8 +1,7 @@
-//! Giving the disk's space back, and saying so when there is none.
+//! The compaction task: frees space in the log, and tells `Quota` when no more can be freed.
 //!
-//! One cycle after another: the values that are still needed are copied out of the segments that are
-//! worth emptying, then a checkpoint makes everything before its mark superfluous for a restart. See
-//! `evenkeel_engine::compaction` for what that rests on.
+//! Each cycle copies the live values out of the victim segments and then takes a checkpoint, after
+//! which recovery no longer needs the victims. `evenkeel_engine::compaction` states the invariants.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,23 +19,25 @@ use crate::maintenance::checkpoint::Checkpointer;
 use crate::snapshot::SnapshotReceiver;
 use crate::storage::{Quota, Storage};
 
-/// How often it is looked whether anything is to be done.
+/// Interval between checks for compaction work.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The same while looking gives nothing.
+/// Maximum interval while the checks find no work.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The same while nothing is written, and nobody is refused: else a full log would wear its disk out for nothing.
+/// Maximum pause after futile cycles while nothing is written or refused. Without this backoff, a
+/// full log would wear out its disk.
 const IDLE_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// That of two cycles in a row that were in vain: one that writes the index anew gains nothing before the next.
-const HOPEFUL_PAUSE_MAX: Duration = PAUSE.saturating_mul(4);
+/// The pause after two consecutive futile cycles. Compaction counts as exhausted only beyond it,
+/// because a cycle that rewrites the index frees nothing until the next one.
+const EXHAUSTED_AFTER_PAUSE: Duration = PAUSE.saturating_mul(4);
 
-/// How long is waited for others before looking again.
-const WAIT: Duration = Duration::from_millis(5);
+/// Pause before a condition is checked again.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// So often is it looked whether what was emptied is free at last.
-const PIN_WAITS_MAX: u32 = 200;
+/// Maximum number of polls for pins on retired segments to be released.
+const PIN_POLLS_MAX: u32 = 200;
 
 /// Frees space in the log.
 pub(crate) struct Compactor {
@@ -45,8 +46,9 @@ pub(crate) struct Compactor {
     quota: Rc<Quota>,
     snapshot_receiver: Rc<SnapshotReceiver>,
     checkpointer: Rc<Checkpointer>,
-    /// At the end of the last cycle: the bytes written to the main stream, and the most free space seen.
-    record: Cell<(u64, u64)>,
+    /// At the end of the last cycle: the bytes written to the main stream, and the most free space
+    /// seen.
+    last_cycle: Cell<(u64, u64)>,
     /// Bytes of values and pages copied.
     moved_bytes: Cell<u64>,
 }
@@ -65,18 +67,19 @@ impl Compactor {
             quota: Rc::clone(quota),
             snapshot_receiver: Rc::clone(snapshot_receiver),
             checkpointer: Rc::clone(checkpointer),
-            record: Cell::default(),
+            last_cycle: Cell::default(),
             moved_bytes: Cell::default(),
         })
     }
 
-    /// Runs for as long as the node.
+    /// Runs compaction cycles until the node stops.
     pub(crate) async fn run_compaction(self: Rc<Self>) {
         let (mut pause, mut planner) = (PAUSE, Planner::default());
         let mut has_cycled = false;
         loop {
             match std::mem::take(&mut has_cycled) {
-                // All of the pause: in a full log that is when clients have room to write.
+                // Sleep for the full pause: in a full log, this is when clients have space to
+                // write.
                 true => self.pause_while_idle(pause).await,
                 false => runtime::next_tick(pause.min(PAUSE_MAX)).await,
             }
@@ -91,7 +94,7 @@ impl Compactor {
             });
             let plan = match plan {
                 Some(plan) => plan,
-                None if self.storage.is_checkpoint_requested() => self.repair(),
+                None if self.storage.is_checkpoint_requested() => self.repair_plan(),
                 None => {
                     self.quota.set_exhausted(self.quota.is_low_on_space());
                     self.shorten_replay().await;
@@ -99,53 +102,64 @@ impl Compactor {
                 }
             };
             let is_short = plan.is_short;
-            let Some(is_in_vain) = self.cycle(plan).await else { return };
-            pause = if is_in_vain && is_short { IDLE_PAUSE_MAX.min(2 * pause) } else { PAUSE };
-            self.quota.set_exhausted(HOPEFUL_PAUSE_MAX < pause);
+            let Some(is_futile) = self.cycle(plan).await else { return };
+            pause = if is_futile && is_short { IDLE_PAUSE_MAX.min(2 * pause) } else { PAUSE };
+            self.quota.set_exhausted(EXHAUSTED_AFTER_PAUSE < pause);
             has_cycled = true;
         }
     }
 
-    /// Whether it was in vain. `None`: the node stops.
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.compaction_bytes = self.moved_bytes.get();
+    }
+
+    /// Runs one cycle. Returns whether it freed no space, or `None` if the node is stopping.
     async fn cycle(&self, plan: Plan) -> Option<bool> {
-        let (before, makes_way) = (self.room_to_exceed(), self.snapshot_receiver.needs_space());
-        let excess = self.storage.engine().granted_space();
+        let (before, is_for_snapshot) =
+            (self.baseline_headroom(), self.snapshot_receiver.needs_space());
+        let granted_before = self.storage.engine().granted_space();
         let written = || self.storage.engine().status().chunk_bytes;
         let written_before = written();
-        self.quota.set_share(WriteReserve::of(
+        self.quota.set_write_reserve(WriteReserve::of(
             &self.storage.engine(),
             &self.storage.store(),
             &plan,
         ));
         self.quota.grant(&plan);
-        self.note_cycle("begins", &plan.victims);
+        self.log_cycle("begins", &plan.victims);
         for &victim in &plan.victims {
-            if !self.empty(victim).await {
-                break; // What is not empty is not given up.
+            if !self.evacuate(victim).await {
+                break; // The checkpoint keeps victims that are not empty.
             }
             if self.storage.holds_live_bytes(victim) {
-                self.storage.damage().suspect(victim); // Something in it could not be copied.
+                self.storage.damage().suspect(victim); // Some data could not be copied.
             }
         }
         if self.context.is_stopping() {
-            return None; // Nothing may be appended to a log that is being closed.
+            return None; // Nothing may be appended while the log is closing.
         }
-        self.storage.clear_checkpoint_request(); // Who wishes for one from here on needs the next.
+        // A request after this point needs the next checkpoint.
+        self.storage.clear_checkpoint_request();
         self.checkpointer.checkpoint(plan).await;
-        // Large values leave ends of segments that look like room to be had, and are none.
-        let has_shrunk = self.storage.engine().granted_space() < excess;
-        let has_gained = |taken: u64| before < self.own_room().saturating_add(taken) || has_shrunk;
-        if makes_way && !has_gained(0) {
+        // Large values leave unused segment ends, which look reclaimable but are not. Measure the
+        // gain.
+        let has_shrunk = self.storage.engine().granted_space() < granted_before;
+        let has_gained =
+            |taken: u64| before < self.effective_headroom().saturating_add(taken) || has_shrunk;
+        if is_for_snapshot && !has_gained(0) {
             self.snapshot_receiver.note_futile();
         }
-        self.note_cycle("has ended", &[]);
-        self.record.set((written(), before.max(self.own_room())));
-        // Clients may have taken what it gained; a little is the checkpoint's own.
-        let own = self.storage.engine().segment_size() / 8;
-        Some(!has_gained((written() - written_before).saturating_sub(own)))
+        self.log_cycle("has ended", &[]);
+        self.last_cycle.set((written(), before.max(self.effective_headroom())));
+        // Clients may have used the freed space. Subtract an estimate of the checkpoint's own
+        // writes.
+        let checkpoint_overhead = self.storage.engine().segment_size() / 8;
+        Some(!has_gained((written() - written_before).saturating_sub(checkpoint_overhead)))
     }
 
-    /// Waits for so long; for no more than `PAUSE_MAX` once there is anything that a cycle might help with.
+    /// Sleeps for `pause`, but returns within `PAUSE_MAX` of any activity that a cycle could help
+    /// with.
     async fn pause_while_idle(&self, mut pause: Duration) {
         let is_wanted = || {
             self.storage.is_checkpoint_requested()
@@ -163,71 +177,74 @@ impl Compactor {
         }
     }
 
-    /// Takes a checkpoint if a restart would have much to replay, or many names wait for one to leave memory: between two cycles, and between two pieces of a segment,
-    /// which takes seconds where clients write much. Compaction does not wait for a quiet moment for that, and where room
-    /// is short it needs what there is.
+    /// Takes a checkpoint if replay would be long, or if many keys need one before they can be
+    /// spilled. Called between cycles and between the pieces of a segment, because emptying a
+    /// segment takes seconds under heavy writes. Skips the checkpoint if it would have to wait for
+    /// a quiet moment, or if space is low and compaction needs it.
     async fn shorten_replay(&self) {
-        let is_worth_it = {
+        let is_needed = {
             let store = self.storage.store();
             compaction::is_replay_long(&self.storage.engine(), &store)
                 || store.wants_pages()
                 || store.change_count() != 0 && buggify_sometimes(BuggifyPoint::SpillAll)
         };
-        if is_worth_it && self.checkpointer.is_quiet() && !self.quota.is_low_on_space() {
+        if is_needed && self.checkpointer.is_quiet() && !self.quota.is_low_on_space() {
             self.checkpointer.checkpoint(Plan::default()).await;
         }
     }
 
-    /// What was emptied is free as soon as nobody holds it back, and whoever does gives way to clients. Another
-    /// cycle would find nothing more until then, and write again what is not applied: a full log has no room for
-    /// many of those.
+    /// Waits for pins on retired segments to be released, which their holders do when clients are
+    /// blocked. Until then another cycle would free nothing and would re-append the unapplied
+    /// entries, for which a full log has little space.
     async fn wait_for_pins(&self) {
-        for _ in 0..PIN_WAITS_MAX {
+        for _ in 0..PIN_POLLS_MAX {
             if !self.quota.is_blocked_by_pins() || self.context.is_stopping() {
                 return;
             }
-            runtime::sleep(WAIT).await;
+            runtime::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// A checkpoint that somebody wishes for.
-    fn repair(&self) -> Plan {
+    /// Returns the plan for a requested checkpoint: no victims, and space for repairs.
+    fn repair_plan(&self) -> Plan {
         let (engine, store) = (self.storage.engine(), self.storage.store());
         let grant =
             compaction::repair_size(&store, self.quota.reserved_bytes(), engine.segment_size());
         Plan { grant, ..Plan::default() }
     }
 
-    /// What there is to move with, within the limit, once pins have gone. Without what is left aside it would come in whole
-    /// segments, and most cycles with one victim would seem to gain nothing.
-    fn own_room(&self) -> u64 {
+    /// Returns the headroom for compaction within the size limit, counting pinned segments as free.
+    /// It includes the rest of the cold stream's segment. Otherwise it would change only by whole
+    /// segments, and most cycles with one victim would appear futile.
+    fn effective_headroom(&self) -> u64 {
         let engine = self.storage.engine();
-        let unseen =
+        let uncounted =
             engine.cold_free_space() + engine.retired_count() as u64 * engine.segment_size();
-        let unseen = if planted(Bug::GainsUnseen) { 0 } else { unseen };
-        self.quota.room().to_move.saturating_add(unseen).saturating_sub(engine.granted_space())
+        let uncounted = if planted(Bug::GainsUnseen) { 0 } else { uncounted };
+        self.quota.room().to_move.saturating_add(uncounted).saturating_sub(engine.granted_space())
     }
 
-    /// What a cycle has to leave if it is not to be in vain. The rest of the segment aside goes up and down by a large value
-    /// though nothing is gained; so while nobody writes, it is the most that there was lately.
-    fn room_to_exceed(&self) -> u64 {
-        let (engine, room) = (self.storage.engine(), self.own_room());
-        match self.record.get() {
+    /// Returns the headroom that a cycle must exceed to count as a gain. The rest of the cold
+    /// stream's segment varies by the size of a large value even without a gain, so while there are
+    /// no writes the recent maximum is used.
+    fn baseline_headroom(&self) -> u64 {
+        let (engine, headroom) = (self.storage.engine(), self.effective_headroom());
+        match self.last_cycle.get() {
             (written, most) if written == engine.status().chunk_bytes => {
-                most.clamp(room, room.saturating_add(engine.segment_size() / 4))
+                most.clamp(headroom, headroom.saturating_add(engine.segment_size() / 4))
             }
-            _ => room,
+            _ => headroom,
         }
     }
 
-    fn note_cycle(&self, what: &str, victims: &[u32]) {
-        let (room, engine, store) =
+    fn log_cycle(&self, what: &str, victims: &[u32]) {
+        let (headroom, engine, store) =
             (self.quota.room(), self.storage.engine(), self.storage.store());
         tracing::debug!(
             node = self.context.config().name,
             ?victims,
-            to_move = room.to_move,
-            to_put = room.to_put,
+            to_move = headroom.to_move,
+            to_put = headroom.to_put,
             aside = engine.cold_free_space(),
             reserved_bytes = self.quota.reserved_bytes(),
             changes = store.change_bytes(),
@@ -241,21 +258,22 @@ impl Compactor {
         );
     }
 
-    /// Copies what is needed of a segment to elsewhere. `false`: there is no room for more.
-    async fn empty(&self, victim: u32) -> bool {
+    /// Copies the live data out of a segment. Returns `false` if it had to stop early, for lack of
+    /// space or on shutdown.
+    async fn evacuate(&self, victim: u32) -> bool {
         let mut next = Some(0);
-        // What the index refers to no more need not be read.
-        let holds = |at: &u64| {
+        // Stop reading once the index no longer refers to the segment.
+        let has_live_data = |at: &u64| {
             *at < self.storage.engine().durable_end(victim) && self.storage.holds_live_bytes(victim)
         };
         loop {
             self.shorten_replay().await;
-            let Some(offset) = next.filter(holds) else { return true };
+            let Some(offset) = next.filter(has_live_data) else { return true };
             let Ok(piece) = self.storage.begin_scan(victim, offset).await else { return false };
             loop {
-                let least =
+                let headroom_min =
                     compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
-                if self.quota.room().to_move < least || self.context.is_stopping() {
+                if self.quota.room().to_move < headroom_min || self.context.is_stopping() {
                     return false;
                 }
                 match self.relocate(&piece) {
@@ -263,7 +281,7 @@ impl Compactor {
                         self.moved_bytes.set(self.moved_bytes.get() + bytes);
                         break;
                     }
-                    Err(EngineError::Busy { .. }) => runtime::sleep(WAIT).await,
+                    Err(EngineError::Busy { .. }) => runtime::sleep(POLL_INTERVAL).await,
                     Err(_) => return false,
                 }
             }
@@ -292,11 +310,6 @@ impl Compactor {
             }
         });
         result
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.compaction_bytes = self.moved_bytes.get();
     }
 }
 

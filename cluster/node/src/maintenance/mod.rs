@@ -1,4 +1,5 @@
-//! HEADER
+//! Background work on the log: checkpoints shorten replay, compaction frees space, and scrubbing
+//! finds and repairs corruption.
 
 pub(crate) use self::checkpoint::{Checkpointer, track_changes};
 pub(crate) use self::compaction::Compactor;

@@ -1,10 +1,10 @@
-//! Reading what nobody has asked for in a long time, so that damage is found while others still have
-//! what it took; see `evenkeel_engine::scrub` for how it is found, and `repair_value` for what is done then.
+//! Scrubbing: reads the log in the background to find corruption while other replicas still have
+//! the affected data. `evenkeel_engine::scrub` detects corruption and `repair_value` repairs it.
 //!
-//! A pass goes through the whole log, a piece at a time, evenly spread over the interval that the
-//! configuration names: at any size it is a murmur. One segment is read without a pause, since what dies in
-//! it meanwhile may hide what is lost. When an operator asks for a pass, it is as quick as foreground reads
-//! and `FAST_BYTES_PER_SECOND` leave it. A segment in which somebody meets damage is looked at out of turn.
+//! A scheduled pass is spread evenly over the configured interval, which keeps its load low. It
+//! pauses between segments and not within one, because keys overwritten during a check can mask
+//! lost keys. A pass requested by an operator is limited only by foreground reads and
+//! `FAST_BYTES_PER_SECOND`. A segment in which a read failed is checked immediately.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,23 +22,24 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::replication::{RepairOutcome, ValueFetcher};
 use crate::storage::{Hold, KeySpill, Storage};
 
-/// What is read at most when somebody waits for it.
+/// Read rate limit for a requested pass and for suspect segments.
 const FAST_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
 
-/// What is read at most of a segment when nobody does.
+/// Read rate limit within a segment for a scheduled pass.
 const SLOW_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 
-/// Values that nobody could give back are asked for again after this.
+/// Interval at which the repair of unrepaired values is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(600);
 
-/// Without an interval, and to notice that the node is stopping.
-const IDLE: Duration = Duration::from_secs(5);
+/// Maximum sleep, so that the task notices shutdown. Also the pause if scheduled passes are
+/// disabled.
+const SLEEP_MAX: Duration = Duration::from_secs(5);
 
-/// So many keys are gone through at a time, or a single hash slot's.
-const KEYS_PER_TURN: usize = 4_096;
+/// Approximate number of keys examined between yields.
+const KEYS_PER_YIELD: usize = 4_096;
 
-/// After so many values of a segment in a row that nobody has, nobody is asked for the rest.
-const LEFT_IN_A_ROW_MAX: u64 = 64;
+/// After this many consecutive failed repairs in a segment, other replicas are no longer asked.
+const CONSECUTIVE_FAILURES_MAX: u64 = 64;
 
 /// Verifies the log in the background and repairs what is corrupt.
 pub(crate) struct Scrubber {
@@ -46,20 +47,21 @@ pub(crate) struct Scrubber {
     storage: Rc<Storage>,
     spill: Rc<KeySpill>,
     fetcher: Rc<ValueFetcher>,
-    /// An operator has asked for a pass that has not begun.
-    is_asked: Cell<bool>,
-    /// When unrepaired values were last tried again.
+    /// An operator has requested a pass that has not started yet.
+    is_requested: Cell<bool>,
+    /// When the repair of unrepaired values was last retried.
     retried_us: Cell<u64>,
-    /// Segments with a torn tail, which look corrupt but lack nothing, and the number of such ranges.
+    /// Segments with a torn tail, which look corrupt but have lost no data, each with its number of
+    /// corrupt ranges.
     harmless: RefCell<BTreeMap<u32, u64>>,
     status: RefCell<ScrubStatus>,
 }
 
-/// Why a pause is over.
+/// The reason why `Scrubber::pause` returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rest {
-    Over,
-    Asked,
+enum WakeReason {
+    Elapsed,
+    Requested,
     Stopping,
 }
 
@@ -75,66 +77,74 @@ impl Scrubber {
             storage: Rc::clone(storage),
             spill: Rc::clone(spill),
             fetcher: Rc::clone(fetcher),
-            is_asked: Cell::default(),
+            is_requested: Cell::default(),
             retried_us: Cell::default(),
             harmless: RefCell::default(),
             status: RefCell::default(),
         })
     }
 
-    /// Has a pass begun at once. It is over when `ScrubStatus::answered` is what `asked` is now.
+    /// Requests an immediate pass. It is complete when `ScrubStatus::answered` reaches the current
+    /// value of `ScrubStatus::asked`.
     pub(crate) fn ask_for_scrub(&self) {
-        self.is_asked.set(true);
+        self.is_requested.set(true);
         self.storage.damage().wake_scrubber();
-        self.note_scrub(|status| status.asked += 1);
+        self.update_status(|status| status.asked += 1);
     }
 
-    /// Runs for as long as the node.
+    /// Runs passes until the node stops.
     pub(crate) async fn run_scrub(self: Rc<Self>) {
         let interval = self.context.config().scrub_interval;
-        // Not all nodes at once, and not never if each is started again every day.
+        // A random first delay staggers the nodes, and lets a node that is restarted daily still
+        // scrub.
         let first_us = runtime::random_u64() % (interval.as_micros() as u64).max(1);
         let mut due_us = runtime::clock::monotonic_us() + first_us;
         while !self.context.is_stopping() {
-            let left_us = due_us.saturating_sub(runtime::clock::monotonic_us());
-            let pause = if interval.is_zero() { IDLE } else { Duration::from_micros(left_us) };
-            match self.rest(pause, true).await {
-                Rest::Stopping => return,
-                Rest::Over if interval.is_zero() => continue,
-                Rest::Over | Rest::Asked => (),
+            let remaining_us = due_us.saturating_sub(runtime::clock::monotonic_us());
+            let pause =
+                if interval.is_zero() { SLEEP_MAX } else { Duration::from_micros(remaining_us) };
+            match self.pause(pause, true).await {
+                WakeReason::Stopping => return,
+                WakeReason::Elapsed if interval.is_zero() => continue,
+                WakeReason::Elapsed | WakeReason::Requested => (),
             }
             due_us = runtime::clock::monotonic_us() + interval.as_micros() as u64;
             self.pass().await;
         }
     }
 
-    /// Waits, and looks at suspects meanwhile.
-    async fn rest(&self, pause: Duration, heeds_asks: bool) -> Rest {
+    pub(crate) fn status(&self) -> ScrubStatus {
+        ScrubStatus { left: self.storage.damage().unrepaired_count(), ..*self.status.borrow() }
+    }
+
+    /// Sleeps for `pause` and checks suspect segments in the meantime. If `is_interruptible`, a
+    /// requested pass ends the sleep.
+    async fn pause(&self, pause: Duration, is_interruptible: bool) -> WakeReason {
         let end_us = runtime::clock::monotonic_us() + pause.as_micros() as u64;
         loop {
             if self.context.is_stopping() {
-                return Rest::Stopping;
+                return WakeReason::Stopping;
             }
-            if self.is_asked.get() && heeds_asks {
-                return Rest::Asked;
+            if self.is_requested.get() && is_interruptible {
+                return WakeReason::Requested;
             }
             let suspect = self.storage.damage().next_suspect();
             if let Some(segment) = suspect {
-                self.look_out_of_turn(segment).await;
+                self.check_suspect(segment).await;
                 self.storage.damage().clear_suspect(segment);
                 continue;
             }
             let now_us = runtime::clock::monotonic_us();
             if end_us <= now_us {
-                return Rest::Over;
+                return WakeReason::Elapsed;
             }
             self.retry(now_us);
-            let wait = Duration::from_micros(end_us - now_us).min(IDLE);
+            let wait = Duration::from_micros(end_us - now_us).min(SLEEP_MAX);
             runtime::either(runtime::sleep(wait), self.storage.damage().woken()).await;
         }
     }
 
-    /// Others may have come back who have what was lost.
+    /// Periodically retries unrepaired values, because a replica that has them may be back.
     fn retry(&self, now_us: u64) {
         if self.storage.damage().unrepaired_count() == 0 {
             self.retried_us.set(now_us);
@@ -144,156 +154,159 @@ impl Scrubber {
         }
     }
 
-    /// Once through the log, unless it is slow and somebody asks for one meanwhile.
+    /// Checks the whole log once. A scheduled pass is aborted when an operator requests one.
     async fn pass(&self) {
-        let (is_fast, asked) = (self.is_asked.replace(false), self.status.borrow().asked);
+        let (is_fast, request_count) =
+            (self.is_requested.replace(false), self.status.borrow().asked);
         let mut pass = Pass::begin(&self.storage.engine(), &self.storage.store());
         let bytes = pass.bytes_left(&self.storage.engine());
-        self.note_scrub(|status| {
+        self.update_status(|status| {
             status.is_running = true;
             (status.bytes_read, status.bytes) = (0, bytes);
         });
-        let there: BTreeSet<u32> =
-            self.storage.engine().segments().map(|(there, _)| there).collect();
-        self.harmless.borrow_mut().retain(|segment, _| there.contains(segment));
-        let (mut bytes_read, begun_us) = (0, runtime::clock::monotonic_us());
+        let existing: BTreeSet<u32> =
+            self.storage.engine().segments().map(|(segment, _)| segment).collect();
+        self.harmless.borrow_mut().retain(|segment, _| existing.contains(segment));
+        let (mut bytes_read, started_us) = (0, runtime::clock::monotonic_us());
         loop {
             let next = pass.next(&self.storage.engine(), &self.storage.store());
-            let Some(mut look) = next else { break };
+            let Some(mut check) = next else { break };
             let rate = if is_fast { FAST_BYTES_PER_SECOND } else { SLOW_BYTES_PER_SECOND };
-            while let Some(size) = self.look_further(&mut look).await {
-                self.note_scrub(|status| status.bytes_read += size);
+            while let Some(size) = self.check_next_piece(&mut check).await {
+                self.update_status(|status| status.bytes_read += size);
                 bytes_read += size;
                 runtime::sleep(Duration::from_micros(size * 1_000_000 / rate)).await;
             }
-            if pass.finish_segment(&self.storage.engine(), &look) {
-                self.take_detour();
+            if pass.finish_segment(&self.storage.engine(), &check) {
+                self.skip_in_replay();
             }
-            self.judge(&look).await;
+            self.repair_segment(&check).await;
             self.storage.checkpoint_relocations().await;
-            let due_us = if is_fast { 0 } else { begun_us + self.share_us(bytes_read, bytes) };
+            let due_us =
+                if is_fast { 0 } else { started_us + self.paced_duration_us(bytes_read, bytes) };
             let pause_us = due_us.saturating_sub(runtime::clock::monotonic_us());
-            if self.rest(Duration::from_micros(pause_us), !is_fast).await != Rest::Over {
-                return; // The next pass begins from the start, and is quicker.
+            if self.pause(Duration::from_micros(pause_us), !is_fast).await != WakeReason::Elapsed {
+                return; // A requested pass restarts from the beginning at the fast rate.
             }
         }
         if pass.is_tail_missing(&self.storage.engine()) {
-            self.take_detour();
+            self.skip_in_replay();
         }
         self.storage.checkpoint_relocations().await;
         self.storage.engine_mut().renew_superblock();
-        self.note_scrub(|status| {
+        self.update_status(|status| {
             status.is_running = false;
             status.passes += 1;
             status.ended_ms = runtime::clock::wall_ms();
-            status.answered = asked;
+            status.answered = request_count;
         });
     }
 
-    /// How long so much of a pass should take, evenly spread.
-    fn share_us(&self, size: u64, bytes: u64) -> u64 {
+    /// Returns the time that `size` of a pass's `bytes` should take when spread over the interval.
+    fn paced_duration_us(&self, size: u64, bytes: u64) -> u64 {
         let interval_us = self.context.config().scrub_interval.as_micros();
         (interval_us * u128::from(size) / u128::from(bytes.max(size).max(1))) as u64
     }
 
-    /// Replay should not come to something that is not as it was written.
-    fn take_detour(&self) {
+    /// Requests a checkpoint so that replay starts after a corrupt range.
+    fn skip_in_replay(&self) {
         tracing::info!(
             "a part of the log that a restart would read is not as it was written, for damage or a power \
              cut: a checkpoint passes it"
         );
-        self.note_scrub(|status| status.detours += 1);
+        self.update_status(|status| status.detours += 1);
         self.storage.note_relocation();
     }
 
-    fn note_scrub(&self, change: impl FnOnce(&mut ScrubStatus)) {
+    fn update_status(&self, change: impl FnOnce(&mut ScrubStatus)) {
         change(&mut self.status.borrow_mut());
     }
 
-    async fn look_out_of_turn(&self, segment: u32) {
-        let look = SegmentCheck::begin(&self.storage.engine(), segment);
+    async fn check_suspect(&self, segment: u32) {
+        let check = SegmentCheck::begin(&self.storage.engine(), segment);
         let is_needed = self.storage.store().live().contains_key(&segment);
-        let Some(mut look) = look.filter(|_| is_needed || self.is_there(segment)) else {
+        let Some(mut check) = check.filter(|_| is_needed || self.segment_exists(segment)) else {
             self.storage.damage().set_unrepaired(segment, 0);
             return;
         };
-        while let Some(size) = self.look_further(&mut look).await {
+        while let Some(size) = self.check_next_piece(&mut check).await {
             runtime::sleep(Duration::from_micros(size * 1_000_000 / FAST_BYTES_PER_SECOND)).await;
         }
-        self.judge(&look).await;
+        self.repair_segment(&check).await;
         self.storage.checkpoint_relocations().await;
     }
 
-    fn is_there(&self, segment: u32) -> bool {
-        self.storage.engine().segments().any(|(there, _)| there == segment)
+    fn segment_exists(&self, segment: u32) -> bool {
+        self.storage.engine().segments().any(|(number, _)| number == segment)
     }
 
-    /// Reads the next piece; how many bytes it has. `None`: there is none, or the segment has gone.
-    async fn look_further(&self, look: &mut SegmentCheck) -> Option<u64> {
-        let offset = look.next()?;
-        if self.storage.engine().durable_end(look.segment()) <= offset || self.context.is_closing()
+    /// Checks the next piece of a segment and returns its size. Returns `None` at the end of the
+    /// segment, if the segment was freed, or on shutdown.
+    async fn check_next_piece(&self, check: &mut SegmentCheck) -> Option<u64> {
+        let offset = check.next()?;
+        if self.storage.engine().durable_end(check.segment()) <= offset || self.context.is_closing()
         {
             return None;
         }
-        let piece = self.storage.begin_scan(look.segment(), offset).await.ok()?;
+        let piece = self.storage.begin_scan(check.segment(), offset).await.ok()?;
         let slots_of = |stream: u32| {
             let is_shard = stream != PLACEMENT_GROUP && stream < self.context.group_count();
             if is_shard { self.context.slots_of(stream) } else { 0..0 }
         };
-        look.add_piece(&piece, &self.storage.store(), slots_of, slots::slot);
+        check.add_piece(&piece, &self.storage.store(), slots_of, slots::slot);
         Some(piece.size() as u64)
     }
 
-    /// Gives what is missing another place.
-    async fn judge(&self, look: &SegmentCheck) {
-        let segment = look.segment();
-        let is_known = {
+    /// Repairs the values and pages that a finished check found missing.
+    async fn repair_segment(&self, check: &SegmentCheck) {
+        let segment = check.segment();
+        let is_known_harmless = {
             let (store, harmless) = (self.storage.store(), self.harmless.borrow());
-            harmless.get(&segment) == Some(&look.damaged()) && !look.has_missing_records(&store)
+            harmless.get(&segment) == Some(&check.damaged()) && !check.has_missing_records(&store)
         };
-        if look.next().is_some() || is_known || !look.is_suspect(&self.storage.store()) {
+        if check.next().is_some() || is_known_harmless || !check.is_suspect(&self.storage.store()) {
             self.storage.damage().set_unrepaired(segment, 0);
             return;
         }
-        let pages = self.storage.store_mut().replace_pages(segment, |page| look.has(page));
-        let Some((sound, moved, left)) = self.mend_all(look).await else { return };
+        let pages = self.storage.store_mut().replace_pages(segment, |page| check.has(page));
+        let Some((intact, moved, left)) = self.repair_values(check).await else { return };
         if 0 < moved + left {
             tracing::warn!(segment, moved, left, "values of a segment were damaged");
         }
         let before = self.storage.damage().set_unrepaired(segment, left);
-        self.note_scrub(|status| {
+        self.update_status(|status| {
             status.damaged += (moved + left).saturating_sub(before);
             status.mended += moved;
         });
         if pages != 0 {
             self.storage.note_relocation();
         }
-        let is_harmless = pages == 0 && sound + moved + left == 0;
+        let is_harmless = pages == 0 && intact + moved + left == 0;
         if is_harmless {
-            self.harmless.borrow_mut().insert(segment, look.damaged());
+            self.harmless.borrow_mut().insert(segment, check.damaged());
         }
-        if look.breaks_replay(&self.storage.engine()) || !is_harmless {
+        if check.breaks_replay(&self.storage.engine()) || !is_harmless {
             self.storage.engine_mut().exclude_from_replay(segment);
         }
-        if look.breaks_replay(&self.storage.engine()) {
-            self.take_detour();
+        if check.breaks_replay(&self.storage.engine()) {
+            self.skip_in_replay();
         }
     }
 
-    /// Of the values that should be in a segment: how many need not be mended, were, and could not be.
-    /// `None`: the node is stopping.
-    async fn mend_all(&self, look: &SegmentCheck) -> Option<(u64, u64, u64)> {
-        let (mut sound, mut moved, mut left, mut keys) = (0, 0, 0, 0);
-        let mut left_in_a_row = 0;
+    /// Repairs the values that the check did not find. Returns the numbers of intact, repaired and
+    /// unrepaired values, or `None` if the node is stopping.
+    async fn repair_values(&self, check: &SegmentCheck) -> Option<(u64, u64, u64)> {
+        let (mut intact, mut moved, mut left, mut keys) = (0, 0, 0, 0);
+        let mut consecutive_failures = 0;
         let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
         while next.0 < SLOT_COUNT {
             let found = {
                 let store = self.storage.store();
                 keys += store.len_in(next.0);
-                let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { KEYS_PER_TURN };
-                look.lost_in(&store, next, count)
+                let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { KEYS_PER_YIELD };
+                check.lost_in(&store, next, count)
             };
-            let (lost, rest) = match found {
+            let (lost, resume) = match found {
                 Ok(found) => found,
                 Err(Spilled { slot, .. }) => {
                     drop(std::mem::take(&mut hold));
@@ -301,33 +314,33 @@ impl Scrubber {
                     continue;
                 }
             };
-            next = rest.map_or((next.0 + 1, Rank::default()), |rest| (next.0, rest));
+            next = resume.map_or((next.0 + 1, Rank::default()), |rank| (next.0, rank));
             for lost in lost {
                 if self.context.is_stopping() {
                     return None;
                 }
 
-                match self.fetcher.repair_value(&lost, left_in_a_row < LEFT_IN_A_ROW_MAX).await {
-                    RepairOutcome::Sound => sound += 1,
+                match self
+                    .fetcher
+                    .repair_value(&lost, consecutive_failures < CONSECUTIVE_FAILURES_MAX)
+                    .await
+                {
+                    RepairOutcome::Sound => intact += 1,
                     RepairOutcome::Moved => {
                         moved += 1;
-                        left_in_a_row = 0;
+                        consecutive_failures = 0;
                     }
                     RepairOutcome::Left => {
                         left += 1;
-                        left_in_a_row += 1;
+                        consecutive_failures += 1;
                     }
                 }
             }
-            if KEYS_PER_TURN <= keys {
+            if KEYS_PER_YIELD <= keys {
                 keys = 0;
                 runtime::yield_now().await;
             }
         }
-        Some((sound, moved, left))
-    }
-
-    pub(crate) fn status(&self) -> ScrubStatus {
-        ScrubStatus { left: self.storage.damage().unrepaired_count(), ..*self.status.borrow() }
+        Some((intact, moved, left))
     }
 }

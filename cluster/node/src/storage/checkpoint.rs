@@ -1,4 +1,5 @@
-//! HEADER
+//! Checkpoint flags, through which modules below `maintenance` request a checkpoint and wait for
+//! it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,25 +8,25 @@ use evenkeel_runtime as runtime;
 
 use crate::storage::Storage;
 
-/// How often to look whether a checkpoint is done.
-const WAIT: Duration = Duration::from_millis(20);
+/// Interval at which `checkpoint_relocations` polls for the end of a checkpoint.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A checkpoint that takes longer is not waited for; it is asked for again.
-const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(60);
+/// Maximum time that `checkpoint_relocations` waits. Its next call requests a checkpoint again.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether a checkpoint is running or wanted.
+/// Whether a checkpoint is running or requested.
 #[derive(Debug, Default)]
 pub(super) struct CheckpointFlags {
-    /// Set between a checkpoint's mark and its commit.
+    /// Set from a checkpoint's mark until it takes effect.
     is_running: Cell<bool>,
-    /// A checkpoint is to be taken as soon as possible.
+    /// A checkpoint should be taken as soon as possible.
     is_requested: Cell<bool>,
-    /// A value was relocated, which a restart would not know before the next checkpoint.
+    /// A value or page was relocated. Recovery uses the old location until the next checkpoint.
     has_relocations: Cell<bool>,
 }
 
 impl Storage {
-    /// Whether a checkpoint is between its mark and its commit.
+    /// Returns whether a checkpoint has set its mark and has not taken effect yet.
     pub(crate) fn is_checkpointing(&self) -> bool {
         self.checkpoint.is_running.get()
     }
@@ -34,7 +35,7 @@ impl Storage {
         self.checkpoint.is_running.set(is_running);
     }
 
-    /// Asks for a checkpoint as soon as possible.
+    /// Requests a checkpoint as soon as possible.
     pub(crate) fn request_checkpoint(&self) {
         self.checkpoint.is_requested.set(true);
     }
@@ -48,24 +49,26 @@ impl Storage {
         self.checkpoint.is_requested.set(false);
     }
 
-    /// Records that a value or page has a new location that no checkpoint has yet.
+    /// Records that a value or page has a new location that is not in any checkpoint yet.
     pub(crate) fn note_relocation(&self) {
         self.checkpoint.has_relocations.set(true);
     }
 
-    /// Has checkpoints taken, if one is needed, until all that is to be written anew is. Without them a
-    /// restart would look for what was mended where it was damaged, and others may not have it for ever.
+    /// Requests checkpoints until all relocations are durable and no corrupt page remains.
+    /// Otherwise recovery would look for a repaired value at its corrupt location, and other
+    /// replicas may no longer have it by then. Returns early on shutdown or after
+    /// `CHECKPOINT_TIMEOUT`.
     pub(crate) async fn checkpoint_relocations(&self) {
-        let end_us = runtime::clock::monotonic_us() + CHECKPOINT_PATIENCE.as_micros() as u64;
+        let deadline_us = runtime::clock::monotonic_us() + CHECKPOINT_TIMEOUT.as_micros() as u64;
         while self.checkpoint.has_relocations.replace(false) {
             let before = self.engine().status().checkpoints;
             self.request_checkpoint();
             while self.engine().status().checkpoints == before {
-                if self.context.is_stopping() || end_us <= runtime::clock::monotonic_us() {
-                    self.note_relocation(); // The next look tries again.
+                if self.context.is_stopping() || deadline_us <= runtime::clock::monotonic_us() {
+                    self.note_relocation(); // The next call retries.
                     return;
                 }
-                runtime::sleep(WAIT).await;
+                runtime::sleep(POLL_INTERVAL).await;
             }
             if self.store().has_corrupt_pages() {
                 self.note_relocation();

@@ -1,19 +1,19 @@
 //! Segments that are known or suspected to be corrupt.
 //!
-//! Readers report a segment here, the scrubber checks and repairs it, and compaction leaves it alone
-//! in the meantime.
+//! Readers report a segment here, the scrubber checks and repairs it, and compaction skips it in
+//! the meantime.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::Notify;
 
-/// The segments that need the scrubber's attention.
+/// The segments that the scrubber must check or could not repair.
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
     /// Segments to check ahead of the regular pass.
     suspects: RefCell<BTreeSet<u32>>,
-    /// By segment, the number of values that no replica could supply.
+    /// Number of values that could not be repaired, by segment.
     unrepaired: RefCell<BTreeMap<u32, u64>>,
     scrubber: Notify,
 }
@@ -27,7 +27,7 @@ impl Damage {
         }
     }
 
-    /// The segments that may hold values which cannot be moved.
+    /// Returns the segments that may hold unreadable values.
     pub(crate) fn corrupt_segments(&self) -> BTreeSet<u32> {
         let (unrepaired, suspects) = (self.unrepaired.borrow(), self.suspects.borrow());
         unrepaired.keys().chain(suspects.iter()).copied().collect()
@@ -41,7 +41,7 @@ impl Damage {
         self.suspects.borrow_mut().remove(&segment);
     }
 
-    /// The number of values that no replica could supply.
+    /// Returns the number of values that could not be repaired.
     pub(crate) fn unrepaired_count(&self) -> u64 {
         self.unrepaired.borrow().values().sum()
     }
@@ -56,7 +56,7 @@ impl Damage {
         before.unwrap_or(0)
     }
 
-    /// Has every segment with unrepaired values checked again.
+    /// Queues every segment with unrepaired values for another check.
     pub(crate) fn retry_unrepaired(&self) {
         self.suspects.borrow_mut().extend(self.unrepaired.borrow().keys());
     }

@@ -1,4 +1,4 @@
-//! Which shards are not loaded into the store yet after a restart, and which of them to load first.
+//! Tracks which shards are not loaded into the store yet after a restart, and which to load next.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,12 +16,12 @@ impl Loading {
         Loading { unloaded: RefCell::new(unloaded), wanted: RefCell::default() }
     }
 
-    /// The number of groups that are not loaded.
+    /// Returns the number of groups that are not loaded.
     pub(crate) fn count(&self) -> usize {
         self.unloaded.borrow().len()
     }
 
-    /// Whether a group is not loaded yet.
+    /// Returns whether a group is not loaded yet.
     pub(crate) fn contains(&self, group: u32) -> bool {
         self.unloaded.borrow().contains(&group)
     }
@@ -35,7 +35,7 @@ impl Loading {
         is_unloaded
     }
 
-    /// The group to load next.
+    /// Returns the group to load next.
     pub(crate) fn next(&self) -> Option<u32> {
         let wanted = self.wanted.borrow().first().copied();
         wanted.or_else(|| self.unloaded.borrow().first().copied())
@@ -59,6 +59,6 @@ mod tests {
         assert!(loading.prioritize(3) && !loading.prioritize(9));
         let order = std::iter::from_fn(|| loading.next().inspect(|group| loading.finish(*group)));
         assert_eq!(order.collect::<Vec<_>>(), [3, 1, 2, 4]);
-        assert!(!loading.prioritize(3), "it is loaded");
+        assert!(!loading.prioritize(3), "group 3 is already loaded");
     }
 }

@@ -1,4 +1,16 @@
-//! HEADER
+//! Local storage of the keyspace `default`: the log, the in-memory store, and async access to both.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `read` | reads of records and values from the log |
+//! | `quota` | admission of writes by free disk space and memory |
+//! | `key_spill` | spilling keys from memory and reloading them |
+//! | `checkpoint` | checkpoint requests |
+//! | `damage` | segments that may be corrupt |
+//! | `loading` | shards that are not loaded yet after a restart |
+//!
+//! The engine reports completed I/O as events. `Storage::complete` passes each event to the task
+//! that waits for it.
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -32,11 +44,10 @@ mod loading;
 mod quota;
 mod read;
 
-/// Bytes of the entries of all groups that are in the log and not applied yet.
+/// Total size of the unapplied entries of all groups, in bytes.
 pub(crate) type UnappliedBytes = Rc<Cell<u64>>;
 
-/// The log and the in-memory store of the keyspace `default`, with the tasks that wait for the
-/// disk.
+/// The log, the in-memory store of the keyspace `default`, and the tasks that wait for the disk.
 pub(crate) struct Storage {
     context: Rc<NodeContext>,
     engine: RefCell<Engine>,
@@ -47,16 +58,16 @@ pub(crate) struct Storage {
     unapplied_bytes: UnappliedBytes,
     durable_waiters: RefCell<Vec<(Sequence, oneshot::Sender<()>)>>,
     /// When the disk last completed a flush.
-    disk_reported: Cell<Micros>,
+    last_flush: Cell<Micros>,
     /// When the disk last completed a read.
-    disk_read: Cell<Micros>,
+    last_read: Cell<Micros>,
     /// Reads in flight, each with its start time.
-    disk_reads: RefCell<BTreeMap<ReadTicket, (ReadSender, Micros)>>,
+    pending_reads: RefCell<BTreeMap<ReadTicket, (ReadSender, Micros)>>,
     scans: RefCell<BTreeMap<ScanTicket, oneshot::Sender<Piece>>>,
     checkpoint: CheckpointFlags,
     /// Signalled when the engine has closed the log.
     closed: RefCell<Option<oneshot::Sender<()>>>,
-    /// Limits log messages about unreadable records: a failed disk has millions of them.
+    /// Rate limit for log messages about unreadable records; a failed disk has millions of them.
     read_errors: Throttle,
     /// Read latency, including the time in the queue.
     device_read_us: RefCell<Histogram>,
@@ -77,9 +88,9 @@ impl Storage {
             damage: Damage::default(),
             unapplied_bytes: UnappliedBytes::default(),
             durable_waiters: RefCell::default(),
-            disk_reported: Cell::default(),
-            disk_read: Cell::default(),
-            disk_reads: RefCell::default(),
+            last_flush: Cell::default(),
+            last_read: Cell::default(),
+            pending_reads: RefCell::default(),
             scans: RefCell::default(),
             checkpoint: CheckpointFlags::default(),
             closed: RefCell::default(),
@@ -88,7 +99,8 @@ impl Storage {
         })
     }
 
-    /// Appends to the log. A log that cannot grow ends the process: its promises are void.
+    /// Appends a record to the log. Terminates the process on failure, because the node could no
+    /// longer provide the durability that consensus relies on.
     pub(crate) fn append(&self, record: &Record<'_>) -> (Sequence, evenkeel_engine::Location) {
         match self.engine_mut().append(record) {
             Ok(appended) => appended,
@@ -96,7 +108,7 @@ impl Storage {
         }
     }
 
-    /// Waits until the disk has everything that has been appended so far.
+    /// Waits until the log is durable up to `sequence`.
     pub(crate) async fn flushed(&self, sequence: Sequence) {
         if sequence <= self.engine().durable() {
             return;
@@ -106,19 +118,13 @@ impl Storage {
         let _ended = receiver.await;
     }
 
-    fn wake_durable(&self, sequence: Sequence) {
-        let mut waiters = self.durable_waiters.borrow_mut();
-        for (_, sender) in waiters.extract_if(.., |(upto, _)| *upto <= sequence) {
-            let _gone = sender.send(());
-        }
-    }
-
+    /// Returns whether the index refers to any data in `segment`.
     pub(crate) fn holds_live_bytes(&self, segment: u32) -> bool {
         self.store().live().contains_key(&segment)
     }
 
-    /// Whether so much waits for the disk that others must not add to it: what is refused then is what this
-    /// node itself has to write, and that ends it.
+    /// Returns whether the write backlog is so large that optional appends must wait. Otherwise the
+    /// engine could refuse a mandatory append, which terminates the process.
     pub(crate) fn is_backlogged(&self) -> bool {
         PENDING_SIZE_MAX / 2 < self.engine().pending_bytes()
     }
@@ -147,32 +153,32 @@ impl Storage {
         &self.damage
     }
 
-    /// Bytes of the entries of all groups that are in the log and not applied yet.
+    /// Returns the total size of the unapplied entries of all groups, in bytes.
     pub(crate) fn unapplied_bytes(&self) -> u64 {
         self.unapplied_bytes.get()
     }
 
-    /// The counter behind `unapplied_bytes`, which each group keeps up to date.
+    /// Returns the counter behind `unapplied_bytes`, which each group keeps up to date.
     pub(crate) fn unapplied_counter(&self) -> UnappliedBytes {
         Rc::clone(&self.unapplied_bytes)
     }
 
-    /// When the disk last completed a flush.
+    /// Returns when the disk last completed a flush.
     pub(crate) fn last_flush(&self) -> Micros {
-        self.disk_reported.get()
+        self.last_flush.get()
     }
 
-    /// When the disk last completed a flush or a read.
+    /// Returns when the disk last completed a flush or a read.
     pub(crate) fn last_completion(&self) -> Micros {
-        self.disk_reported.get().max(self.disk_read.get())
+        self.last_flush.get().max(self.last_read.get())
     }
 
-    /// Handles one completion of the engine. A flush is first passed to `on_durable`, before the tasks
-    /// that wait for it are woken. Returns `false` once the log is closed.
+    /// Handles one engine event. For a flush, calls `on_durable` before waking the tasks that wait
+    /// for it. Returns `false` once the log is closed.
     pub(crate) fn complete(&self, event: Event, on_durable: impl FnOnce(Sequence)) -> bool {
         match event {
             Event::Durable(sequence) => {
-                self.disk_reported.set(now());
+                self.last_flush.set(now());
                 on_durable(sequence);
                 self.wake_durable(sequence);
             }
@@ -235,8 +241,16 @@ impl Storage {
         status.log_encryption_key = engine.key.map(|key| key.to_string()).unwrap_or_default();
         status.disk_backend = engine.disk.to_string();
     }
+
+    fn wake_durable(&self, sequence: Sequence) {
+        let mut waiters = self.durable_waiters.borrow_mut();
+        for (_, sender) in waiters.extract_if(.., |(upto, _)| *upto <= sequence) {
+            let _gone = sender.send(());
+        }
+    }
 }
 
+/// Wraps an encoded `MetaRecord` of a group in a log record.
 pub(crate) fn to_log_record(group: u32, commit: LogIndex, payload: &[u8]) -> Record<'_> {
     Record {
         kind: RecordKind::State,

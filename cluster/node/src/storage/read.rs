@@ -1,7 +1,7 @@
-//! Values out of this node's log.
+//! Reads records and values from this node's log.
 //!
-//! A record is read and checked as a whole, and that of an `MSET` has thousands of values: who wants several of them reads
-//! it once.
+//! A record is read and verified as a whole, and the record of an `MSET` can hold thousands of
+//! values. `begin_reads` therefore reads a record once for all values that are needed from it.
 
 use bytes::Bytes;
 use evenkeel_core::consensus::Micros;
@@ -12,16 +12,16 @@ use tokio::sync::oneshot;
 use crate::context::now;
 use crate::storage::Storage;
 
-/// A record on its way from the disk.
+/// A record read in flight.
 pub(crate) type PendingRead<T = Bytes> = oneshot::Receiver<Result<T, ReadError>>;
 
-/// Who waits for one.
+/// The channel that receives the result of a read.
 pub(super) enum ReadSender {
     Payload(oneshot::Sender<Result<Bytes, ReadError>>),
     Record(oneshot::Sender<Result<Located, ReadError>>),
 }
 
-/// A record on its way, and who wants which of its operations.
+/// A record read in flight, with the indexes of the needed operations and a caller's tag for each.
 pub(crate) struct SharedRead<T> {
     location: Location,
     read: PendingRead,
@@ -29,59 +29,61 @@ pub(crate) struct SharedRead<T> {
 }
 
 impl Storage {
-    /// The value at one operation of one record. `None`: its bytes are damaged.
+    /// Reads the value of operation `index` in a record. Returns `None` if the record is corrupt.
     pub(crate) async fn read_value(&self, location: Location, index: u32) -> Option<Bytes> {
         let payload = payload(self.begin_read(location)).await?;
         value(&Batch::decode(&payload).ok()?.operation(index)?)
     }
 
-    /// Asks for the record at a place.
+    /// Starts to read the record at `location`.
     pub(crate) fn begin_read(&self, location: Location) -> PendingRead {
         let (sender, receiver) = oneshot::channel();
         let ticket = self.engine_mut().read(location);
-        self.disk_reads.borrow_mut().insert(ticket, (ReadSender::Payload(sender), now()));
+        self.pending_reads.borrow_mut().insert(ticket, (ReadSender::Payload(sender), now()));
         receiver
     }
 
-    /// The same for that of a shelved key.
-    pub(crate) fn begin_locate(&self, vicinity: ApproximateLocation) -> PendingRead<Located> {
+    /// Starts to read the record of a spilled key, of which only the approximate location is known.
+    pub(super) fn begin_locate(&self, vicinity: ApproximateLocation) -> PendingRead<Located> {
         let (sender, receiver) = oneshot::channel();
         let ticket = self.engine_mut().locate(vicinity);
-        self.disk_reads.borrow_mut().insert(ticket, (ReadSender::Record(sender), now()));
+        self.pending_reads.borrow_mut().insert(ticket, (ReadSender::Record(sender), now()));
         receiver
     }
 
-    /// The disk has answered: who is to hear of that.
+    /// Records the completion of a read and returns the channel for its result.
     pub(super) fn end_read(
         &self,
         ticket: ReadTicket,
         error: Option<&ReadError>,
     ) -> Option<ReadSender> {
-        self.disk_read.set(now());
+        self.last_read.set(now());
         if let Some(error) = error
             && let Some(untold) = self.read_errors.admit(now().0)
         {
             tracing::error!(%error, untold, "a record on disk is damaged");
         }
-        let (sender, since) = self.disk_reads.borrow_mut().remove(&ticket)?;
-        self.device_read_us.borrow_mut().record(now().since(since).0);
+        let (sender, started) = self.pending_reads.borrow_mut().remove(&ticket)?;
+        self.device_read_us.borrow_mut().record(now().since(started).0);
         Some(sender)
     }
 
-    /// Asks for the next so many records of `homes`, which had best be in order. None: there are no more.
+    /// Starts up to `count` record reads for the next value pointers in `pointers`. Adjacent
+    /// pointers into one record share a read, so they should be sorted. Returns an empty vector at
+    /// the end.
     pub(crate) fn begin_reads<T>(
         &self,
-        homes: &mut impl Iterator<Item = ((Location, u32), T)>,
+        pointers: &mut impl Iterator<Item = ((Location, u32), T)>,
         count: usize,
     ) -> Vec<SharedRead<T>> {
         let mut reads: Vec<SharedRead<T>> = Vec::new();
         while reads.len() < count
-            && let Some(((location, index), whose)) = homes.next()
+            && let Some(((location, index), tag)) = pointers.next()
         {
             match reads.last_mut().filter(|last| last.location == location) {
-                Some(last) => last.wanted.push((index, whose)),
+                Some(last) => last.wanted.push((index, tag)),
                 None => {
-                    let (read, wanted) = (self.begin_read(location), vec![(index, whose)]);
+                    let (read, wanted) = (self.begin_read(location), vec![(index, tag)]);
                     reads.push(SharedRead { location, read, wanted });
                 }
             }
@@ -89,9 +91,9 @@ impl Storage {
         reads
     }
 
-    /// The start time of the oldest read in flight.
+    /// Returns the start time of the oldest read in flight.
     pub(crate) fn oldest_read(&self) -> Option<Micros> {
-        self.disk_reads.borrow().values().next().map(|(_, since)| *since)
+        self.pending_reads.borrow().values().next().map(|(_, started)| *started)
     }
 
     /// Starts to read a segment sequentially, from an offset.
@@ -104,22 +106,23 @@ impl Storage {
 }
 
 impl<T> SharedRead<T> {
-    /// Everybody's value. `None`: its bytes are damaged.
+    /// Waits for the record and returns each tag with its value, or `None` if the record is
+    /// corrupt.
     pub(crate) async fn values(self) -> Vec<(T, Option<Bytes>)> {
         let payload = payload(self.read).await;
         let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
         let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
-        let of = |(index, whose)| (whose, operations.get(index as usize).and_then(value));
-        self.wanted.into_iter().map(of).collect()
+        let value_of = |(index, tag)| (tag, operations.get(index as usize).and_then(value));
+        self.wanted.into_iter().map(value_of).collect()
     }
 }
 
-/// `None`: it is damaged.
+/// Waits for a read. Returns `None` if it failed.
 pub(crate) async fn payload<T>(read: PendingRead<T>) -> Option<T> {
     read.await.ok()?.ok()
 }
 
-/// A copy: it must not keep all of its record in memory.
+/// Returns a copy of the operation's value, so that it does not keep the whole record in memory.
 fn value(operation: &Operation<'_>) -> Option<Bytes> {
     match operation {
         Operation::Put { value, .. } => Some(Bytes::copy_from_slice(value)),

@@ -1,91 +1,94 @@
-//! Whether other nodes' clocks run as fast as this one, as far as leases rely on it.
+//! Detects a peer whose clock rate differs from this node's by more than leases allow.
 //!
-//! Every second a node tells each other one what its monotonic clock shows. Of what arrives within half a minute
-//! only the quickest message counts: all others were held up, and nobody knows for how long.
+//! Every second, each node sends its monotonic clock reading to every other node. In each 30-second
+//! window only the message with the lowest delay is used, because the others were delayed by an
+//! unknown amount.
 //!
 //! ```text
-//!   theirs  ──●──────────────────────●───────▶   as much time has passed by both clocks,
-//!   ours    ────●──────────────────────●─────▶   or one of them is faster
+//!   peer   ──●──────────────────────●───────▶   both clocks measure the same interval,
+//!   local  ────●──────────────────────●─────▶   unless one of them is faster
 //! ```
 //!
-//! A network that has become slower looks like a clock that has fallen behind, but only once. So several
-//! windows in a row have to say the same.
+//! An increase in network latency looks like a slow clock, but only in one window. Several
+//! consecutive windows must therefore agree.
 
-/// How long a window is, by this node's clock.
+/// Length of a window, on this node's clock.
 const WINDOW_US: u64 = 30_000_000;
 
-/// The quickest message of a window may be so much slower than that of the one before.
+/// Allowed difference between the lowest delays of two consecutive windows.
 const JITTER_US: u64 = 10_000;
 
-/// So many windows in a row must agree.
+/// Number of consecutive windows that must agree.
 const WINDOW_COUNT: u32 = 3;
 
-/// How often a clock is told of.
+/// Interval at which a node sends its clock reading.
 pub(crate) const REPORT_INTERVAL_US: u64 = 1_000_000;
 
-/// What both clocks showed: the other one when a message left, this one when it arrived.
+/// The peer's clock when it sent a message, and this node's clock when the message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(super) struct Reading {
     pub(crate) theirs_us: u64,
     pub(crate) ours_us: u64,
 }
 
-/// What is known of one other clock.
+/// The drift estimate for one peer's clock.
 #[derive(Debug, Default)]
-pub(crate) struct ClockDrift {
-    /// The last thing that it has shown.
+pub(super) struct ClockDrift {
+    /// The peer's latest clock reading.
     latest_us: u64,
-    /// The quickest message of the last window, and of this one.
-    before: Option<Reading>,
-    quickest: Option<Reading>,
-    /// When this window ends.
+    /// The readings with the lowest delay in the previous window and in the current one.
+    previous: Option<Reading>,
+    fastest: Option<Reading>,
+    /// The end of the current window.
     end_us: u64,
-    /// 1 if it was too fast by the last window, -1 if too slow; and how many in a row have said so.
-    way: i64,
-    way_count: u32,
+    /// 1 if the last window found the peer's clock too fast, -1 if too slow, otherwise 0; and the
+    /// number of consecutive windows with that result.
+    direction: i64,
+    streak: u32,
 }
 
 impl Reading {
-    /// How long the message took, but for a constant that nobody knows.
+    /// Returns the message's delay plus the unknown offset between the clocks.
     fn delay_us(self) -> i64 {
         self.ours_us.wrapping_sub(self.theirs_us) as i64
     }
 }
 
 impl ClockDrift {
-    /// Takes a reading in. If that proves that the two clocks are further apart in speed than two may be of which
-    /// each is `ppm_max` off at most: by how many parts in a million the other one is faster. Once.
-    pub(crate) fn hear(&mut self, heard: Reading, ppm_max: u32) -> Option<i64> {
-        if heard.theirs_us < self.latest_us {
-            *self = ClockDrift::default(); // It was started anew.
+    /// Records a reading. If it confirms that the rates differ by more than twice `ppm_max`, the
+    /// bound for each clock, returns how much faster the peer's clock is, in parts per million.
+    /// Reports a persistent drift only once.
+    pub(super) fn record(&mut self, reading: Reading, ppm_max: u32) -> Option<i64> {
+        if reading.theirs_us < self.latest_us {
+            *self = ClockDrift::default(); // The peer has restarted.
         }
-        self.latest_us = heard.theirs_us;
-        match self.quickest {
-            Some(quickest) if heard.ours_us < self.end_us => {
-                if heard.delay_us() < quickest.delay_us() {
-                    self.quickest = Some(heard);
+        self.latest_us = reading.theirs_us;
+        match self.fastest {
+            Some(fastest) if reading.ours_us < self.end_us => {
+                if reading.delay_us() < fastest.delay_us() {
+                    self.fastest = Some(reading);
                 }
                 None
             }
             ended => {
-                self.quickest = Some(heard);
-                self.end_us = heard.ours_us + WINDOW_US;
-                let (ended, before) = (ended?, self.before);
-                self.before = Some(ended);
-                self.judge(before?, ended, ppm_max)
+                self.fastest = Some(reading);
+                self.end_us = reading.ours_us + WINDOW_US;
+                let (ended, previous) = (ended?, self.previous);
+                self.previous = Some(ended);
+                self.compare(previous?, ended, ppm_max)
             }
         }
     }
 
-    fn judge(&mut self, from: Reading, to: Reading, ppm_max: u32) -> Option<i64> {
-        let passed_us = to.ours_us - from.ours_us;
+    fn compare(&mut self, from: Reading, to: Reading, ppm_max: u32) -> Option<i64> {
+        let elapsed_us = to.ours_us - from.ours_us;
         let gained_us = from.delay_us() - to.delay_us();
-        let allowed_us = passed_us * 2 * u64::from(ppm_max) / 1_000_000 + JITTER_US;
-        let way = if gained_us.unsigned_abs() <= allowed_us { 0 } else { gained_us.signum() };
-        self.way_count = if way == self.way { self.way_count + 1 } else { 1 };
-        self.way = way;
-        let is_proved = way != 0 && self.way_count == WINDOW_COUNT;
-        is_proved.then(|| gained_us * 1_000_000 / passed_us as i64)
+        let allowed_us = elapsed_us * 2 * u64::from(ppm_max) / 1_000_000 + JITTER_US;
+        let direction = if gained_us.unsigned_abs() <= allowed_us { 0 } else { gained_us.signum() };
+        self.streak = if direction == self.direction { self.streak + 1 } else { 1 };
+        self.direction = direction;
+        let is_confirmed = direction != 0 && self.streak == WINDOW_COUNT;
+        is_confirmed.then(|| gained_us * 1_000_000 / elapsed_us as i64)
     }
 }
 
@@ -93,8 +96,9 @@ impl ClockDrift {
 mod tests {
     use super::*;
 
-    /// What is said of a clock that is so much faster, over so many seconds. Each message takes between 1 and 80 ms.
-    fn said(ppm: i64, seconds: u64, delay_us: impl Fn(u64) -> u64) -> Vec<i64> {
+    /// Returns the alarms raised within `seconds` for a clock that is `ppm` faster. Each message
+    /// takes between 1 and 80 ms, plus `delay_us`.
+    fn alarms(ppm: i64, seconds: u64, delay_us: impl Fn(u64) -> u64) -> Vec<i64> {
         let mut clock_drift = ClockDrift::default();
         let reading = |second: u64| {
             let sent_us = 1_000_000_000 + second * 1_000_000;
@@ -102,35 +106,35 @@ mod tests {
             let jitter_us = 1_000 + second * 7_919 % 80_000;
             Reading { theirs_us, ours_us: sent_us + delay_us(second) + jitter_us }
         };
-        (0..seconds).filter_map(|second| clock_drift.hear(reading(second), 500)).collect()
+        (0..seconds).filter_map(|second| clock_drift.record(reading(second), 500)).collect()
     }
 
-    /// Goal: two clocks that are both at the end of what is allowed are let be, and a third beyond is noticed, in
-    /// either direction and once. Method: ten minutes.
+    /// Over ten minutes, two clocks at opposite ends of the allowed range raise no alarm. A clock
+    /// beyond the range raises exactly one, in either direction.
     #[test]
-    fn clocks_beyond_their_bounds_are_noticed() {
-        assert_eq!(said(1_000, 600, |_| 0), []);
-        assert_eq!(said(-1_000, 600, |_| 0), []);
+    fn drift_beyond_the_bound_raises_one_alarm() {
+        assert_eq!(alarms(1_000, 600, |_| 0), []);
+        assert_eq!(alarms(-1_000, 600, |_| 0), []);
         for ppm in [3_000, -3_000] {
-            let said = said(ppm, 600, |_| 0);
-            assert!(said.len() == 1 && said[0].abs_diff(ppm) < 500, "{said:?}");
+            let alarms = alarms(ppm, 600, |_| 0);
+            assert!(alarms.len() == 1 && alarms[0].abs_diff(ppm) < 500, "{alarms:?}");
         }
     }
 
-    /// Goal: a slower network is no slower clock. Method: from the fifth minute on all takes a second longer.
+    /// After five minutes, every message takes one second longer.
     #[test]
-    fn a_detour_is_no_drift() {
-        assert_eq!(said(0, 600, |second| if second < 300 { 0 } else { 1_000_000 }), []);
+    fn a_latency_increase_is_not_drift() {
+        assert_eq!(alarms(0, 600, |second| if second < 300 { 0 } else { 1_000_000 }), []);
     }
 
-    /// Goal: a process that was started anew counts from zero, and its clock is as good as before. Method: one that
-    /// restarts every minute.
+    /// The monotonic clock of a restarted process starts from zero. This peer restarts every
+    /// minute.
     #[test]
-    fn a_restart_is_no_drift() {
+    fn a_restart_is_not_drift() {
         let mut clock_drift = ClockDrift::default();
         for second in 0..600 {
             let (theirs_us, ours_us) = (second % 60 * 1_000_000, second * 1_000_000);
-            assert_eq!(clock_drift.hear(Reading { theirs_us, ours_us }, 500), None);
+            assert_eq!(clock_drift.record(Reading { theirs_us, ours_us }, 500), None);
         }
     }
 }

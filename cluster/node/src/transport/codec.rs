@@ -1,7 +1,7 @@
-//! The core's messages as the wire knows them, and back.
+//! Converts consensus messages between the core's types and the wire types.
 //!
-//! `None` on the way back: a peer left out what no release leaves out. The message is dropped, as the
-//! network might have.
+//! Decoding returns `None` if a message lacks a field that every release sets, or is otherwise
+//! invalid. The caller drops such a message, which consensus treats like packet loss.
 
 use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, LogIndex, Message, Payload, ReplicaId,
@@ -15,47 +15,47 @@ pub(crate) fn to_wire(message: Message) -> ConsensusMessage {
     match message {
         Message::PrePrepare { ballot, last, commit, transfer } => {
             let (last, commit) = (last.0, commit.0);
-            let ballot = Some(ballot_to(ballot));
+            let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::PrePrepare(wire::PrePrepare { ballot, last, commit, transfer })
         }
         Message::PrePromise { ballot, granted, promised } => {
-            let (ballot, promised) = (Some(ballot_to(ballot)), Some(ballot_to(promised)));
+            let (ballot, promised) = (Some(ballot_to_wire(ballot)), Some(ballot_to_wire(promised)));
             ConsensusMessage::PrePromise(wire::PrePromise { ballot, granted, promised })
         }
         Message::Prepare { ballot, from, transfer } => {
-            let ballot = Some(ballot_to(ballot));
+            let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::Prepare(wire::Prepare { ballot, from: from.0, transfer })
         }
         Message::Promise { ballot, accepted, commit } => {
-            let accepted = accepted.into_iter().map(entry_to).collect();
-            let ballot = Some(ballot_to(ballot));
+            let accepted = accepted.into_iter().map(entry_to_wire).collect();
+            let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::Promise(wire::Promise { ballot, accepted, commit: commit.0 })
         }
         Message::Reject { promised } => {
-            ConsensusMessage::Reject(wire::Reject { promised: Some(ballot_to(promised)) })
+            ConsensusMessage::Reject(wire::Reject { promised: Some(ballot_to_wire(promised)) })
         }
         Message::Accept { ballot, after, payloads, commit } => {
-            let payloads = payloads.into_iter().map(payload_to).collect();
-            let (ballot, after, commit) = (Some(ballot_to(ballot)), after.0, commit.0);
+            let payloads = payloads.into_iter().map(payload_to_wire).collect();
+            let (ballot, after, commit) = (Some(ballot_to_wire(ballot)), after.0, commit.0);
             ConsensusMessage::Accept(wire::Accept { ballot, after, payloads, commit })
         }
         Message::Accepted { ballot, upto } => {
-            let ballot = Some(ballot_to(ballot));
+            let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::Accepted(wire::Accepted { ballot, upto: upto.0 })
         }
         Message::Gap { ballot, have } => {
-            ConsensusMessage::Gap(wire::Gap { ballot: Some(ballot_to(ballot)), have: have.0 })
+            ConsensusMessage::Gap(wire::Gap { ballot: Some(ballot_to_wire(ballot)), have: have.0 })
         }
         Message::Heartbeat { ballot, commit, round } => {
-            let ballot = Some(ballot_to(ballot));
+            let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::Heartbeat(wire::Heartbeat { ballot, commit: commit.0, round })
         }
         Message::HeartbeatOk { ballot, round, have } => {
-            let ballot = Some(ballot_to(ballot));
+            let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::HeartbeatOk(wire::HeartbeatOk { ballot, round, have: have.0 })
         }
         Message::TakeOver { ballot } => {
-            ConsensusMessage::TakeOver(wire::TakeOver { ballot: Some(ballot_to(ballot)) })
+            ConsensusMessage::TakeOver(wire::TakeOver { ballot: Some(ballot_to_wire(ballot)) })
         }
     }
 }
@@ -63,50 +63,54 @@ pub(crate) fn to_wire(message: Message) -> ConsensusMessage {
 pub(crate) fn from_wire(message: ConsensusMessage) -> Option<Message> {
     Some(match message {
         ConsensusMessage::PrePrepare(body) => Message::PrePrepare {
-            ballot: ballot_from(body.ballot)?,
+            ballot: ballot_from_wire(body.ballot)?,
             last: LogIndex(body.last),
             commit: LogIndex(body.commit),
             transfer: body.transfer,
         },
         ConsensusMessage::PrePromise(body) => Message::PrePromise {
-            ballot: ballot_from(body.ballot)?,
+            ballot: ballot_from_wire(body.ballot)?,
             granted: body.granted,
-            promised: ballot_from(body.promised)?,
+            promised: ballot_from_wire(body.promised)?,
         },
         ConsensusMessage::Prepare(body) => Message::Prepare {
-            ballot: ballot_from(body.ballot)?,
+            ballot: ballot_from_wire(body.ballot)?,
             from: LogIndex(body.from),
             transfer: body.transfer,
         },
         ConsensusMessage::Promise(body) => Message::Promise {
-            ballot: ballot_from(body.ballot)?,
-            accepted: body.accepted.into_iter().map(entry_from).collect::<Option<_>>()?,
+            ballot: ballot_from_wire(body.ballot)?,
+            accepted: body.accepted.into_iter().map(entry_from_wire).collect::<Option<_>>()?,
             commit: LogIndex(body.commit),
         },
-        ConsensusMessage::Reject(body) => Message::Reject { promised: ballot_from(body.promised)? },
+        ConsensusMessage::Reject(body) => {
+            Message::Reject { promised: ballot_from_wire(body.promised)? }
+        }
         ConsensusMessage::Accept(body) => Message::Accept {
-            ballot: ballot_from(body.ballot)?,
+            ballot: ballot_from_wire(body.ballot)?,
             after: LogIndex(body.after),
-            payloads: body.payloads.into_iter().map(payload_from).collect::<Option<_>>()?,
+            payloads: body.payloads.into_iter().map(payload_from_wire).collect::<Option<_>>()?,
             commit: LogIndex(body.commit),
         },
         ConsensusMessage::Accepted(body) => {
-            Message::Accepted { ballot: ballot_from(body.ballot)?, upto: LogIndex(body.upto) }
+            Message::Accepted { ballot: ballot_from_wire(body.ballot)?, upto: LogIndex(body.upto) }
         }
         ConsensusMessage::Gap(body) => {
-            Message::Gap { ballot: ballot_from(body.ballot)?, have: LogIndex(body.have) }
+            Message::Gap { ballot: ballot_from_wire(body.ballot)?, have: LogIndex(body.have) }
         }
         ConsensusMessage::Heartbeat(body) => Message::Heartbeat {
-            ballot: ballot_from(body.ballot)?,
+            ballot: ballot_from_wire(body.ballot)?,
             commit: LogIndex(body.commit),
             round: body.round,
         },
         ConsensusMessage::HeartbeatOk(body) => Message::HeartbeatOk {
-            ballot: ballot_from(body.ballot)?,
+            ballot: ballot_from_wire(body.ballot)?,
             round: body.round,
             have: LogIndex(body.have),
         },
-        ConsensusMessage::TakeOver(body) => Message::TakeOver { ballot: ballot_from(body.ballot)? },
+        ConsensusMessage::TakeOver(body) => {
+            Message::TakeOver { ballot: ballot_from_wire(body.ballot)? }
+        }
     })
 }
 
@@ -114,38 +118,38 @@ pub(crate) fn voters_to(configuration: &Configuration) -> wire::Configuration {
     wire::Configuration { voters: configuration.voters.iter().map(|voter| voter.0).collect() }
 }
 
-/// `None`: empty, or out of order.
+/// Returns `None` if the voters are empty or not strictly ascending.
 pub(crate) fn voters_from(configuration: wire::Configuration) -> Option<Configuration> {
     let voters: Vec<ReplicaId> = configuration.voters.into_iter().map(ReplicaId).collect();
     let sorted = voters.windows(2).all(|pair| pair[0] < pair[1]);
     (sorted && !voters.is_empty()).then_some(Configuration { voters })
 }
 
-fn ballot_to(ballot: Ballot) -> wire::Ballot {
+fn ballot_to_wire(ballot: Ballot) -> wire::Ballot {
     wire::Ballot { round: ballot.round, replica: ballot.replica.0 }
 }
 
-fn ballot_from(ballot: Option<wire::Ballot>) -> Option<Ballot> {
+fn ballot_from_wire(ballot: Option<wire::Ballot>) -> Option<Ballot> {
     ballot.map(|ballot| Ballot { round: ballot.round, replica: ReplicaId(ballot.replica) })
 }
 
-fn entry_to(entry: Entry) -> wire::Entry {
+fn entry_to_wire(entry: Entry) -> wire::Entry {
     wire::Entry {
         slot: entry.slot.0,
-        ballot: Some(ballot_to(entry.ballot)),
-        payload: Some(payload_to(entry.payload)),
+        ballot: Some(ballot_to_wire(entry.ballot)),
+        payload: Some(payload_to_wire(entry.payload)),
     }
 }
 
-fn entry_from(entry: wire::Entry) -> Option<Entry> {
+fn entry_from_wire(entry: wire::Entry) -> Option<Entry> {
     Some(Entry {
         slot: LogIndex(entry.slot),
-        ballot: ballot_from(entry.ballot)?,
-        payload: payload_from(entry.payload?)?,
+        ballot: ballot_from_wire(entry.ballot)?,
+        payload: payload_from_wire(entry.payload?)?,
     })
 }
 
-fn payload_to(payload: Payload) -> wire::Payload {
+fn payload_to_wire(payload: Payload) -> wire::Payload {
     let kind = match payload {
         Payload::Noop => None,
         Payload::Application(bytes) => Some(PayloadKind::Application(bytes)),
@@ -154,8 +158,8 @@ fn payload_to(payload: Payload) -> wire::Payload {
     wire::Payload { kind }
 }
 
-/// An application payload that is not an entry of ours is refused here, before it can enter any log.
-fn payload_from(payload: wire::Payload) -> Option<Payload> {
+/// Rejects an application payload that is not a valid entry, before it can reach any log.
+fn payload_from_wire(payload: wire::Payload) -> Option<Payload> {
     match payload.kind {
         None => Some(Payload::Noop),
         Some(PayloadKind::Application(bytes)) => match entry::decode(bytes)? {

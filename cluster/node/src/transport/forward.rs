@@ -1,4 +1,7 @@
-//! Asking another node to lead a request, and answering when others ask.
+//! The client side of request forwarding: sends a request to another node and waits for its reply.
+//!
+//! An unanswered request is sent again under the same id. After that, a refusal no longer proves
+//! that the request was not executed, so it is reported as `Answer::Lost`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,45 +23,46 @@ use crate::transport::link::Peers;
 
 pub(super) mod wire;
 
-/// How long to wait for another node before asking again: its answer, or its whole self, may be lost. See also
-/// `admission::HELD_US_MAX`.
+/// Time to wait for a reply before sending the request again. The reply may be lost, or the peer
+/// may have failed. See also `admission::HELD_US_MAX`.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// Sends requests to other nodes and matches their answers.
+/// Sends requests to other nodes and matches replies to them.
 pub(crate) struct Forwarder {
     peers: Rc<Peers>,
     /// Requests in flight, by id.
-    forwards: RefCell<BTreeMap<u64, PendingForward>>,
-    /// Starts at random, so that an answer to an earlier process is not taken for one to this process.
-    next_forward: Cell<u64>,
+    in_flight: RefCell<BTreeMap<u64, PendingForward>>,
+    /// The next request id. It starts at a random value, so that a reply to an earlier process is
+    /// not mistaken for a reply to this one.
+    next_id: Cell<u64>,
 }
 
-/// A request that another node was asked to lead.
-pub(crate) struct PendingForward {
+/// A forwarded request in flight.
+struct PendingForward {
     group: u32,
     to: ReplicaId,
-    /// Only a leader has an answer.
+    /// Only the group's leader can serve the request.
     needs_leader: bool,
-    /// It was sent again.
-    is_repeated: bool,
+    /// The request was sent more than once.
+    was_retried: bool,
     sender: oneshot::Sender<(ForwardOutcome, IsLate)>,
 }
 
-/// See `ForwardReply::is_late`; also of an answer to what was sent more than once.
+/// See `ForwardReply::is_late`. Also true for the reply to a request that was sent more than once.
 pub(crate) type IsLate = bool;
 
-/// While it lives, somebody waits for the answer to a request that was sent on. A client that goes away takes
-/// it along: the answer may be lost, and nobody else would forget the request.
-struct Awaited<'a> {
+/// Removes a request from `Forwarder::in_flight` when dropped. Otherwise the entry would leak if
+/// the client disconnects and the reply is lost.
+struct InFlightGuard<'a> {
     forwarder: &'a Forwarder,
     id: u64,
 }
 
-/// What came back.
+/// The result of a forwarded request.
 pub(crate) enum Answer {
     Reply(Reply),
     Unserved(Unserved),
-    /// Nothing: whether the request was served is unknown.
+    /// No usable reply arrived. The request may or may not have been executed.
     Lost,
 }
 
@@ -66,12 +70,13 @@ impl Forwarder {
     pub(crate) fn new(peers: &Rc<Peers>) -> Rc<Forwarder> {
         Rc::new(Forwarder {
             peers: Rc::clone(peers),
-            forwards: RefCell::default(),
-            next_forward: Cell::new(runtime::random_u64()),
+            in_flight: RefCell::default(),
+            next_id: Cell::new(runtime::random_u64()),
         })
     }
 
-    /// Sends a request to the node that is thought to lead its group.
+    /// Sends a request to the presumed leader of its group and waits for the result until
+    /// `deadline`.
     pub(crate) async fn forward(
         &self,
         leader: ReplicaId,
@@ -81,35 +86,40 @@ impl Forwarder {
         self.forward_in_order(leader, request, deadline).await.0
     }
 
-    /// The same, for whoever asks for more behind it.
+    /// Like `forward`, but also returns whether the reply is late, for callers that keep pipeline
+    /// order.
     pub(crate) async fn forward_in_order(
         &self,
         leader: ReplicaId,
         request: &Request,
         deadline: u64,
     ) -> (Answer, IsLate) {
-        let (awaited, mut receiver) = self.await_answer(leader, request);
-        if !self.send_forward(awaited.id, leader, request, request.is_copy) {
+        let (guard, mut receiver) = self.register(leader, request);
+        if !self.send_forward(guard.id, leader, request, request.is_copy) {
             return (Answer::Unserved(Unserved::Busy), false);
         }
-        let mut is_repeated = false;
+        let mut was_retried = false;
         loop {
-            let left = deadline.saturating_sub(runtime::clock::monotonic_us());
-            let wait = ANSWER_TIMEOUT.min(Duration::from_micros(left));
+            let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
+            let wait = ANSWER_TIMEOUT.min(Duration::from_micros(remaining_us));
             match runtime::timeout(wait, &mut receiver).await {
                 Ok(Ok((outcome, is_late))) => {
-                    return (from_outcome(outcome).after(is_repeated), is_late || is_repeated);
+                    return (
+                        from_outcome(outcome).after_retry(was_retried),
+                        is_late || was_retried,
+                    );
                 }
                 Ok(Err(_)) => return (Answer::Lost, false),
-                // It may only be late, and then has what is not told twice, such as what `GETDEL` returned: the
-                // request is repeated, and whichever answer comes first counts; see `forward_answered`.
-                Err(_) if ANSWER_TIMEOUT.as_micros() < u128::from(left) => {
-                    is_repeated = true;
-                    if let Some(pending) = self.forwards.borrow_mut().get_mut(&awaited.id) {
-                        pending.is_repeated = true;
+                // The reply may only be delayed, and may hold data that cannot be produced again,
+                // such as the result of `GETDEL`. Resend under the same id and accept the first
+                // reply; see `forward_answered`.
+                Err(_) if ANSWER_TIMEOUT.as_micros() < u128::from(remaining_us) => {
+                    was_retried = true;
+                    if let Some(pending) = self.in_flight.borrow_mut().get_mut(&guard.id) {
+                        pending.was_retried = true;
                     }
                     if !self.peers.is_responsive(leader)
-                        || !self.send_forward(awaited.id, leader, request, true)
+                        || !self.send_forward(guard.id, leader, request, true)
                     {
                         return (Answer::Lost, false);
                     }
@@ -119,80 +129,82 @@ impl Forwarder {
         }
     }
 
-    /// The answer to a request that is about to be sent arrives here.
-    fn await_answer(
-        &self,
-        leader: ReplicaId,
-        request: &Request,
-    ) -> (Awaited<'_>, oneshot::Receiver<(ForwardOutcome, IsLate)>) {
-        let id = self.next_forward.get();
-        self.next_forward.set(id.wrapping_add(1));
-        let (sender, receiver) = oneshot::channel();
-        let needs_leader = request.task.needs_leader();
-        let pending = PendingForward {
-            group: request.group,
-            to: leader,
-            needs_leader,
-            is_repeated: false,
-            sender,
-        };
-        self.forwards.borrow_mut().insert(id, pending);
-        (Awaited { forwarder: self, id }, receiver)
-    }
-
-    /// Puts a request on its way. (Not part of `forward` itself, which would then carry the whole frame for as
-    /// long as it waits.)
-    fn send_forward(&self, id: u64, leader: ReplicaId, request: &Request, is_copy: bool) -> bool {
-        let mut forward = Box::new(encode_request(id, request, self.peers.map_epoch()));
-        forward.is_copy = is_copy && 0 < forward.session;
-        self.peers.send(leader, &Frame::Forward(forward))
-    }
-
+    /// Passes a reply to the task that waits for it.
     pub(crate) fn forward_answered(&self, answer: ForwardReply) {
-        let mut forwards = self.forwards.borrow_mut();
-        let is_repeated = |pending: &PendingForward| pending.is_repeated;
+        let mut in_flight = self.in_flight.borrow_mut();
+        let was_retried = |pending: &PendingForward| pending.was_retried;
         if answer.may_still_come
-            && forwards.get(&answer.id).is_some_and(is_repeated)
+            && in_flight.get(&answer.id).is_some_and(was_retried)
             && !planted(Bug::FirstAnswerCounts)
         {
-            return; // The copy is on its way, and what is said to that one is the last word.
+            return; // A retry is in flight, and its reply is the final one.
         }
-        let waiting = forwards.remove(&answer.id);
-        drop(forwards);
+        let waiting = in_flight.remove(&answer.id);
+        drop(in_flight);
         if let (Some(pending), Some(outcome)) = (waiting, answer.outcome) {
             let _gone = pending.sender.send((outcome, answer.is_late));
         }
     }
 
-    /// Somebody else leads a group now: whoever was asked before may never answer. What it did with the
-    /// request is unknown.
+    /// Fails the requests that wait for a former leader of `group`, which may never reply. Their
+    /// outcome is unknown.
     pub(crate) fn leader_changed(&self, group: u32, leader: ReplicaId) {
-        let mut forwards = self.forwards.borrow_mut();
-        forwards.retain(|_, pending| {
+        let mut in_flight = self.in_flight.borrow_mut();
+        in_flight.retain(|_, pending| {
             !pending.needs_leader || pending.group != group || pending.to == leader
         });
     }
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.forwards_awaited = self.forwards.borrow().len();
+        status.forwards_awaited = self.in_flight.borrow().len();
+    }
+
+    /// Assigns an id to a request and returns the receiver for its reply.
+    fn register(
+        &self,
+        leader: ReplicaId,
+        request: &Request,
+    ) -> (InFlightGuard<'_>, oneshot::Receiver<(ForwardOutcome, IsLate)>) {
+        let id = self.next_id.get();
+        self.next_id.set(id.wrapping_add(1));
+        let (sender, receiver) = oneshot::channel();
+        let needs_leader = request.task.needs_leader();
+        let pending = PendingForward {
+            group: request.group,
+            to: leader,
+            needs_leader,
+            was_retried: false,
+            sender,
+        };
+        self.in_flight.borrow_mut().insert(id, pending);
+        (InFlightGuard { forwarder: self, id }, receiver)
+    }
+
+    /// Queues a request. This is a separate function so that the future of `forward` does not hold
+    /// the frame while it waits.
+    fn send_forward(&self, id: u64, leader: ReplicaId, request: &Request, is_retry: bool) -> bool {
+        let mut forward = Box::new(encode_request(id, request, self.peers.map_epoch()));
+        forward.is_copy = is_retry && 0 < forward.session;
+        self.peers.send(leader, &Frame::Forward(forward))
     }
 }
 
-impl Drop for Awaited<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         if !planted(Bug::LostAnswerAwaited) {
-            self.forwarder.forwards.borrow_mut().remove(&self.id);
+            self.forwarder.in_flight.borrow_mut().remove(&self.id);
         }
     }
 }
 
 impl Answer {
-    /// What it says, if the request was sent more than once: that nothing was done holds for one time only.
-    fn after(self, is_repeated: bool) -> Answer {
+    /// Accounts for retries: a refusal applies to one attempt only, so after a retry the outcome is
+    /// unknown.
+    fn after_retry(self, was_retried: bool) -> Answer {
         match self {
-            Answer::Reply(reply) if is_repeated && is_refusal(&reply) => Answer::Lost,
-            Answer::Unserved(_) if is_repeated => Answer::Lost,
+            Answer::Reply(reply) if was_retried && is_refusal(&reply) => Answer::Lost,
+            Answer::Unserved(_) if was_retried => Answer::Lost,
             answer => answer,
         }
     }

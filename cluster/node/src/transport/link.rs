@@ -1,12 +1,13 @@
-//! One link to each other member: what we have to say to it, over a connection we dialled.
+//! Outbound connections: one link to each other member, which carries all frames that this node
+//! sends to it.
 //!
-//! A link never gives up: it dials again until the node stops. What a broken connection swallowed is
-//! not repeated here; the cores and the forwards notice by themselves.
+//! A link reconnects until the node stops. It does not retransmit frames lost with a connection;
+//! consensus and request forwarding retry by themselves.
 //!
-//! Members are found by what the configuration says, and where that is silent or wrong, by the map: so a
-//! cluster whose addresses have all changed finds itself again, and a node that has joined is found by
-//! those whose configuration does not know it. The map may need the vote of a node that has moved: so such a
-//! node tells everybody whom it can reach where it is now, until the map knows it.
+//! A member's address comes from the configuration and, if that is missing or wrong, from the
+//! placement map. A cluster can therefore re-form after all addresses change, and nodes can reach a
+//! new member that their configuration does not list. Updating the map may need the vote of a node
+//! that has moved, so that node advertises its new address to all peers until the map has it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,39 +40,42 @@ mod addresses;
 pub(super) mod resolver;
 mod wakeup;
 
-/// How long a dial may take.
+/// Timeout for a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait before the next dial.
+/// Pause before the next connection attempt.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who calls is there: an attempt to dial it that has taken longer than this by then is given up for another one.
-/// The request may have been lost while nobody was there, and TCP repeats it after a second only.
-const DIAL_PATIENCE: Duration = Duration::from_millis(100);
+/// When the peer connects to this node, a connection attempt older than this is restarted. Its SYN
+/// may have been lost while the peer was down, and TCP retransmits only after one second.
+const DIAL_RESTART_AFTER: Duration = Duration::from_millis(100);
 
-/// A member that we keep writing to and never hear from: the connection may be half open.
+/// A connection to a peer that has sent nothing for this long is presumed half-open.
 const SILENCE_US_MAX: u64 = 1_500_000;
 
-/// So much has to leave within that time: a link of less than 3 Mbit/s is taken for broken.
+/// This many bytes must be written within `SILENCE_US_MAX`, so a link slower than about 3 Mbit/s
+/// counts as broken.
 const PIECE_BYTES: usize = 512 * 1024;
 
-/// A connection that has lasted for so long has led to whom we meant: a silent one is given up before.
+/// A connection that lasts this long has reached the intended peer, because a silent connection is
+/// closed earlier.
 const PROVEN_US: u64 = 3 * SILENCE_US_MAX;
 
-/// A link that has written nothing for so many beats says that it is there; twice as many are `SILENCE_US_MAX`.
-const QUIET_BEATS_MAX: u64 = 3;
+/// A link that has written nothing for this many ticks sends a keepalive. Twice as many ticks equal
+/// `SILENCE_US_MAX`.
+const IDLE_TICKS_MAX: u64 = 3;
 
-/// Answers that wait for one peer, or are still to come, in bytes; a single one may be larger. More would be late:
-/// who has asked waits for a second.
-const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum bytes of queued and reserved replies for one peer; a single reply may be larger. More
+/// would arrive after the requester's one-second timeout.
+const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// No clock is slower than this one by more than one part in so many.
-const CLOCK_PARTS: u64 = 100;
+/// Assumed bound on clock drift: no peer's clock is slower by more than one part in this many.
+const CLOCK_DRIFT_DIVISOR: u64 = 100;
 
-/// A frame of consensus messages is closed when it holds this much.
+/// Maximum approximate size of a frame of consensus messages, unless one message is larger.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// What every connection says first.
+/// The identity that this node sends in the handshake of every connection.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeIdentity {
     pub(crate) cluster: u64,
@@ -79,33 +83,35 @@ pub(crate) struct NodeIdentity {
     pub(crate) name: String,
 }
 
-/// The way to one member.
-pub(crate) struct Link {
+/// The outbound connection to one member, with its queue and liveness state.
+pub(super) struct Link {
     pub(crate) name: String,
     addresses: RefCell<Addresses>,
     send_queue: RefCell<SendQueue>,
     wakeup: Wakeup,
-    /// Beats since anything was written.
-    quiet_beats: Cell<u64>,
-    /// Bytes of answers that are still to come: requests of its that are being served.
-    promised: Cell<usize>,
-    /// Some answers have left, or there is less to come.
-    room: Notify,
+    /// Ticks since the last write.
+    idle_ticks: Cell<u64>,
+    /// Bytes reserved for replies to the peer's requests that are being served.
+    reserved_bytes: Cell<usize>,
+    /// Notified when queued replies are sent or a reservation is released.
+    space_freed: Notify,
     connected: Cell<bool>,
-    /// It runs on an earlier copy of its folder, and is told nothing: see `copies`.
+    /// The peer has lost durable records, and nothing is sent to it. See `rollback_guard`.
     is_fenced: Cell<bool>,
-    /// It has called while it was not connected.
-    called: Notify,
-    /// When it was dialled, on this node's monotonic clock; 0: it is not, or who was dialled is no more.
-    dialled_us: Cell<u64>,
-    /// When a frame of its last arrived, on this node's monotonic clock.
-    last_remote_reply_us: Cell<u64>,
-    /// How fast its clock runs, and when it was last told of this one.
+    /// Restarts a pending connection attempt, because the peer has connected or its address
+    /// changed.
+    redial: Notify,
+    /// When the connection was established, on this node's monotonic clock. 0 if there is none or
+    /// it must be closed.
+    connected_at_us: Cell<u64>,
+    /// When a frame from the peer last arrived, on this node's monotonic clock.
+    last_received_us: Cell<u64>,
+    /// The peer's clock drift, and when this node last sent its own clock reading.
     clock_drift: RefCell<ClockDrift>,
-    told_us: Cell<u64>,
+    clock_reported_us: Cell<u64>,
 }
 
-/// Room for an answer, set aside until this is dropped.
+/// Space in a link's send queue that is reserved for one reply until this is dropped.
 pub(crate) struct Promise {
     link: Rc<Link>,
     size: usize,
@@ -113,95 +119,95 @@ pub(crate) struct Promise {
 
 impl Drop for Promise {
     fn drop(&mut self) {
-        self.link.promised.set(self.link.promised.get() - self.size);
-        self.link.room.notify_one();
+        self.link.reserved_bytes.set(self.link.reserved_bytes.get() - self.size);
+        self.link.space_freed.notify_one();
     }
 }
 
-/// The ways to all other members.
+/// The links to all other members.
 pub(crate) struct Peers {
     me: NodeIdentity,
-    /// Where this node is, by its own configuration,
-    here: AdvertisedAddresses,
-    /// and by the map.
-    mapped: Cell<Option<SocketAddr>>,
-    /// They stay as long as the node runs: who was removed must be told.
+    /// This node's addresses according to its own configuration.
+    advertised: AdvertisedAddresses,
+    /// This node's peer address according to the placement map.
+    map_address: Cell<Option<SocketAddr>>,
+    /// Links are never removed, because a removed member must be told of its removal.
     links: RefCell<Vec<Rc<Link>>>,
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
     map_epoch: Cell<u64>,
-    /// Those that this node knows: who is dialled is told.
-    birthmarks: RefCell<Vec<KnownMember>>,
-    /// How far this node's log is durable: see `copies`.
+    /// The bootstrap tokens that this node knows, sent in the first `Hello` of each connection.
+    bootstrap_tokens: RefCell<Vec<KnownMember>>,
+    /// The sequence number up to which this node's log is durable. See `rollback_guard`.
     durable: Cell<u64>,
-    /// The map, encoded: who is dialled gets it first.
+    /// The encoded placement map, sent at the start of each connection.
     map: RefCell<Bytes>,
-    /// Empty: memory for the next frame of consensus messages, of any link.
+    /// An empty buffer that all links reuse for frames of consensus messages.
     envelopes: Cell<Vec<Envelope>>,
     started: Cell<bool>,
-    /// When the node stops, so do the links.
+    /// Set at shutdown to end the link tasks.
     stopped: Cell<bool>,
-    /// How often the clock of a peer was found to drift more than leases allow.
+    /// Number of times that a peer's clock was found to drift more than leases allow.
     clock_alarms: Cell<u64>,
 }
 
 impl Link {
+    /// Records that data has arrived from the peer, which also lifts its fence.
+    pub(super) fn record_received(&self) {
+        self.last_received_us.set(runtime::clock::monotonic_us());
+        self.is_fenced.set(false);
+    }
+
     fn new(name: String, configured: Option<SocketAddr>) -> Rc<Link> {
         Rc::new(Link {
             name,
             addresses: RefCell::new(Addresses::new(configured)),
             send_queue: RefCell::default(),
             wakeup: Wakeup::new(),
-            quiet_beats: Cell::new(0),
-            promised: Cell::new(0),
-            room: Notify::new(),
+            idle_ticks: Cell::new(0),
+            reserved_bytes: Cell::new(0),
+            space_freed: Notify::new(),
             connected: Cell::new(false),
             is_fenced: Cell::new(false),
-            called: Notify::new(),
-            dialled_us: Cell::new(0),
-            last_remote_reply_us: Cell::new(0),
+            redial: Notify::new(),
+            connected_at_us: Cell::new(0),
+            last_received_us: Cell::new(0),
             clock_drift: RefCell::default(),
-            told_us: Cell::new(0),
+            clock_reported_us: Cell::new(0),
         })
     }
 
-    /// A frame of its has arrived.
-    pub(crate) fn heard(&self) {
-        self.last_remote_reply_us.set(runtime::clock::monotonic_us());
-        self.is_fenced.set(false);
-    }
-
     fn is_responsive(&self) -> bool {
-        let (heard, now) = (self.last_remote_reply_us.get(), runtime::clock::monotonic_us());
-        heard != 0 && now.saturating_sub(heard) < SILENCE_US_MAX
+        let (received_us, now) = (self.last_received_us.get(), runtime::clock::monotonic_us());
+        received_us != 0 && now.saturating_sub(received_us) < SILENCE_US_MAX
     }
 
-    /// It is dialled anew.
-    fn hang_up(&self) {
-        self.dialled_us.set(0);
-        self.wakeup.ring();
+    /// Closes the connection, so that the link reconnects.
+    fn disconnect(&self) {
+        self.connected_at_us.set(0);
+        self.wakeup.notify();
     }
 
-    /// An error if who was dialled is no more.
-    fn check(&self) -> std::io::Result<()> {
-        match self.dialled_us.get() {
+    /// Returns an error if `disconnect` was called.
+    fn check_connected(&self) -> std::io::Result<()> {
+        match self.connected_at_us.get() {
             0 => Err(std::io::ErrorKind::ConnectionReset.into()),
             _ => Ok(()),
         }
     }
 
-    /// What this node's clock shows, if it is time to say so again; else 0.
-    fn clock_to_tell(&self) -> u64 {
+    /// Returns this node's clock reading if a report is due, otherwise 0.
+    fn clock_report(&self) -> u64 {
         let now_us = runtime::clock::monotonic_us();
-        if now_us < self.told_us.get() + REPORT_INTERVAL_US {
+        if now_us < self.clock_reported_us.get() + REPORT_INTERVAL_US {
             return 0;
         }
-        self.told_us.set(now_us);
+        self.clock_reported_us.set(now_us);
         now_us
     }
 }
 
 impl NodeIdentity {
-    /// `to`: whom it is for; empty for whoever it may be.
+    /// Builds a `Hello` for the member named `to`, or for any node if `to` is empty.
     pub(crate) fn hello(&self, to: &str, map_epoch: u64) -> Hello {
         let version = u32::from(peer::VERSION);
         Hello {
@@ -222,19 +228,19 @@ impl NodeIdentity {
 }
 
 impl Peers {
-    /// `members`: this node among them.
+    /// Creates a link to each of `members` other than this node.
     pub(crate) fn new(me: NodeIdentity, members: &[Member]) -> Peers {
         let own = members.iter().find(|member| member.name == me.name);
         let others = members.iter().filter(|member| member.name != me.name);
         let links = others.map(|member| Link::new(member.name.clone(), member.peer.address()));
         Peers {
             me: me.clone(),
-            here: own.map(AdvertisedAddresses::of).unwrap_or_default(),
-            mapped: Cell::new(None),
+            advertised: own.map(AdvertisedAddresses::of).unwrap_or_default(),
+            map_address: Cell::new(None),
             links: RefCell::new(links.collect()),
             by_replica: RefCell::default(),
             map_epoch: Cell::new(0),
-            birthmarks: RefCell::default(),
+            bootstrap_tokens: RefCell::default(),
             durable: Cell::new(0),
             map: RefCell::default(),
             envelopes: Cell::default(),
@@ -244,183 +250,162 @@ impl Peers {
         }
     }
 
-    /// Which life of each member counts from now on, and where the map says that it is.
+    /// Applies a new placement map: each member's current replica id and address.
     pub(crate) fn update(self: &Rc<Peers>, map: &PlacementMap) {
-        // Who was removed may still have to vote on that, and be told; unless another has its name.
+        // A removed member may still have to vote on its removal and must learn of it. Keep its
+        // link, unless another member has taken its name.
         let mut by_replica = self.by_replica.take();
         by_replica.retain(|_, link| map.node_named(&link.name).is_none());
         let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
-            if link.addresses.borrow_mut().map(node.peer_address) && !link.connected.get() {
-                link.called.notify_one();
+            if link.addresses.borrow_mut().set_mapped(node.peer_address) && !link.connected.get() {
+                link.redial.notify_one();
             }
             by_replica.insert(node.replica, link);
         }
         *self.by_replica.borrow_mut() = by_replica;
-        self.mapped.set(map.node(self.me.replica).map(|own| own.peer_address));
+        self.map_address.set(map.node(self.me.replica).map(|own| own.peer_address));
         *self.map.borrow_mut() = map.encode().into();
         self.map_epoch.set(map.epoch());
-        // One that never had a vote says nothing that would show its epoch, as long as it has requests to pass on.
+        // Send the map unasked: a removed node without replicas sends nothing that reveals its
+        // stale epoch as long as it has requests to forward.
         for replica in removed {
             self.send(replica, &self.map_reply());
         }
     }
 
-    fn map_reply(&self) -> Frame {
-        let (epoch, placement) = (self.map_epoch.get(), self.map.borrow().clone());
-        Frame::MapReply(MapReply { epoch, placement })
-    }
-
-    pub(crate) fn link(&self, name: &str) -> Option<Rc<Link>> {
+    pub(super) fn link(&self, name: &str) -> Option<Rc<Link>> {
         self.links.borrow().iter().find(|link| link.name == name).cloned()
     }
 
-    fn add(self: &Rc<Peers>, node: &NodeInfo) -> Rc<Link> {
-        let link = Link::new(node.name.clone(), None);
-        link.addresses.borrow_mut().map(node.peer_address);
-        self.links.borrow_mut().push(Rc::clone(&link));
-        if self.started.get() {
-            drop(runtime::spawn(run_link(Rc::clone(self), Rc::clone(&link))));
-        }
-        link
-    }
-
-    /// Queues a consensus message. To nobody we know: dropped, as the network might.
+    /// Queues a consensus message. A message to an unknown replica is dropped, like a lost packet.
     pub(crate) fn consensus(&self, to: ReplicaId, group: u32, message: Message) {
         if let Some(link) = self.by_replica.borrow().get(&to) {
-            let is_there = link.connected.get();
-            if is_there || !matches!(message, Message::Heartbeat { .. }) {
+            let is_connected = link.connected.get();
+            if is_connected || !matches!(message, Message::Heartbeat { .. }) {
                 link.send_queue.borrow_mut().consensus(group, to, message);
-                link.wakeup.ring();
-            } // Whoever is away need not hear all of them when he comes back.
+                link.wakeup.notify();
+            } // Heartbeats are not queued for a disconnected peer: they would be stale on arrival.
         }
     }
 
-    /// Queues a frame. `false`: it will not be sent.
+    /// Queues a frame. Returns `false` if it will not be sent.
     pub(crate) fn send(&self, to: ReplicaId, frame: &Frame) -> bool {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&to) else { return false };
         let queued = link.send_queue.borrow_mut().frame(frame);
-        link.wakeup.ring();
+        link.wakeup.notify();
         queued.unwrap_or_else(|error| {
             tracing::error!(%error, "a frame was too large to be sent");
             false
         })
     }
 
-    /// Sets room aside for an answer of so many bytes; `None`: there is too little now.
+    /// Reserves send queue space for a reply of `size` bytes. Returns `None` if too little is free.
     pub(crate) fn promise(&self, to: ReplicaId, size: usize) -> Option<Promise> {
         let link = Rc::clone(self.by_replica.borrow().get(&to)?);
-        let taken = link.promised.get() + link.send_queue.borrow().answer_bytes();
-        if taken != 0 && ANSWER_BYTES_MAX < taken + size {
+        let used = link.reserved_bytes.get() + link.send_queue.borrow().reply_bytes();
+        if used != 0 && REPLY_BYTES_MAX < used + size {
             return None;
         }
-        link.promised.set(link.promised.get() + size);
+        link.reserved_bytes.set(link.reserved_bytes.get() + size);
         Some(Promise { link, size })
     }
 
-    /// Ends when there may be more room for answers.
+    /// Waits until more space for replies may be free.
     pub(crate) async fn room(&self, to: ReplicaId) {
         let link = self.by_replica.borrow().get(&to).cloned();
         match link {
-            Some(link) => link.room.notified().await,
+            Some(link) => link.space_freed.notified().await,
             None => std::future::pending().await,
         }
     }
 
-    /// Queues an answer for which room was set aside: it will be sent.
+    /// Queues a reply for which space was reserved. The queue never drops it.
     ///
     /// # Errors
-    /// It is too large for any peer.
-    pub(crate) fn answer(&self, promise: &Promise, answer: &Frame) -> Result<(), PeerError> {
-        promise.link.send_queue.borrow_mut().answer(answer)?;
-        promise.link.wakeup.ring();
+    /// The frame exceeds the maximum frame size.
+    pub(crate) fn answer(&self, reservation: &Promise, reply: &Frame) -> Result<(), PeerError> {
+        reservation.link.send_queue.borrow_mut().reply(reply)?;
+        reservation.link.wakeup.notify();
         Ok(())
     }
 
-    /// Queues a frame for whoever answers to this name now, though its life may be unknown here: only
-    /// for questions that anybody may answer.
+    /// Queues a frame for the node that currently has this name, even if its replica id is unknown.
+    /// Use it only for frames that any incarnation of the member may handle.
     pub(crate) fn ask(&self, name: &str, frame: &Frame) {
         let Some(link) = self.link(name) else { return };
         if let Err(error) = link.send_queue.borrow_mut().frame(frame) {
             tracing::error!(%error, "a frame was too large to be sent");
         }
-        link.wakeup.ring();
+        link.wakeup.notify();
     }
 
-    /// What a connection to this member says first.
-    fn hello(&self, to: &str) -> Hello {
-        let mut hello = self.me.hello(to, self.map_epoch.get());
-        if let (Some(here), Some(mapped)) = (self.here.peer.get(), self.mapped.get())
-            && here != mapped
-        {
-            hello.peer_address = here.to_string();
-        }
-        hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_responsive());
-        Hello { durable: self.durable.get(), ..hello }
-    }
-
-    /// Who greets so is not dialled until it is heard again; unless the link is another's, who has taken its place or
-    /// runs beside it.
-    pub(crate) fn fence_peer(&self, hello: &Hello) {
+    /// Stops dialling the sender of `hello`, whose log has shrunk, until a valid frame arrives from
+    /// it. Leaves the link alone if another live process has replaced the sender or uses the same
+    /// identity.
+    pub(super) fn fence_peer(&self, hello: &Hello) {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&ReplicaId(hello.node)) else { return };
-        let begun_us = runtime::clock::monotonic_us().saturating_sub(hello.age_us);
-        // The copy of a whole machine has the original's age.
-        if link.last_remote_reply_us.get() <= begun_us || !link.is_responsive() {
+        let started_us = runtime::clock::monotonic_us().saturating_sub(hello.age_us);
+        // A clone of a whole machine reports the original's uptime, so also check for silence.
+        if link.last_received_us.get() <= started_us || !link.is_responsive() {
             link.is_fenced.set(true);
-            link.hang_up();
+            link.disconnect();
         }
     }
 
-    /// A member has introduced itself.
-    pub(crate) fn met(&self, hello: &Hello) {
+    /// Handles an accepted `Hello`: marks the peer as alive and reconnects if the link is stale.
+    pub(super) fn on_hello(&self, hello: &Hello) {
         let Some(link) = self.link(&hello.name) else { return };
-        link.heard();
+        link.record_received();
         if !link.connected.get() {
-            link.addresses.borrow_mut().hear_call();
-            link.called.notify_one();
+            link.addresses.borrow_mut().on_inbound_connection();
+            link.redial.notify_one();
         }
-        let lasts_us = runtime::clock::monotonic_us().saturating_sub(link.dialled_us.get());
-        if hello.hears_nothing && SILENCE_US_MAX < lasts_us {
-            // After a broken way is whole again, TCP takes longer and longer to repeat what was lost. Answers come
-            // by another connection, so nothing else would tell.
-            link.hang_up();
+        let connected_for_us =
+            runtime::clock::monotonic_us().saturating_sub(link.connected_at_us.get());
+        if hello.hears_nothing && SILENCE_US_MAX < connected_for_us {
+            // The peer receives nothing from this node. After a partition heals, TCP's
+            // retransmission backoff delays recovery, and nothing else reveals it because replies
+            // use another connection.
+            link.disconnect();
         }
         self.note_advertised_address(&hello.name, hello);
-        // Where an earlier process of it was, nobody may be left who would say that it is gone.
-        let age_us = hello.age_us.saturating_add(hello.age_us / CLOCK_PARTS);
-        let begun_us = runtime::clock::monotonic_us().saturating_sub(age_us);
-        if hello.age_us != 0 && (1..begun_us).contains(&link.dialled_us.get()) {
-            link.hang_up();
+        // A connection older than the peer's process leads to a previous process, whose host may
+        // never send a reset.
+        let age_us = hello.age_us.saturating_add(hello.age_us / CLOCK_DRIFT_DIVISOR);
+        let started_us = runtime::clock::monotonic_us().saturating_sub(age_us);
+        if hello.age_us != 0 && (1..started_us).contains(&link.connected_at_us.get()) {
+            link.disconnect();
         }
     }
 
-    /// Whether this member has been heard from lately.
+    /// Returns whether the member with this name has sent anything recently.
     pub(crate) fn is_connected(&self, name: &str) -> bool {
         self.links.borrow().iter().any(|link| link.name == name && link.is_responsive())
     }
 
-    /// Of the outbox that holds most.
+    /// Returns the size of the fullest send queue in bytes, excluding replies.
     pub(crate) fn waiting_bytes_max(&self) -> usize {
         self.links.borrow().iter().map(|link| link.send_queue.borrow().bytes()).max().unwrap_or(0)
     }
 
-    /// Another number when other members have been heard from lately.
+    /// Returns a fingerprint of the set of responsive members, which changes when the set does.
     pub(crate) fn presence(&self) -> u32 {
         let links = self.links.borrow();
         links.iter().fold(0, |known, link| known.rotate_left(1) ^ u32::from(link.is_responsive()))
     }
 
-    /// The same of whoever has this life of one.
+    /// Returns whether this replica has sent anything recently.
     pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
         self.by_replica.borrow().get(&replica).is_some_and(|link| link.is_responsive())
     }
 
     pub(crate) fn start(self: &Rc<Peers>) {
         self.started.set(true);
-        drop(runtime::spawn(beat(Rc::clone(self))));
+        drop(runtime::spawn(run_keepalive(Rc::clone(self))));
         for link in &*self.links.borrow() {
             drop(runtime::spawn(run_link(Rc::clone(self), Rc::clone(link))));
         }
@@ -428,14 +413,14 @@ impl Peers {
 
     pub(crate) fn stop(&self) {
         self.stopped.set(true);
-        self.links.borrow().iter().for_each(|link| link.wakeup.ring());
+        self.links.borrow().iter().for_each(|link| link.wakeup.notify());
     }
 
     /// Compares a peer's clock, which showed `theirs_us` when it sent a frame, with this node's.
     pub(crate) fn compare_clocks(&self, name: &str, theirs_us: u64, ppm_max: u32) {
         let reading = Reading { theirs_us, ours_us: runtime::clock::monotonic_us() };
         let drift =
-            self.link(name).and_then(|link| link.clock_drift.borrow_mut().hear(reading, ppm_max));
+            self.link(name).and_then(|link| link.clock_drift.borrow_mut().record(reading, ppm_max));
         if let Some(ppm) = drift {
             count(&self.clock_alarms);
             tracing::warn!(
@@ -447,50 +432,79 @@ impl Peers {
         }
     }
 
-    /// How often the clock of a peer was found to drift more than leases allow.
+    /// Returns how often a peer's clock was found to drift more than leases allow.
     pub(crate) fn clock_alarms(&self) -> u64 {
         self.clock_alarms.get()
     }
 
-    /// The replica id of this node.
+    /// Returns the replica id of this node.
     pub(crate) fn replica(&self) -> ReplicaId {
         self.me.replica
     }
 
-    /// The epoch of the map last passed to `update`.
+    /// Returns the epoch of the map last passed to `update`.
     pub(crate) fn map_epoch(&self) -> u64 {
         self.map_epoch.get()
     }
 
-    /// The addresses that this node advertises.
+    /// Returns the addresses that this node advertises.
     pub(crate) fn advertised(&self) -> &AdvertisedAddresses {
-        &self.here
+        &self.advertised
     }
 
-    /// Sets how far this node's log is durable, which peers are told with each batch.
+    /// Sets the sequence number up to which this node's log is durable. Each batch carries it.
     pub(crate) fn set_durable(&self, sequence: u64) {
         self.durable.set(sequence);
     }
 
     /// Sets the bootstrap tokens that each new connection announces.
-    pub(crate) fn set_bootstrap_tokens(&self, birthmarks: Vec<KnownMember>) {
-        self.birthmarks.replace(birthmarks);
+    pub(crate) fn set_bootstrap_tokens(&self, bootstrap_tokens: Vec<KnownMember>) {
+        self.bootstrap_tokens.replace(bootstrap_tokens);
+    }
+
+    fn map_reply(&self) -> Frame {
+        let (epoch, placement) = (self.map_epoch.get(), self.map.borrow().clone());
+        Frame::MapReply(MapReply { epoch, placement })
+    }
+
+    fn add(self: &Rc<Peers>, node: &NodeInfo) -> Rc<Link> {
+        let link = Link::new(node.name.clone(), None);
+        link.addresses.borrow_mut().set_mapped(node.peer_address);
+        self.links.borrow_mut().push(Rc::clone(&link));
+        if self.started.get() {
+            drop(runtime::spawn(run_link(Rc::clone(self), Rc::clone(&link))));
+        }
+        link
+    }
+
+    /// Builds the `Hello` for the member named `to`.
+    fn hello(&self, to: &str) -> Hello {
+        let mut hello = self.me.hello(to, self.map_epoch.get());
+        if let (Some(advertised), Some(map_address)) =
+            (self.advertised.peer.get(), self.map_address.get())
+            && advertised != map_address
+        {
+            hello.peer_address = advertised.to_string();
+        }
+        hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_responsive());
+        Hello { durable: self.durable.get(), ..hello }
     }
 }
 
-/// One timer for all links: else each would set and cancel one for everything that it sends.
-async fn beat(peers: Rc<Peers>) {
+/// Runs the keepalive timer of all links, so that no link sets and cancels a timer for each send.
+async fn run_keepalive(peers: Rc<Peers>) {
     while !peers.stopped.get() {
-        runtime::next_tick(Duration::from_micros(SILENCE_US_MAX / 2 / QUIET_BEATS_MAX)).await;
+        runtime::next_tick(Duration::from_micros(SILENCE_US_MAX / 2 / IDLE_TICKS_MAX)).await;
         for link in &*peers.links.borrow() {
-            link.quiet_beats.update(|beats| beats + 1);
-            if QUIET_BEATS_MAX <= link.quiet_beats.get() {
-                link.wakeup.ring();
+            link.idle_ticks.update(|ticks| ticks + 1);
+            if IDLE_TICKS_MAX <= link.idle_ticks.get() {
+                link.wakeup.notify();
             }
         }
     }
 }
 
+/// Connects, writes and reconnects until the node stops.
 async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
     while !peers.stopped.get() {
         let address = link.addresses.borrow().next();
@@ -499,11 +513,11 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
             continue;
         };
         let stream = TcpStream::connect(address);
-        let called = async {
-            runtime::sleep(DIAL_PATIENCE).await;
-            link.called.notified().await;
+        let redial = async {
+            runtime::sleep(DIAL_RESTART_AFTER).await;
+            link.redial.notified().await;
         };
-        let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), called).await;
+        let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), redial).await;
         let Either::Left(dialled) = dialled else { continue };
         let mut dial = Dial::Failed;
         if let Ok(Ok(stream)) = dialled
@@ -513,66 +527,71 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
             tracing::debug!(peer = link.name, "connected");
             let (mut reader, mut writer) = stream.into_split();
             let since_us = runtime::clock::monotonic_us();
-            link.dialled_us.set(since_us);
+            link.connected_at_us.set(since_us);
             let writing = pin!(write_link(&peers, &link, &mut writer));
-            let ended = runtime::either(writing, until_refused(&mut reader)).await;
+            let ended = runtime::either(writing, wait_for_refusal(&mut reader)).await;
             link.connected.set(false);
-            link.dialled_us.set(0);
+            link.connected_at_us.set(0);
             tracing::debug!(peer = link.name, ?ended, "the connection has ended");
             let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
             dial = if lasted { Dial::Proven } else { Dial::Brief };
         }
-        link.addresses.borrow_mut().note(address, dial);
+        link.addresses.borrow_mut().record_dial(address, dial);
         if !peers.stopped.get() {
             runtime::sleep(REDIAL_PAUSE).await;
         }
     }
 }
 
-/// Ends if the other side hangs up at once, as who is not ready yet does: whoever only writes learns of that by what he
-/// loses.
-async fn until_refused(reader: &mut TcpReader) {
-    let mut bytes = BytesMut::new(); // Nobody answers here.
+/// Completes if the peer closes the connection right away, as a node that is not ready does. A side
+/// that only writes would notice this only after losing frames.
+async fn wait_for_refusal(reader: &mut TcpReader) {
+    let mut bytes = BytesMut::new(); // The peer never writes on this connection.
     let refused = reader.read(&mut bytes);
     if runtime::timeout(Duration::from_micros(SILENCE_US_MAX), refused).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// Writes what there is to say until the connection breaks or seems half open.
+/// Sends the handshake and then queued frames, until the connection fails or appears half-open.
 async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::io::Result<()> {
     let mut bytes = BytesMut::new();
-    let birthmarks = peers.birthmarks.borrow().clone();
-    encode(&Frame::Hello(Hello { birthmarks, ..peers.hello(&link.name) }), &mut bytes);
+    let bootstrap_tokens = peers.bootstrap_tokens.borrow().clone();
+    encode(
+        &Frame::Hello(Hello { birthmarks: bootstrap_tokens, ..peers.hello(&link.name) }),
+        &mut bytes,
+    );
     encode(&peers.map_reply(), &mut bytes);
-    let since = link.dialled_us.get();
+    let since = link.connected_at_us.get();
     loop {
         while !bytes.is_empty() {
-            write_while_taken(writer, &bytes).await?;
+            write_with_stall_timeout(writer, &bytes).await?;
             bytes.clear();
-            link.quiet_beats.set(0);
-            link.check()?;
+            link.idle_ticks.set(0);
+            link.check_connected()?;
             fill(peers, link, &mut bytes);
         }
         if peers.stopped.get() {
             return Ok(());
         }
-        let silent_since = since.max(link.last_remote_reply_us.get());
+        let silent_since = since.max(link.last_received_us.get());
         if silent_since + SILENCE_US_MAX < runtime::clock::monotonic_us() {
             return Err(std::io::ErrorKind::TimedOut.into());
         }
-        link.wakeup.rung().await;
-        link.check()?;
+        link.wakeup.notified().await;
+        link.check_connected()?;
         fill(peers, link, &mut bytes);
-        if QUIET_BEATS_MAX <= link.quiet_beats.get() && bytes.is_empty() {
-            // Who has nothing to say, votes nowhere for instance, is there nevertheless.
+        if IDLE_TICKS_MAX <= link.idle_ticks.get() && bytes.is_empty() {
+            // Keepalive: a node with nothing to send, such as one without replicas, must still
+            // appear alive.
             encode(&Frame::Hello(peers.hello(&link.name)), &mut bytes);
         }
     }
 }
 
-/// Gives up on a connection that takes nothing for a while, and not on one that takes long for all of it.
-async fn write_while_taken(writer: &mut TcpWriter, bytes: &[u8]) -> std::io::Result<()> {
+/// Writes `bytes`. The timeout applies to each piece, so that a slow connection is kept and a
+/// stalled one fails.
+async fn write_with_stall_timeout(writer: &mut TcpWriter, bytes: &[u8]) -> std::io::Result<()> {
     for piece in bytes.chunks(PIECE_BYTES) {
         let written =
             runtime::timeout(Duration::from_micros(SILENCE_US_MAX), writer.write_all(piece));
@@ -581,7 +600,7 @@ async fn write_while_taken(writer: &mut TcpWriter, bytes: &[u8]) -> std::io::Res
     Ok(())
 }
 
-/// Encodes what waits in the outbox: all that the cores have to say, and a turn of the rest.
+/// Encodes all queued consensus messages and one batch of the other frames.
 fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
     let mut send_queue = link.send_queue.borrow_mut();
     if send_queue.is_empty() {
@@ -605,17 +624,17 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
     }
     close_batch(peers, link, &mut batch, bytes);
     peers.envelopes.set(batch);
-    if 0 < send_queue.answer_bytes() {
-        link.room.notify_one();
+    if 0 < send_queue.reply_bytes() {
+        link.space_freed.notify_one();
     }
-    send_queue.take_turn(bytes);
+    send_queue.take_batch(bytes);
 }
 
 fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mut BytesMut) {
     if !batch.is_empty() {
         let messages = std::mem::take(batch);
         let map_epoch = peers.map_epoch.get();
-        let (sent_us, durable) = (link.clock_to_tell(), peers.durable.get());
+        let (sent_us, durable) = (link.clock_report(), peers.durable.get());
         let frame = Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us, durable });
         encode(&frame, bytes);
         if let Frame::Consensus(ConsensusBatch { mut messages, .. }) = frame {
@@ -625,7 +644,7 @@ fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mu
     }
 }
 
-/// Appends a frame. One that is too large is dropped: it could never arrive.
+/// Appends an encoded frame to `bytes`. Logs and drops a frame that exceeds the maximum size.
 pub(crate) fn encode(frame: &Frame, bytes: &mut BytesMut) {
     if let Err(error) = peer::encode(frame, bytes) {
         tracing::error!(%error, "a frame was too large to be sent");

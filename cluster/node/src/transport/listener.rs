@@ -1,4 +1,7 @@
-//! What other members say to us: connections they dialled, frames they sent.
+//! Inbound connections from peers: the handshake, admission checks, and dispatch of frames.
+//!
+//! Invariant: a frame reaches the `PeerHandler` only after the sender's identity is durably
+//! recorded. A connection that a newer one has superseded is closed at its next frame.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,68 +20,73 @@ use crate::diagnostics::observe::{Fact, observe};
 use crate::transport::link::{Link, NodeIdentity, Peers, encode};
 use crate::transport::rollback_guard::RollbackGuard;
 
-/// What `JoinReply::refused` says of a member whose life is known.
+/// The value of `JoinReply::refused` for a member with a known incarnation. Part of the wire
+/// format.
 pub(crate) const REFUSED_AS_KNOWN: &str = "met";
 
-/// Who connects must say who they are within this time.
+/// A peer must send its `Hello` within this time.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The most connections from peers at a time; more than this is not a cluster of ours.
+/// Maximum number of concurrent peer connections, far more than a cluster needs.
 const CONNECTION_COUNT_MAX: usize = 256;
 
 const NOT_READY: &str = "this node is not ready for it yet";
 
-const ANOTHER_FOUNDING: &str = "it is of another founding of this cluster: all nodes were once started on empty folders, \
+const ANOTHER_BOOTSTRAP: &str = "it is of another founding of this cluster: all nodes were once started on empty folders, \
     and now some run on those and some on the older ones; start all on the same (`node.dir`)";
 
-const EARLIER_COPY: &str = "its log has less than it had, as an earlier copy of its folder would, or a disk that lost what \
+const LOG_ROLLED_BACK: &str = "its log has less than it had, as an earlier copy of its folder would, or a disk that lost what \
     it had reported as flushed: it has forgotten what it vouched for; start it on its own folder, or on an empty one";
 
-/// Of such nodes the log tells once in so many microseconds: they dial ten times a second.
-const REFUSALS_TOLD_US: u64 = 10_000_000;
+/// Minimum interval between log messages about refused nodes, which dial ten times a second.
+const REFUSAL_LOG_INTERVAL_US: u64 = 10_000_000;
 
-/// New memory for reads, in bytes, and the room that a read has at least.
+/// Size of a newly allocated read buffer, in bytes.
 const READ_BYTES: usize = 64 * 1024;
 
+/// Minimum free space in the buffer before a read, in bytes.
 const READ_BYTES_MIN: usize = 8 * 1024;
 
-/// Words of 64 requests each: more than two frames that follow each other hold.
-const REQUEST_WORDS: usize = 64;
+/// Size of the duplicate window in words of 64 request ids. It covers more requests than two
+/// consecutive frames hold.
+const WINDOW_WORDS: usize = 64;
 
-/// Which requests have come by a connection. A write that found nothing to do leaves no trace in the log: if the
-/// network repeated its frame, it might find something the second time, and nobody would be told.
-struct Requests {
+/// Detects requests that the network duplicated on one connection. A write that changes nothing is
+/// not logged, so a duplicate could take effect later without the client being told.
+struct DuplicateFilter {
     newest: u64,
-    /// Of the newest and those before it, by their numbers modulo the count of bits.
-    has_come: [u64; REQUEST_WORDS],
+    /// Bitmap of the ids seen up to `newest`, indexed by id modulo the number of bits.
+    seen: [u64; WINDOW_WORDS],
 }
 
-/// Where peers knock.
+/// The state shared by all inbound connections.
 pub(crate) struct ListenerState<H> {
     me: NodeIdentity,
     phase: RefCell<Phase<H>>,
     connections: Cell<usize>,
-    /// Connections accepted so far: numbers them in their order.
+    /// Number of connections accepted so far, which is also the number of the latest one.
     accepted: Cell<u64>,
-    /// Members that were told, on the connection of this number, that nobody here has met them. What
-    /// an older connection still holds is from a life that is over and was never counted: it must
-    /// not be counted now, because the life that follows may use the same identity.
-    unmet: RefCell<BTreeMap<String, u64>>,
-    /// The newest connection by which each replica speaks. A connection that was given up may still deliver what was
-    /// on its way, many seconds later: that somebody should lead, say, to whom it is long since news.
+    /// Members that were told that this node does not know them, each with the connection number.
+    /// Frames on an older connection come from a previous incarnation that was never recorded. They
+    /// must be ignored, because the next incarnation may use the same identity.
+    unknown_since: RefCell<BTreeMap<String, u64>>,
+    /// The newest connection of each replica. An abandoned connection can still deliver stale
+    /// frames many seconds later, such as an outdated request to take over leadership.
     newest: RefCell<BTreeMap<ReplicaId, u64>>,
-    /// Counts the changes of both: a connection that was found good stays so until the next one.
-    news: Cell<u64>,
+    /// Incremented when `unknown_since` or `newest` changes. A connection is checked again only
+    /// then.
+    generation: Cell<u64>,
     rollback_guard: RollbackGuard,
-    /// Until then the log is silent on nodes that are refused, by this node's monotonic clock.
+    /// No refusal is logged before this time, on this node's monotonic clock.
     silent_until_us: Cell<u64>,
 }
 
-/// How far the node behind the door is.
+/// The startup phase of this node, which determines how the listener responds.
 pub(crate) enum Phase<H> {
-    /// It reads its disk. It may have met whoever asks: until it knows, it says nothing.
+    /// The node is reading its data directory. It does not know its members yet and answers
+    /// nothing.
     Recovering,
-    /// Its disk was empty: it has met nobody. The map that it would begin with, encoded.
+    /// The data directory was empty, so the node knows no members. Holds its encoded initial map.
     Forming(Bytes),
     Running(Rc<H>),
 }
@@ -93,11 +101,11 @@ impl<H> Clone for Phase<H> {
     }
 }
 
-/// What the listener needs of a running node.
+/// The interface of a running node that the listener uses.
 pub(crate) trait PeerHandler: 'static {
     fn peers(&self) -> &Peers;
 
-    /// Whether the sender belongs to another bootstrap of a cluster with the same id.
+    /// Returns whether the sender belongs to another bootstrap of a cluster with the same id.
     fn is_from_another_bootstrap(&self, hello: &Hello) -> bool;
 
     /// Durably records the sender's identity. Its frames are handled only afterwards.
@@ -113,32 +121,34 @@ pub(crate) trait PeerHandler: 'static {
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame);
 }
 
-impl Requests {
-    fn new() -> Requests {
-        Requests { newest: 0, has_come: [0; REQUEST_WORDS] }
+impl DuplicateFilter {
+    fn new() -> DuplicateFilter {
+        DuplicateFilter { newest: 0, seen: [0; WINDOW_WORDS] }
     }
 
-    /// Whether the network has repeated it. A copy that its sender made says so, and a read may come as often as it
-    /// likes: it is sent again, under the same number, when its answer is lost.
+    /// Returns whether a request is a write that the network duplicated. A sender's own retry is
+    /// flagged and is served. So is any read, which is resent with the same id if its reply is
+    /// lost.
     fn must_ignore(&mut self, forward: &Forward) -> bool {
-        0 < forward.session && !forward.is_copy && self.is_repeated(forward.id)
+        0 < forward.session && !forward.is_copy && self.is_duplicate(forward.id)
     }
 
-    /// Whether it has come before; `false` if it is so old that nobody knows.
-    fn is_repeated(&mut self, id: u64) -> bool {
-        let span = 64 * REQUEST_WORDS as u64;
-        let (word, bit) = ((id / 64) as usize % REQUEST_WORDS, 1 << (id % 64));
+    /// Records `id` and returns whether it was seen before. Returns `false` for an id older than
+    /// the window.
+    fn is_duplicate(&mut self, id: u64) -> bool {
+        let span = 64 * WINDOW_WORDS as u64;
+        let (word, bit) = ((id / 64) as usize % WINDOW_WORDS, 1 << (id % 64));
         if self.newest < id {
             for passed in (self.newest + 1..=id).rev().take(span as usize) {
-                self.has_come[(passed / 64) as usize % REQUEST_WORDS] &= !(1 << (passed % 64));
+                self.seen[(passed / 64) as usize % WINDOW_WORDS] &= !(1 << (passed % 64));
             }
             self.newest = id;
         } else if span <= self.newest - id {
             return false;
         }
-        let is_repeated = self.has_come[word] & bit != 0;
-        self.has_come[word] |= bit;
-        is_repeated
+        let is_duplicate = self.seen[word] & bit != 0;
+        self.seen[word] |= bit;
+        is_duplicate
     }
 }
 
@@ -149,9 +159,9 @@ impl<H: PeerHandler> ListenerState<H> {
             phase: RefCell::new(Phase::Recovering),
             connections: Cell::default(),
             accepted: Cell::default(),
-            unmet: RefCell::default(),
+            unknown_since: RefCell::default(),
             newest: RefCell::default(),
-            news: Cell::default(),
+            generation: Cell::default(),
             rollback_guard: RollbackGuard::default(),
             silent_until_us: Cell::default(),
         }
@@ -161,76 +171,79 @@ impl<H: PeerHandler> ListenerState<H> {
         *self.phase.borrow_mut() = phase;
     }
 
-    /// A node that has a life greets by a new connection.
+    /// Checks the `Hello` of a new connection from a node that has a replica id.
     fn admit(&self, hello: &Hello, connection: u64) -> Result<(), String> {
         let Phase::Running(handler) = &*self.phase.borrow() else {
             return Err(NOT_READY.to_string());
         };
         if handler.is_from_another_bootstrap(hello) {
-            return Err(self.refuse(hello, ANOTHER_FOUNDING));
+            return Err(self.refuse(hello, ANOTHER_BOOTSTRAP));
         }
         if self.rollback_guard.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
             handler.peers().fence_peer(hello);
             observe(handler.peers().replica(), PLACEMENT_GROUP, || {
                 Fact::Shunned(ReplicaId(hello.node))
             });
-            return Err(self.refuse(hello, EARLIER_COPY));
+            return Err(self.refuse(hello, LOG_ROLLED_BACK));
         }
-        handler.peers().met(hello);
-        self.hears(ReplicaId(hello.node), connection);
+        handler.peers().on_hello(hello);
+        self.record_connection(ReplicaId(hello.node), connection);
         Ok(())
     }
 
-    /// Somebody has to see to it.
-    fn refuse(&self, hello: &Hello, why: &str) -> String {
+    /// Logs a refusal that needs the operator's attention, with a rate limit, and returns its
+    /// reason.
+    fn refuse(&self, hello: &Hello, reason: &str) -> String {
         let now_us = runtime::clock::monotonic_us();
         if self.silent_until_us.get() <= now_us {
-            self.silent_until_us.set(now_us + REFUSALS_TOLD_US);
-            tracing::error!(name = hello.name, "refused a node: {why}");
+            self.silent_until_us.set(now_us + REFUSAL_LOG_INTERVAL_US);
+            tracing::error!(name = hello.name, "refused a node: {reason}");
         }
-        why.to_string()
+        reason.to_string()
     }
 
-    /// A replica speaks by this connection, and by no older one.
-    fn hears(&self, replica: ReplicaId, connection: u64) {
+    /// Records a replica's connection, which supersedes its older ones.
+    fn record_connection(&self, replica: ReplicaId, connection: u64) {
         let mut newest = self.newest.borrow_mut();
         let known = newest.entry(replica).or_default();
         *known = connection.max(*known);
-        self.news.update(|news| news + 1);
+        self.generation.update(|generation| generation + 1);
     }
 
-    /// This member is told by this connection that nobody here has met it.
-    fn disowns(&self, name: String, connection: u64) {
-        self.unmet.borrow_mut().insert(name, connection);
-        self.news.update(|news| news + 1);
+    /// Records that a member was told on `connection` that this node does not know it.
+    fn record_unknown(&self, name: String, connection: u64) {
+        self.unknown_since.borrow_mut().insert(name, connection);
+        self.generation.update(|generation| generation + 1);
     }
 
-    fn is_given_up(&self, replica: ReplicaId, connection: u64) -> bool {
+    fn is_superseded(&self, replica: ReplicaId, connection: u64) -> bool {
         self.newest.borrow().get(&replica).is_some_and(|newest| connection < *newest)
     }
 
-    /// Whether a connection is older than the word that nobody has met this member.
-    fn is_of_a_past_life(&self, name: &str, connection: u64) -> bool {
-        self.unmet.borrow().get(name).is_some_and(|told| connection < *told)
+    /// Returns whether a connection predates the one on which the member was told that it is
+    /// unknown.
+    fn is_of_old_incarnation(&self, name: &str, connection: u64) -> bool {
+        self.unknown_since.borrow().get(name).is_some_and(|since| connection < *since)
     }
 }
 
+/// Accepts connections from peers and serves each in its own task.
 pub(crate) async fn run_listener<H: PeerHandler>(
-    listener_state: Rc<ListenerState<H>>,
+    state: Rc<ListenerState<H>>,
     listener: TcpListener,
 ) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) if listener_state.connections.get() < CONNECTION_COUNT_MAX => {
-                listener_state.connections.set(listener_state.connections.get() + 1);
-                let number = listener_state.accepted.get() + 1;
-                listener_state.accepted.set(number);
-                let listener_state = Rc::clone(&listener_state);
+            Ok((stream, _)) if state.connections.get() < CONNECTION_COUNT_MAX => {
+                state.connections.set(state.connections.get() + 1);
+                let number = state.accepted.get() + 1;
+                state.accepted.set(number);
+                let state = Rc::clone(&state);
                 drop(runtime::spawn(async move {
-                    if let Err(reason) = serve(&listener_state, stream, number).await {
+                    if let Err(reason) = serve(&state, stream, number).await {
                         tracing::debug!(reason, "a peer's connection has ended");
                     }
-                    listener_state.connections.set(listener_state.connections.get() - 1);
+                    state.connections.set(state.connections.get() - 1);
                 }));
             }
             Ok(_) => tracing::warn!("too many connections from peers: one was closed at once"),
@@ -242,8 +255,9 @@ pub(crate) async fn run_listener<H: PeerHandler>(
     }
 }
 
+/// Serves one connection until it ends. An error is the reason for closing it.
 async fn serve<H: PeerHandler>(
-    listener_state: &ListenerState<H>,
+    state: &ListenerState<H>,
     stream: TcpStream,
     number: u64,
 ) -> Result<(), String> {
@@ -253,59 +267,63 @@ async fn serve<H: PeerHandler>(
     let Ok(Some(Frame::Hello(hello))) = first.map_err(|_| "it did not say who it is")? else {
         return Err("it did not say who it is".to_string());
     };
-    check_hello(&hello, &listener_state.me)?;
+    check_hello(&hello, &state.me)?;
     let from = ReplicaId(hello.node);
     if hello.node != 0 {
-        listener_state.admit(&hello, number)?;
+        state.admit(&hello, number)?;
     }
-    let (mut met, mut requests) = (false, Requests::new());
-    let (mut link, mut known) = (None::<Rc<Link>>, None);
+    let (mut is_recorded, mut duplicates) = (false, DuplicateFilter::new());
+    let (mut link, mut checked_generation) = (None::<Rc<Link>>, None);
     loop {
-        let heard = || link.iter().for_each(|link| link.heard());
-        let Some(frame) = next_frame_of(&mut reader, &mut buffer, heard).await? else {
+        let on_progress = || link.iter().for_each(|link| link.record_received());
+        let Some(frame) = read_frame(&mut reader, &mut buffer, on_progress).await? else {
             return Ok(());
         };
-        let news = Some(listener_state.news.get());
-        if known != news && listener_state.is_given_up(from, number) {
+        let generation = Some(state.generation.get());
+        if checked_generation != generation && state.is_superseded(from, number) {
             return Err("it has dialled anew since".to_string());
         }
         if let Frame::Forward(forward) = &frame
-            && requests.must_ignore(forward)
+            && duplicates.must_ignore(forward)
         {
             continue;
         }
-        let phase = listener_state.phase.borrow().clone();
-        let meets =
-            if let (Phase::Running(handler), false) = (&phase, met) { Some(handler) } else { None };
-        if let Some(handler) = meets {
+        let phase = state.phase.borrow().clone();
+        let recorder = if let (Phase::Running(handler), false) = (&phase, is_recorded) {
+            Some(handler)
+        } else {
+            None
+        };
+        if let Some(handler) = recorder {
             handler.record_member(&hello.name, from).await;
-            met = true;
+            is_recorded = true;
         }
-        // Asked after the meeting, which waits for the disk: the answer may have been given meanwhile.
-        if known != Some(listener_state.news.get())
-            && listener_state.is_of_a_past_life(&hello.name, number)
+        // Checked after `record_member`, which waits for the disk: a `Join` may have been answered
+        // in the meantime.
+        if checked_generation != Some(state.generation.get())
+            && state.is_of_old_incarnation(&hello.name, number)
         {
             return Err("it speaks for a life that nobody has met and that is over".to_string());
         }
-        known = news;
-        meets.inspect(|handler| handler.record_bootstrap_token(&hello));
+        checked_generation = generation;
+        recorder.inspect(|handler| handler.record_bootstrap_token(&hello));
         match (frame, phase) {
             (Frame::Join(join), Phase::Running(handler)) => {
                 let reply = handler.answer_join(&join);
                 if reply.refused != REFUSED_AS_KNOWN {
-                    listener_state.disowns(join.name, number);
+                    state.record_unknown(join.name, number);
                 }
-                answer(&mut writer, reply).await?;
+                send_join_reply(&mut writer, reply).await?;
             }
             (Frame::Join(join), Phase::Forming(placement)) => {
-                listener_state.disowns(join.name, number);
+                state.record_unknown(join.name, number);
                 let reply = JoinReply { id: join.id, placement, ..JoinReply::default() };
-                answer(&mut writer, reply).await?;
+                send_join_reply(&mut writer, reply).await?;
             }
             (frame, Phase::Running(handler)) => {
                 link = link.or_else(|| handler.peers().link(&hello.name));
-                link.iter().for_each(|link| link.heard());
-                listener_state.rollback_guard.hear(from, number, durable_in(&frame));
+                link.iter().for_each(|link| link.record_received());
+                state.rollback_guard.record(from, number, durable_in(&frame));
                 handler.receive(from, &hello.name, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => {
@@ -323,35 +341,37 @@ fn durable_in(frame: &Frame) -> u64 {
     }
 }
 
-async fn answer(writer: &mut TcpWriter, reply: JoinReply) -> Result<(), String> {
+async fn send_join_reply(writer: &mut TcpWriter, reply: JoinReply) -> Result<(), String> {
     let mut bytes = BytesMut::new();
     encode(&Frame::JoinReply(reply), &mut bytes);
     writer.write_all(&bytes).await.map_err(|error| error.to_string())
 }
 
-/// The next frame; `None` at the end of the stream.
+/// Reads the next frame. Returns `None` at the end of the stream.
 pub(crate) async fn next_frame(
     reader: &mut TcpReader,
     buffer: &mut BytesMut,
 ) -> Result<Option<Frame>, String> {
-    next_frame_of(reader, buffer, || ()).await
+    read_frame(reader, buffer, || ()).await
 }
 
-/// The same; `goes_on` hears of each piece of one that is not whole yet, which may take seconds.
-async fn next_frame_of(
+/// Like `next_frame`, but calls `on_progress` for each part of an incomplete frame, because a large
+/// frame may take seconds to arrive.
+async fn read_frame(
     reader: &mut TcpReader,
     buffer: &mut BytesMut,
-    goes_on: impl Fn(),
+    on_progress: impl Fn(),
 ) -> Result<Option<Frame>, String> {
     loop {
         if let Some(frame) = peer::decode(buffer).map_err(|error| error.to_string())? {
             return Ok(Some(frame));
         }
         if !buffer.is_empty() {
-            goes_on();
+            on_progress();
         }
-        // What was read keeps its memory until the last frame of it is done with; new memory for each
-        // read would be a waste. Its beginning is what the processor has at hand.
+        // A buffer stays allocated until its last frame is dropped, so reuse it instead of
+        // allocating for each read. Rewind if possible, because its start is likely still in the
+        // CPU cache.
         let is_rewound = buffer.is_empty() && buffer.try_reclaim(READ_BYTES);
         if !is_rewound && buffer.capacity() - buffer.len() < READ_BYTES_MIN {
             buffer.reserve(READ_BYTES);
@@ -386,27 +406,32 @@ fn check_hello(hello: &Hello, me: &NodeIdentity) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    /// Goal: a request is known when it comes again, in whatever order others come. Method: some, twice each.
+    /// A duplicate is detected whatever the order in which ids arrive.
     #[test]
-    fn a_request_comes_once() {
-        let mut requests = Requests::new();
+    fn duplicates_are_detected_in_any_order() {
+        let mut duplicates = DuplicateFilter::new();
         for id in [5, 3, 900, 4, 64, 4_500, 901, 100_000] {
-            assert!(!requests.is_repeated(id), "{id}");
-            assert!(requests.is_repeated(id), "{id}");
+            assert!(!duplicates.is_duplicate(id), "{id}");
+            assert!(duplicates.is_duplicate(id), "{id}");
         }
-        assert!(!requests.is_repeated(99_999));
-        assert!(!requests.is_repeated(5), "it is forgotten, not mistaken for another");
+        assert!(!duplicates.is_duplicate(99_999));
+        assert!(!duplicates.is_duplicate(5), "an id outside the window is not a duplicate");
     }
 
-    /// Goal: a read whose answer was lost is served again, and so is a write that says that it is a copy.
+    /// A read whose reply was lost is served again, and so is a write that is flagged as a retry.
     #[test]
-    fn what_its_sender_repeats_is_served() {
-        let mut requests = Requests::new();
-        let forward = |id, session, is_copy| Forward { id, session, is_copy, ..Forward::default() };
-        assert!(!requests.must_ignore(&forward(1, 0, false)));
-        assert!(!requests.must_ignore(&forward(1, 0, false)));
-        assert!(!requests.must_ignore(&forward(2, 7, false)));
-        assert!(!requests.must_ignore(&forward(2, 7, true)));
-        assert!(requests.must_ignore(&forward(2, 7, false)));
+    fn retries_by_the_sender_are_served() {
+        let mut duplicates = DuplicateFilter::new();
+        let forward = |id, session, is_retry| Forward {
+            id,
+            session,
+            is_copy: is_retry,
+            ..Forward::default()
+        };
+        assert!(!duplicates.must_ignore(&forward(1, 0, false)));
+        assert!(!duplicates.must_ignore(&forward(1, 0, false)));
+        assert!(!duplicates.must_ignore(&forward(2, 7, false)));
+        assert!(!duplicates.must_ignore(&forward(2, 7, true)));
+        assert!(duplicates.must_ignore(&forward(2, 7, false)));
     }
 }

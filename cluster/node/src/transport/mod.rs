@@ -1,4 +1,18 @@
-//! HEADER
+//! Communication between nodes.
+//!
+//! Each node dials every other member and sends only on that connection, so a pair of nodes uses
+//! two connections, one in each direction. Only a `JoinReply` goes back on the same connection.
+//! Delivery is not guaranteed: consensus and request forwarding retry by themselves.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `link` | outbound connections, address selection, DNS |
+//! | `send_queue` | the bounded queue of each link |
+//! | `listener` | inbound connections and their handshake |
+//! | `forward` | requests to other nodes and their replies |
+//! | `codec` | consensus messages to and from their wire form |
+//! | `rollback_guard` | detection of peers that lost durable records |
+//! | `clock_drift` | detection of clocks that drift more than leases allow |
 
 pub(crate) use self::forward::wire::decode_request;
 pub(crate) use self::forward::{Answer, Forwarder};

@@ -1,44 +1,50 @@
-//! Nodes that come back with less than they had: on an earlier copy of their folder, a snapshot of a volume, say; or
-//! after a power cut, on a disk that reports flushes which it has not done.
+//! Detects a peer that restarts with fewer durable records than it had. Causes are a stale copy of
+//! its data directory, such as a volume snapshot, or a power loss on a disk that acknowledges
+//! flushes without performing them.
 //!
-//! Such a node has forgotten what it vouched for, and would vote as if it never had. So with all that its cores say a
-//! node says how far its log is durable, and who comes back with less is not listened to. Nor is it told anything: its
-//! log would grow until it is long enough.
+//! Such a node has lost entries that it acknowledged and would vote as if it never had them. Each
+//! node therefore sends its durable sequence number with every consensus batch, and a peer that
+//! returns with a lower one is refused. It is also sent nothing, because its log would otherwise
+//! grow past the old number.
 //!
-//! **Invariant.** A node that has lost nothing is never refused. The reverse does not hold: a peer knows only what it has
-//! heard since its own start, though that covers every vouch which it has counted; and one that has not heard enough lets the
-//! log grow, until the others take it for whole too.
+//! Invariant: a node that has lost nothing is never refused. The converse does not hold. A peer
+//! knows only the numbers received since its own start, although those cover every durable ack that
+//! it has counted. A peer that knows too little lets the node's log grow until the others accept it
+//! too.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::ReplicaId;
 
-/// What others have said of their logs.
+/// The highest durable sequence number that each peer has reported.
 #[derive(Debug, Default)]
-pub(crate) struct RollbackGuard(RefCell<BTreeMap<ReplicaId, Said>>);
+pub(super) struct RollbackGuard(RefCell<BTreeMap<ReplicaId, Report>>);
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Said {
+struct Report {
     durable: u64,
-    /// By the connection of this number; they are numbered as they are accepted.
+    /// The connection that carried the report. Connections are numbered in the order of acceptance.
     connection: u64,
 }
 
 impl RollbackGuard {
-    /// `durable`: the number of the last record that is; 0 if it does not say.
-    pub(crate) fn hear(&self, from: ReplicaId, connection: u64, durable: u64) {
+    /// Records the sequence number of a peer's last durable record. 0 means that the frame has
+    /// none.
+    pub(super) fn record(&self, from: ReplicaId, connection: u64, durable: u64) {
         if durable != 0 {
             let mut all = self.0.borrow_mut();
-            let most = all.entry(from).or_default();
-            *most = Said { durable, connection }.max(*most);
+            let highest = all.entry(from).or_default();
+            *highest = Report { durable, connection }.max(*highest);
         }
     }
 
-    /// Whether who greets so has said more before. A greeting may be late: what came by a younger connection is no proof.
-    pub(crate) fn has_shrunk(&self, from: ReplicaId, connection: u64, durable: u64) -> bool {
-        let is_more = |said: &Said| said.connection < connection && durable < said.durable;
-        durable != 0 && self.0.borrow().get(&from).is_some_and(is_more)
+    /// Returns whether the peer reported a higher number on an older connection. Reports on newer
+    /// connections do not count, because this `Hello` may have been delayed.
+    pub(super) fn has_shrunk(&self, from: ReplicaId, connection: u64, durable: u64) -> bool {
+        let is_higher =
+            |report: &Report| report.connection < connection && durable < report.durable;
+        durable != 0 && self.0.borrow().get(&from).is_some_and(is_higher)
     }
 }
 
@@ -47,14 +53,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_said_earlier_counts_against_a_greeting() {
+    fn only_reports_on_older_connections_count_against_a_hello() {
         let (rollback_guard, one) = (RollbackGuard::default(), ReplicaId(1));
-        rollback_guard.hear(one, 5, 100);
-        rollback_guard.hear(one, 4, 50);
+        rollback_guard.record(one, 5, 100);
+        rollback_guard.record(one, 4, 50);
         assert!(rollback_guard.has_shrunk(one, 6, 99));
         assert!(!rollback_guard.has_shrunk(one, 6, 100));
-        assert!(!rollback_guard.has_shrunk(one, 4, 99), "it is late");
-        assert!(!rollback_guard.has_shrunk(one, 6, 0), "an earlier release");
-        assert!(!rollback_guard.has_shrunk(ReplicaId(2), 6, 99), "another life");
+        assert!(!rollback_guard.has_shrunk(one, 4, 99), "a delayed `Hello`");
+        assert!(!rollback_guard.has_shrunk(one, 6, 0), "an older release sends 0");
+        assert!(!rollback_guard.has_shrunk(ReplicaId(2), 6, 99), "another incarnation");
     }
 }

@@ -1,4 +1,4 @@
-//! What commands need of the keys that they name, before they can run.
+//! Classifies what a command needs from the disk tier before it can run.
 
 use std::collections::BTreeMap;
 
@@ -7,53 +7,53 @@ use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions, parse};
 
 use crate::command::{self, Access};
 
-/// What commands need before they can run, or what they need of one key.
+/// How commands access their keys, or one particular key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct AccessIntent {
-    /// They look at what keys have.
-    pub(super) looks: bool,
-    /// It is not enough for them to know whether there is anything.
+pub(super) struct AccessIntent {
+    /// The commands depend on the key's current state.
+    pub(super) inspects: bool,
+    /// The commands need the value itself, not only whether the key exists.
     pub(super) reads: bool,
-    /// They may change them.
+    /// The commands may change the key.
     pub(super) changes: bool,
-    /// They change all keys there are.
+    /// The commands delete all keys.
     pub(super) clears: bool,
 }
 
-/// Whether what a command's keys have on the SSD has to come back for it.
-pub(crate) fn looks(command: &Command<'_>) -> bool {
-    AccessIntent::of(command).looks
+/// Returns whether a command's keys must be fetched from the disk tier before it runs.
+pub(crate) fn inspects(command: &Command<'_>) -> bool {
+    AccessIntent::of(command).inspects
 }
 
 impl AccessIntent {
     pub(super) fn of(command: &Command<'_>) -> AccessIntent {
-        let is_blind = match command {
+        let is_blind_write = match command {
             Command::Set {
                 options: SetOptions { condition: None, get: false, expiry }, ..
             } => *expiry != Expiry::Keep,
             Command::MSet { .. } => true,
             _ => false,
         };
-        // (Whoever asks whether one key is there often wants its value next.)
-        let counts = match command {
+        // A command on a single key fetches the value anyway, because it is often read next.
+        let only_counts = match command {
             Command::Del { keys } | Command::Exists { keys } | Command::Touch { keys } => {
                 1 < keys.count()
             }
             _ => false,
         };
         let access = command::access(command);
-        let looks = access != Access::Elsewhere && !is_blind;
+        let inspects = access != Access::Elsewhere && !is_blind_write;
         AccessIntent {
-            looks,
-            reads: looks && !counts,
+            inspects,
+            reads: inspects && !only_counts,
             changes: access == Access::Write,
             clears: matches!(command, Command::FlushDb | Command::FlushAll),
         }
     }
 
-    pub(super) fn and(self, other: AccessIntent) -> AccessIntent {
+    pub(super) fn union(self, other: AccessIntent) -> AccessIntent {
         AccessIntent {
-            looks: self.looks || other.looks,
+            inspects: self.inspects || other.inspects,
             reads: self.reads || other.reads,
             changes: self.changes || other.changes,
             clears: self.clears || other.clears,
@@ -61,15 +61,15 @@ impl AccessIntent {
     }
 }
 
-/// What commands want of each of their keys.
-pub(crate) fn intents_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, AccessIntent> {
+/// Returns the combined intent of `commands` for each of their keys.
+pub(super) fn intents_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, AccessIntent> {
     let mut intents: BTreeMap<Bytes, AccessIntent> = BTreeMap::new();
     for owned in commands {
         let arguments = owned.arguments();
         let Ok(command) = parse(&arguments) else { continue };
         for key in command::keys(&command) {
             let intent = intents.entry(Bytes::copy_from_slice(key)).or_default();
-            *intent = intent.and(AccessIntent::of(&command));
+            *intent = intent.union(AccessIntent::of(&command));
         }
     }
     intents

@@ -1,27 +1,28 @@
-//! What clients change of the keyspace `cache` while a node looks what an earlier process has left of it on disk.
+//! Tracks the keys that clients change while the disk tier loads the previous process's data. Their
+//! copies on disk are stale and are invalidated before the tier is used.
 
 use std::collections::BTreeSet;
 
 use evenkeel_engine::flash::{KeyFilter, KeyHash};
 
-/// Of the keys that change while it is found out what an earlier process has left, so many are known exactly.
-const CHANGED_COUNT_MAX: usize = 20_000;
+/// Maximum number of changed keys that are tracked exactly.
+const EXACT_COUNT_MAX: usize = 20_000;
 
-/// Keys that have changed: the last of them, and those before.
+/// The keys that have changed: the recent ones exactly, and older ones in a filter.
 #[derive(Default)]
-pub(crate) struct Changed {
-    pub(super) last: BTreeSet<KeyHash>,
-    pub(super) crowd: Option<KeyFilter>,
-    /// Somebody has emptied the keyspace.
-    pub(super) are_all: bool,
+pub(super) struct DirtyKeys {
+    pub(super) recent: BTreeSet<KeyHash>,
+    pub(super) filter: Option<KeyFilter>,
+    /// The keyspace was cleared.
+    pub(super) is_cleared: bool,
 }
 
-impl Changed {
+impl DirtyKeys {
     pub(super) fn add(&mut self, key: &[u8]) {
-        self.last.insert(KeyHash::of(key));
-        if CHANGED_COUNT_MAX < self.last.len() {
-            let crowd = self.crowd.get_or_insert_default();
-            std::mem::take(&mut self.last).into_iter().for_each(|hash| crowd.add(hash));
+        self.recent.insert(KeyHash::of(key));
+        if EXACT_COUNT_MAX < self.recent.len() {
+            let filter = self.filter.get_or_insert_default();
+            std::mem::take(&mut self.recent).into_iter().for_each(|hash| filter.add(hash));
         }
     }
 }

@@ -1,4 +1,8 @@
-//! HEADER
+//! Executes commands in `cache`, synchronously or after waiting for the disk tier, and runs the
+//! disk tier's event loop.
+//!
+//! A command that waits takes a permit of its connection's pipeline order, so later commands cannot
+//! overtake it.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -16,67 +20,48 @@ use evenkeel_wire::reply::Reply;
 use crate::api::Execution;
 use crate::cache::LocalCache;
 use crate::cache::disk_tier::access::{AccessIntent, intents_of};
-use crate::cache::disk_tier::dirty::Changed;
-use crate::cache::disk_tier::fetched::Recalled;
-use crate::cache::disk_tier::{DiskTier, Stage, is_past, overtakes};
+use crate::cache::disk_tier::dirty::DirtyKeys;
+use crate::cache::disk_tier::fetched::FetchedValues;
+use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
 use crate::command;
 use crate::config::CacheDisk;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
-/// A command that waits for the disk, as the others see it.
-struct Awaited(Rc<DiskTier>);
+/// Counts a command in `DiskTier::waiting` until it is dropped.
+struct WaitGuard(Rc<DiskTier>);
 
-/// Nothing overflows while somebody empties the keyspace. `None`: nothing did anyway.
+/// Suspends admission to the disk tier while the keyspace is cleared. Holds `None` if the tier was
+/// not ready.
 struct Pause(Option<Rc<DiskTier>>);
 
 impl LocalCache {
-    /// Runs for as long as the node, if it has an SSD for the keyspace.
-    pub(crate) async fn run_disk_tier(self: Rc<Self>, taken: Taken) {
-        let flash = taken.load().await;
-        tracing::info!(
-            keys = flash.status().keys_at_start,
-            "the keyspace `cache` overflows to disk"
-        );
-        self.disk_tier.begin(flash).await;
-        let mut events = Vec::new();
-        loop {
-            let polled = poll_fn(|context| match &mut *self.disk_tier.stage.borrow_mut() {
-                Stage::There(flash) => flash.poll(context, &mut events).map(|()| true),
-                Stage::Absent | Stage::Loading(_) => Poll::Ready(false),
-            });
-            if !polled.await {
-                return;
-            }
-            events.drain(..).for_each(|event| self.disk_tier.tell(event));
-        }
-    }
-
-    /// A command in `cache`: at once, unless it needs the SSD, or an earlier one of its connection does.
+    /// Executes a command. It completes immediately unless it, or an earlier command of its
+    /// connection, needs the disk.
     pub(crate) fn execute_command(
         self: &Rc<Self>,
         command: &Command<'_>,
-        keep: impl FnOnce() -> OwnedCommand,
+        to_owned: impl FnOnce() -> OwnedCommand,
         order: &PipelineOrder,
     ) -> Execution {
-        if !self.disk_tier.is_there.get()
+        if !self.disk_tier.is_enabled.get()
             || !self.must_wait(command, AccessIntent::of(command), order)
         {
-            return Execution::Done(self.execute_in_memory(command, &Recalled::default()));
+            return Execution::Done(self.execute_in_memory(command, &FetchedValues::default()));
         }
-        let run = |this: &Self, commands: &[OwnedCommand], recalled: &Recalled| match commands
+        let run = |this: &Self, commands: &[OwnedCommand], fetched: &FetchedValues| match commands
             .first()
             .map(|owned| owned.arguments())
         {
             Some(arguments) => match parse(&arguments) {
-                Ok(command) => this.execute_in_memory(&command, recalled),
+                Ok(command) => this.execute_in_memory(&command, fetched),
                 Err(error) => Reply::error(error.to_string()),
             },
             None => Reply::Null,
         };
-        self.begin_settled(vec![keep()], AccessIntent::of(command), order, run)
+        self.execute_after_prepare(vec![to_owned()], AccessIntent::of(command), order, run)
     }
 
-    /// The same for a transaction.
+    /// Like `execute_command`, for a transaction.
     pub(crate) fn execute_transaction(
         self: &Rc<Self>,
         commands: Vec<OwnedCommand>,
@@ -87,101 +72,35 @@ impl LocalCache {
         let mut waits = false;
         for owned in &commands {
             if let Ok(command) = parse(&owned.arguments()) {
-                intent = intent.and(AccessIntent::of(&command));
-                waits |= self.disk_tier.is_there.get()
+                intent = intent.union(AccessIntent::of(&command));
+                waits |= self.disk_tier.is_enabled.get()
                     && self.must_wait(&command, AccessIntent::of(&command), order);
             }
         }
         if !waits {
-            let reply = self.run_transaction(&commands, &watches, &Recalled::default());
+            let reply = self.run_transaction(&commands, &watches, &FetchedValues::default());
             return Execution::Done(reply);
         }
-        self.begin_settled(commands, intent, order, move |this, commands, recalled| {
-            this.run_transaction(commands, &watches, recalled)
+        self.execute_after_prepare(commands, intent, order, move |this, commands, fetched| {
+            this.run_transaction(commands, &watches, fetched)
         })
     }
 
-    fn must_wait(
-        &self,
-        command: &Command<'_>,
-        intent: AccessIntent,
-        order: &PipelineOrder,
-    ) -> bool {
-        let disk_tier = &self.disk_tier;
-        if intent.changes || intent.clears {
-            let mut waits = disk_tier.awaited.get() != 0 && !order.is_idle();
-            for key in command::keys(command) {
-                waits |= disk_tier.holds_up_write(key, order);
-            }
-            return waits || intent.clears;
-        }
-        let store = self.store();
-        // What is over is as good as away: before anybody hears of it, the SSD forgets it.
-        let is_away = |key: &[u8]| disk_tier.has(key) && !is_alive(&store, key);
-        disk_tier.holds_up_read(order) || command::keys(command).any(is_away)
-    }
-
-    /// Runs when its turn has come, and memory has all that it needs.
-    fn begin_settled(
-        self: &Rc<Self>,
-        commands: Vec<OwnedCommand>,
-        intent: AccessIntent,
-        order: &PipelineOrder,
-        run: impl FnOnce(&Self, &[OwnedCommand], &Recalled) -> Reply + 'static,
-    ) -> Execution {
-        let awaited = Awaited::new(&self.disk_tier);
-        let kind = if intent.changes || intent.clears { Kind::Alone } else { Kind::Read };
-        let entry = order.enter(kind, Slots::None);
-        let this = Rc::clone(self);
-        Execution::Pending(Box::pin(async move {
-            let _awaited = awaited;
-            let turn = match entry {
-                Entry::Now(turn) => Some(turn),
-                Entry::Later(receiver) => receiver.await.ok(),
-            };
-            let _pause = match intent.clears {
-                true => Some(this.empty_overflow().await),
-                false => None,
-            };
-            let reads = turn.as_ref().filter(|_| kind == Kind::Read && !overtakes());
-            match this.settle_in_turn(&intents_of(&commands), reads).await {
-                Ok(recalled) => {
-                    let reply = run(&this, &commands, &recalled);
-                    this.give_back(&recalled);
-                    reply
-                }
-                Err(refusal) => refusal,
-            }
-        }))
-    }
-
-    /// Ends when the SSD has nothing, and takes nothing as long as what this returns is kept.
-    async fn empty_overflow(&self) -> Pause {
-        if let Stage::Loading(changed) = &mut *self.disk_tier.stage.borrow_mut() {
-            *changed = Changed { are_all: true, ..Changed::default() };
-        }
-        let pause = Pause::new(&self.disk_tier);
-        while let Some(number) = self.disk_tier.with(Flash::clear).flatten() {
-            self.disk_tier.noted(number).await;
-        }
-        pause
-    }
-
-    /// `FLUSHALL` in another keyspace: this one is emptied too, on this node.
+    /// Clears this keyspace on this node, for a `FLUSHALL` that was sent to another keyspace.
     pub(crate) async fn flushdb(&self) {
-        let _pause = self.empty_overflow().await;
+        let _pause = self.clear_disk_tier().await;
         self.clear_memory();
     }
 
-    /// Opens the disk tier. Must be called before any value can change: from here on, no later
-    /// process trusts what an earlier one left on the disk.
+    /// Opens the disk tier. Must be called before any value can change, because it marks the data
+    /// on disk as invalid for later processes.
     pub(crate) async fn open_disk_tier(
         self: &Rc<Self>,
         cache_disk: CacheDisk,
     ) -> Result<(), EngineError> {
         let taken = Flash::take(cache_disk.disk, cache_disk.options).await?;
         let disk_tier = Rc::clone(&self.disk_tier);
-        disk_tier.expect();
+        disk_tier.begin_loading();
         self.store_mut().set_eviction_listener(Box::new(move |evicted| disk_tier.admit(evicted)));
         drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
@@ -196,25 +115,113 @@ impl LocalCache {
     pub(crate) async fn close(&self) {
         self.disk_tier.close().await;
     }
-}
 
-impl Awaited {
-    fn new(disk_tier: &Rc<DiskTier>) -> Awaited {
-        disk_tier.awaited.set(disk_tier.awaited.get() + 1);
-        Awaited(Rc::clone(disk_tier))
+    /// Loads the disk tier and then dispatches its events until it is closed.
+    async fn run_disk_tier(self: Rc<Self>, taken: Taken) {
+        let flash = taken.load().await;
+        tracing::info!(
+            keys = flash.status().keys_at_start,
+            "the keyspace `cache` overflows to disk"
+        );
+        self.disk_tier.finish_loading(flash).await;
+        let mut events = Vec::new();
+        loop {
+            let polled = poll_fn(|context| match &mut *self.disk_tier.stage.borrow_mut() {
+                Stage::Ready(flash) => flash.poll(context, &mut events).map(|()| true),
+                Stage::Absent | Stage::Loading(_) => Poll::Ready(false),
+            });
+            if !polled.await {
+                return;
+            }
+            events.drain(..).for_each(|event| self.disk_tier.dispatch(event));
+        }
+    }
+
+    fn must_wait(
+        &self,
+        command: &Command<'_>,
+        intent: AccessIntent,
+        order: &PipelineOrder,
+    ) -> bool {
+        let disk_tier = &self.disk_tier;
+        if intent.changes || intent.clears {
+            let mut waits = disk_tier.waiting.get() != 0 && !order.is_idle();
+            for key in command::keys(command) {
+                waits |= disk_tier.blocks_write(key, order);
+            }
+            return waits || intent.clears;
+        }
+        let store = self.store();
+        // An expired key counts as not in memory: its disk copy must be invalidated before a client
+        // sees it as expired.
+        let needs_disk = |key: &[u8]| disk_tier.has(key) && !is_live_in_memory(&store, key);
+        disk_tier.blocks_read(order) || command::keys(command).any(needs_disk)
+    }
+
+    /// Returns a future that waits for a pipeline permit, prepares the keys, and calls `run`.
+    fn execute_after_prepare(
+        self: &Rc<Self>,
+        commands: Vec<OwnedCommand>,
+        intent: AccessIntent,
+        order: &PipelineOrder,
+        run: impl FnOnce(&Self, &[OwnedCommand], &FetchedValues) -> Reply + 'static,
+    ) -> Execution {
+        let waiting = WaitGuard::new(&self.disk_tier);
+        let kind = if intent.changes || intent.clears { Kind::Alone } else { Kind::Read };
+        let entry = order.enter(kind, Slots::None);
+        let this = Rc::clone(self);
+        Execution::Pending(Box::pin(async move {
+            let _waiting = waiting;
+            let permit = match entry {
+                Entry::Now(permit) => Some(permit),
+                Entry::Later(receiver) => receiver.await.ok(),
+            };
+            let _pause = match intent.clears {
+                true => Some(this.clear_disk_tier().await),
+                false => None,
+            };
+            let read_permit = permit.as_ref().filter(|_| kind == Kind::Read && !reads_overtake());
+            match this.prepare_in_order(&intents_of(&commands), read_permit).await {
+                Ok(fetched) => {
+                    let reply = run(&this, &commands, &fetched);
+                    this.promote_unchanged(&fetched);
+                    reply
+                }
+                Err(refusal) => refusal,
+            }
+        }))
+    }
+
+    /// Clears the disk tier. It admits nothing until the returned guard is dropped.
+    async fn clear_disk_tier(&self) -> Pause {
+        if let Stage::Loading(dirty) = &mut *self.disk_tier.stage.borrow_mut() {
+            *dirty = DirtyKeys { is_cleared: true, ..DirtyKeys::default() };
+        }
+        let pause = Pause::new(&self.disk_tier);
+        while let Some(number) = self.disk_tier.with(Flash::clear).flatten() {
+            self.disk_tier.wait_for_tombstones(number).await;
+        }
+        pause
     }
 }
 
-impl Drop for Awaited {
+impl WaitGuard {
+    fn new(disk_tier: &Rc<DiskTier>) -> WaitGuard {
+        disk_tier.waiting.set(disk_tier.waiting.get() + 1);
+        WaitGuard(Rc::clone(disk_tier))
+    }
+}
+
+impl Drop for WaitGuard {
     fn drop(&mut self) {
-        self.0.awaited.set(self.0.awaited.get() - 1);
+        self.0.waiting.set(self.0.waiting.get() - 1);
     }
 }
 
 impl Pause {
     fn new(disk_tier: &Rc<DiskTier>) -> Pause {
-        let is_there = disk_tier.with(Flash::pause).is_some();
-        Pause(is_there.then(|| Rc::clone(disk_tier)))
+        let is_enabled = disk_tier.with(Flash::pause).is_some();
+        Pause(is_enabled.then(|| Rc::clone(disk_tier)))
     }
 }
 
@@ -226,7 +233,7 @@ impl Drop for Pause {
     }
 }
 
-fn is_alive(store: &Store, key: &[u8]) -> bool {
+fn is_live_in_memory(store: &Store, key: &[u8]) -> bool {
     let found = store.peek(slots::slot(key), key);
-    found.is_some_and(|found| !is_past(found.expires_at_ms))
+    found.is_some_and(|found| !has_expired(found.expires_at_ms))
 }

@@ -1,7 +1,7 @@
-//! What a command that waits for the SSD knows of its keys by now.
+//! The values that a waiting command has fetched from the disk tier.
 //!
-//! **Invariant.** It is true until somebody changes the key, and no longer, wherever the value is by then:
-//! memory may have no room for it, and the SSD may have forgotten it.
+//! Invariant: a fetched value is valid exactly until its key is changed, regardless of where the
+//! value is stored by then. It may not fit into memory, and its disk copy may be invalidated.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,22 +12,23 @@ use evenkeel_engine::flash::{Found, KeyHash, Position};
 
 use crate::command::Seen;
 
-/// The SSD has no versions. Not 0, which is that of a key that is not there.
+/// The version reported for fetched values, since the disk tier stores none. Version 0 would mean
+/// that the key is absent.
 const VERSION: u64 = 1;
 
-/// How often keys have changed, of those that somebody knows something of.
+/// Change counters of the keys that have a `ChangeWatch`.
 #[derive(Default)]
-pub(crate) struct Changes(RefCell<BTreeMap<KeyHash, Count>>);
+pub(super) struct Changes(RefCell<BTreeMap<KeyHash, Count>>);
 
 #[derive(Default)]
 struct Count {
-    holders: u32,
+    watchers: u32,
     changes: u64,
 }
 
 impl Changes {
-    /// A key has another value from now on, or none. Most of the time nobody wants to know.
-    pub(super) fn note(&self, key: &[u8]) {
+    /// Records that a key was written or deleted. Usually no key is watched.
+    pub(super) fn record_change(&self, key: &[u8]) {
         let counts = &mut *self.0.borrow_mut();
         if !counts.is_empty()
             && let Some(count) = counts.get_mut(&KeyHash::of(key))
@@ -36,136 +37,137 @@ impl Changes {
         }
     }
 
-    /// No key has its value any more.
-    pub(super) fn note_all(&self) {
+    /// Records that all keys were deleted.
+    pub(super) fn record_clear(&self) {
         self.0.borrow_mut().values_mut().for_each(|count| count.changes += 1);
     }
 }
 
-/// Tells whether a key has changed since this was made.
-pub(crate) struct Hold {
+/// Detects whether a key has changed since the watch was created.
+pub(super) struct ChangeWatch {
     changes: Rc<Changes>,
     key: KeyHash,
     before: u64,
 }
 
-impl Hold {
-    pub(super) fn new(changes: &Rc<Changes>, key: &[u8]) -> Hold {
+impl ChangeWatch {
+    pub(super) fn new(changes: &Rc<Changes>, key: &[u8]) -> ChangeWatch {
         let key = KeyHash::of(key);
         let mut counts = changes.0.borrow_mut();
         let count = counts.entry(key).or_default();
-        count.holders += 1;
-        Hold { changes: Rc::clone(changes), key, before: count.changes }
+        count.watchers += 1;
+        ChangeWatch { changes: Rc::clone(changes), key, before: count.changes }
     }
 
-    pub(super) fn is_true(&self) -> bool {
+    pub(super) fn is_unchanged(&self) -> bool {
         self.changes.0.borrow().get(&self.key).is_some_and(|count| count.changes == self.before)
     }
 }
 
-impl Drop for Hold {
+impl Drop for ChangeWatch {
     fn drop(&mut self) {
         let mut counts = self.changes.0.borrow_mut();
-        let count = counts.get_mut(&self.key).expect("it is counted as long as it is held");
-        count.holders -= 1;
-        if count.holders == 0 {
+        let count = counts.get_mut(&self.key).expect("a watched key has a counter");
+        count.watchers -= 1;
+        if count.watchers == 0 {
             counts.remove(&self.key);
         }
     }
 }
 
-/// See the module's text.
+/// The results of one command's disk lookups, by key.
 #[derive(Default)]
-pub(crate) struct Recalled {
-    keys: BTreeMap<Bytes, Recall>,
-    /// Of all values, in bytes.
+pub(crate) struct FetchedValues {
+    keys: BTreeMap<Bytes, Lookup>,
+    /// Total size of the values, in bytes.
     size: usize,
 }
 
-struct Recall {
-    hold: Hold,
-    /// Where the SSD had the key when it was asked.
+struct Lookup {
+    watch: ChangeWatch,
+    /// The key's position on disk at the time of the lookup.
     position: Position,
-    found: Option<Known>,
+    found: Option<Item>,
 }
 
-struct Known {
+struct Item {
     expires_at_ms: u64,
     size: usize,
-    /// `None`: nobody needs it.
+    /// `None` if no command reads the value.
     value: Option<Bytes>,
 }
 
-impl Recalled {
+impl FetchedValues {
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// What the values take, in bytes.
+    /// Returns the total size of the values, in bytes.
     pub(super) fn size(&self) -> usize {
         self.size
     }
 
-    /// Keeps what was found since `hold` was made, and the value itself if somebody `reads` it.
-    pub(super) fn keep(
+    /// Stores the result of a lookup that started after `watch` was created. Keeps the value itself
+    /// only if `reads` is set.
+    pub(super) fn insert(
         &mut self,
         key: Bytes,
-        hold: Hold,
+        watch: ChangeWatch,
         position: Position,
         found: Option<Found>,
         reads: bool,
     ) {
-        let found = found.map(|Found { value, expires_at_ms }| Known {
+        let found = found.map(|Found { value, expires_at_ms }| Item {
             expires_at_ms,
             size: value.len(),
             value: reads.then_some(value),
         });
-        let recall = Recall { hold, position, found };
-        self.size += recall.size();
-        self.size -= self.keys.insert(key, recall).map_or(0, |old| old.size());
+        let lookup = Lookup { watch, position, found };
+        self.size += lookup.size();
+        self.size -= self.keys.insert(key, lookup).map_or(0, |old| old.size());
     }
 
-    /// Whether there is no need to ask the SSD for a key that it has at this position. (If there was nothing,
-    /// that holds for this position only: the value may have been on its way to another one.)
+    /// Returns whether a lookup of `key` at `position` is unnecessary. A miss is valid only for its
+    /// position, because the value may have been moving to another one.
     pub(super) fn has(&self, key: &[u8], position: Position) -> bool {
-        let is_known = |recall: &Recall| {
-            recall.hold.is_true() && (recall.found.is_some() || recall.position == position)
+        let is_valid = |lookup: &Lookup| {
+            lookup.watch.is_unchanged() && (lookup.found.is_some() || lookup.position == position)
         };
-        self.keys.get(key).is_some_and(is_known)
+        self.keys.get(key).is_some_and(is_valid)
     }
 
     pub(super) fn expires_at_ms(&self, key: &[u8]) -> Option<u64> {
-        self.known(key).map(|known| known.expires_at_ms)
+        self.item(key).map(|item| item.expires_at_ms)
     }
 
-    /// What a command sees of a key that is not in memory.
+    /// Returns the state of a key that is not in memory, as a command sees it.
     pub(crate) fn seen(&self, key: &[u8]) -> Seen<'_> {
-        match self.known(key) {
+        match self.item(key) {
             None => Seen::Absent,
-            Some(&Known { expires_at_ms, value: Some(ref value), .. }) => {
+            Some(&Item { expires_at_ms, value: Some(ref value), .. }) => {
                 Seen::Present { version: VERSION, expires_at_ms, value }
             }
-            Some(&Known { expires_at_ms, size, value: None }) => {
+            Some(&Item { expires_at_ms, size, value: None }) => {
                 Seen::PresentElsewhere { version: VERSION, expires_at_ms, size: size as u32 }
             }
         }
     }
 
-    /// Keys with what they have, as far as that is still true.
+    /// Returns the fetched values that are still valid.
     pub(super) fn values(&self) -> impl Iterator<Item = (&Bytes, Found)> {
         self.keys.keys().filter_map(|key| {
-            let known = self.known(key)?;
-            Some((key, Found { value: known.value.clone()?, expires_at_ms: known.expires_at_ms }))
+            let item = self.item(key)?;
+            Some((key, Found { value: item.value.clone()?, expires_at_ms: item.expires_at_ms }))
         })
     }
 
-    fn known(&self, key: &[u8]) -> Option<&Known> {
-        self.keys.get(key).filter(|recall| recall.hold.is_true())?.found.as_ref()
+    fn item(&self, key: &[u8]) -> Option<&Item> {
+        self.keys.get(key).filter(|lookup| lookup.watch.is_unchanged())?.found.as_ref()
     }
 }
 
-impl Recall {
+impl Lookup {
     fn size(&self) -> usize {
-        self.found.as_ref().and_then(|known| known.value.as_ref()).map_or(0, Bytes::len)
+        self.found.as_ref().and_then(|item| item.value.as_ref()).map_or(0, Bytes::len)
     }
 }

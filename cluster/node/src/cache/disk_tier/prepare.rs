@@ -1,4 +1,5 @@
-//! What a command in `cache` needs of the SSD, fetched, and what it changes, forgotten there: then it runs in one go.
+//! Prepares a command in `cache` so that it can run synchronously: fetches the values that it needs
+//! from disk and invalidates the disk copies of the keys that it changes.
 
 use std::collections::BTreeMap;
 
@@ -11,167 +12,174 @@ use tokio::sync::oneshot;
 
 use crate::cache::LocalCache;
 use crate::cache::disk_tier::access::AccessIntent;
-use crate::cache::disk_tier::fetched::{Hold, Recalled};
-use crate::cache::disk_tier::is_past;
+use crate::cache::disk_tier::fetched::{ChangeWatch, FetchedValues};
+use crate::cache::disk_tier::has_expired;
 use crate::command::REPLY_SIZE_MAX;
 use crate::pipeline::Permit;
 
-/// So many keys a command looks for on the SSD at a time.
-const LOG_FETCH_COUNT_MAX: usize = 64;
+/// Maximum number of concurrent disk reads for one command.
+const READ_COUNT_MAX: usize = 64;
 
-/// A key that is being read from the SSD.
-struct Recalling {
+/// A disk read in flight.
+struct PendingFetch {
     key: Bytes,
     intent: AccessIntent,
-    hold: Hold,
+    watch: ChangeWatch,
     position: Position,
     read: oneshot::Receiver<Option<Found>>,
 }
 
 impl LocalCache {
-    /// Reads of one connection ask the SSD side by side, and run in their order: else a later one might see an older
-    /// value. Errors as of `settle`.
-    pub(crate) async fn settle_in_turn(
+    /// Like `prepare`, but also waits for earlier reads of the connection. Its reads fetch
+    /// concurrently but execute in order, so that a later read never sees an older value.
+    pub(super) async fn prepare_in_order(
         &self,
         intents: &BTreeMap<Bytes, AccessIntent>,
         read: Option<&Permit>,
-    ) -> Result<Recalled, Reply> {
-        let mut recalled = self.settle(intents, Recalled::default()).await?;
+    ) -> Result<FetchedValues, Reply> {
+        let mut fetched = self.prepare(intents, FetchedValues::default()).await?;
         while let Some(before) = read.and_then(Permit::reads_before) {
             let _gone = before.await;
-            recalled = self.settle(intents, recalled).await?;
+            fetched = self.prepare(intents, fetched).await?;
         }
-        Ok(recalled)
+        Ok(fetched)
     }
 
-    /// Ends when commands on these keys can run in one go: what they look at is in memory or in what this
-    /// returns, and what they change, or what is over, is on the SSD no more.
-    ///
-    /// # Errors
-    /// They would need too much memory. The error for the client.
-    async fn settle(
-        &self,
-        intents: &BTreeMap<Bytes, AccessIntent>,
-        mut recalled: Recalled,
-    ) -> Result<Recalled, Reply> {
-        loop {
-            if self.recall_all(intents, &mut recalled).await? {
-                continue; // Others may have changed something meanwhile.
-            }
-            let forgets = |(key, intent): &(&Bytes, &AccessIntent)| {
-                intent.changes || self.is_expired(key, &recalled)
-            };
-            let doomed: Vec<&Bytes> = intents.iter().filter(forgets).map(|(key, _)| key).collect();
-            let doomed = doomed.iter().map(|key| &key[..]);
-            match self.disk_tier.with(|flash| flash.invalidate(doomed)).flatten() {
-                Some(number) => self.disk_tier.noted(number).await,
-                None => return Ok(recalled),
-            }
-        }
-    }
-
-    /// Looks for all that is neither in memory nor recalled. Whether that took any time.
-    async fn recall_all(
-        &self,
-        intents: &BTreeMap<Bytes, AccessIntent>,
-        recalled: &mut Recalled,
-    ) -> Result<bool, Reply> {
-        let mut rest = intents.iter();
-        let mut has_waited = false;
-        loop {
-            let recalls = self.begin_recalls(&mut rest, recalled);
-            if REPLY_SIZE_MAX < recalled.size() {
-                return Err(Reply::error(format!(
-                    "ERR the values on disk are more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): ask for \
-                     fewer keys at once"
-                )));
-            }
-            if recalls.is_empty() {
-                return Ok(has_waited);
-            }
-            has_waited = true;
-            for Recalling { key, intent, hold, position, read } in recalls {
-                let found = read.await.ok().flatten();
-                if let Some(found) = &found
-                    && intent.reads
-                    && hold.is_true()
-                {
-                    self.promote(&key, found);
-                }
-                recalled.keep(key, hold, position, found, intent.reads);
-            }
-        }
-    }
-
-    /// Asks for the next keys that are neither in memory nor recalled.
-    fn begin_recalls<'a>(
-        &self,
-        rest: &mut impl Iterator<Item = (&'a Bytes, &'a AccessIntent)>,
-        recalled: &mut Recalled,
-    ) -> Vec<Recalling> {
-        let mut recalls = Vec::new();
-        while recalls.len() < LOG_FETCH_COUNT_MAX
-            && recalled.size() <= REPLY_SIZE_MAX
-            && let Some((key, &intent)) = rest.next()
-        {
-            let Some(position) = self.disk_tier.position(key) else { continue };
-            if !intent.looks || recalled.has(key, position) {
-                continue;
-            }
-            let hold = Hold::new(&self.disk_tier.changes, key);
-            match self.store().peek(slots::slot(key), key) {
-                None => recalls.extend(self.disk_tier.read(key).map(|read| {
-                    let key = key.clone();
-                    Recalling { key, intent, hold, position, read }
-                })),
-                // It may have to leave memory while the SSD forgets it.
-                Some(store::Found { value: Value::Memory(value), expires_at_ms, .. })
-                    if intent.changes =>
-                {
-                    let found = Found { value: Bytes::copy_from_slice(value), expires_at_ms };
-                    recalled.keep(key.clone(), hold, position, Some(found), intent.reads);
-                }
-                Some(_) => (),
-            }
-        }
-        recalls
-    }
-
-    /// A value that somebody has asked for is in memory again.
-    fn promote(&self, key: &[u8], Found { value, expires_at_ms }: &Found) {
-        let store = &mut *self.store_mut();
-        if !is_in(store, key) && !is_past(*expires_at_ms) && store.fits(key.len(), value.len()) {
-            let version = self.next_version();
-            store.put(slots::slot(key), key, value, version, *expires_at_ms, None);
-        }
-    }
-
-    /// A command has left a key as it was, for which the SSD has forgotten it.
-    pub(crate) fn give_back(&self, recalled: &Recalled) {
-        for (key, found) in recalled.values() {
+    /// Promotes the fetched values that were invalidated on disk but that the command did not
+    /// change.
+    pub(super) fn promote_unchanged(&self, fetched: &FetchedValues) {
+        for (key, found) in fetched.values() {
             if !self.disk_tier.has(key) {
                 self.promote(key, &found);
             }
         }
     }
 
-    /// Whoever hears that a key's time is over must not see it again, even if the clock goes back.
-    fn is_expired(&self, key: &Bytes, recalled: &Recalled) -> bool {
-        let in_memory = self.store().peek(slots::slot(key), key).map(|found| found.expires_at_ms);
-        let expires_at_ms = in_memory.or_else(|| recalled.expires_at_ms(key)).unwrap_or(0);
-        is_past(expires_at_ms)
-    }
-
-    /// For `WATCH`: a key that is on the SSD comes back first, so that its version tells of changes.
+    /// Promotes a key from disk for `WATCH`, so that its version in memory reflects later changes.
     pub(crate) async fn recall(&self, key: &Bytes) {
         if self.disk_tier.has(key) {
-            let looks = AccessIntent { looks: true, reads: true, ..AccessIntent::default() };
-            let intents = BTreeMap::from([(key.clone(), looks)]);
-            let _in_memory = self.settle(&intents, Recalled::default()).await;
+            let intent = AccessIntent { inspects: true, reads: true, ..AccessIntent::default() };
+            let intents = BTreeMap::from([(key.clone(), intent)]);
+            let _in_memory = self.prepare(&intents, FetchedValues::default()).await;
         }
+    }
+
+    /// Waits until commands with these intents can run synchronously: each key that they inspect is
+    /// in memory or in the result, and no key that they change or that has expired is on disk.
+    ///
+    /// # Errors
+    /// Returns the error reply if the fetched values exceed `REPLY_SIZE_MAX`.
+    async fn prepare(
+        &self,
+        intents: &BTreeMap<Bytes, AccessIntent>,
+        mut fetched: FetchedValues,
+    ) -> Result<FetchedValues, Reply> {
+        loop {
+            if self.fetch_all(intents, &mut fetched).await? {
+                continue; // Other commands may have changed keys during the wait.
+            }
+            let must_invalidate = |(key, intent): &(&Bytes, &AccessIntent)| {
+                intent.changes || self.is_expired(key, &fetched)
+            };
+            let stale: Vec<&Bytes> =
+                intents.iter().filter(must_invalidate).map(|(key, _)| key).collect();
+            let stale = stale.iter().map(|key| &key[..]);
+            match self.disk_tier.with(|flash| flash.invalidate(stale)).flatten() {
+                Some(number) => self.disk_tier.wait_for_tombstones(number).await,
+                None => return Ok(fetched),
+            }
+        }
+    }
+
+    /// Fetches all needed keys that are neither in memory nor in `fetched`. Returns whether it
+    /// waited.
+    async fn fetch_all(
+        &self,
+        intents: &BTreeMap<Bytes, AccessIntent>,
+        fetched: &mut FetchedValues,
+    ) -> Result<bool, Reply> {
+        let mut remaining = intents.iter();
+        let mut has_waited = false;
+        loop {
+            let fetches = self.begin_fetches(&mut remaining, fetched);
+            if REPLY_SIZE_MAX < fetched.size() {
+                return Err(Reply::error(format!(
+                    "ERR the values on disk are more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): ask for \
+                     fewer keys at once"
+                )));
+            }
+            if fetches.is_empty() {
+                return Ok(has_waited);
+            }
+            has_waited = true;
+            for PendingFetch { key, intent, watch, position, read } in fetches {
+                let found = read.await.ok().flatten();
+                if let Some(found) = &found
+                    && intent.reads
+                    && watch.is_unchanged()
+                {
+                    self.promote(&key, found);
+                }
+                fetched.insert(key, watch, position, found, intent.reads);
+            }
+        }
+    }
+
+    /// Starts reads for the next keys that are neither in memory nor in `fetched`.
+    fn begin_fetches<'a>(
+        &self,
+        remaining: &mut impl Iterator<Item = (&'a Bytes, &'a AccessIntent)>,
+        fetched: &mut FetchedValues,
+    ) -> Vec<PendingFetch> {
+        let mut fetches = Vec::new();
+        while fetches.len() < READ_COUNT_MAX
+            && fetched.size() <= REPLY_SIZE_MAX
+            && let Some((key, &intent)) = remaining.next()
+        {
+            let Some(position) = self.disk_tier.position(key) else { continue };
+            if !intent.inspects || fetched.has(key, position) {
+                continue;
+            }
+            let watch = ChangeWatch::new(&self.disk_tier.changes, key);
+            match self.store().peek(slots::slot(key), key) {
+                None => fetches.extend(self.disk_tier.read(key).map(|read| {
+                    let key = key.clone();
+                    PendingFetch { key, intent, watch, position, read }
+                })),
+                // Keep a copy: the key may be evicted while its tombstone is written.
+                Some(store::Found { value: Value::Memory(value), expires_at_ms, .. })
+                    if intent.changes =>
+                {
+                    let found = Found { value: Bytes::copy_from_slice(value), expires_at_ms };
+                    fetched.insert(key.clone(), watch, position, Some(found), intent.reads);
+                }
+                Some(_) => (),
+            }
+        }
+        fetches
+    }
+
+    /// Puts a fetched value back into memory, unless the key is there, has expired or does not fit.
+    fn promote(&self, key: &[u8], Found { value, expires_at_ms }: &Found) {
+        let store = &mut *self.store_mut();
+        if !is_in_memory(store, key)
+            && !has_expired(*expires_at_ms)
+            && store.fits(key.len(), value.len())
+        {
+            let version = self.next_version();
+            store.put(slots::slot(key), key, value, version, *expires_at_ms, None);
+        }
+    }
+
+    /// Returns whether a key has expired. Once a client has seen that, the key must not reappear,
+    /// even if the clock steps back.
+    fn is_expired(&self, key: &Bytes, fetched: &FetchedValues) -> bool {
+        let in_memory = self.store().peek(slots::slot(key), key).map(|found| found.expires_at_ms);
+        let expires_at_ms = in_memory.or_else(|| fetched.expires_at_ms(key)).unwrap_or(0);
+        has_expired(expires_at_ms)
     }
 }
 
-fn is_in(store: &Store, key: &[u8]) -> bool {
+fn is_in_memory(store: &Store, key: &[u8]) -> bool {
     store.peek(slots::slot(key), key).is_some()
 }

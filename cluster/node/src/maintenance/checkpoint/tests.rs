@@ -11,17 +11,18 @@ use crate::common;
 use crate::encoding::entry::RequestId;
 use crate::server::Node;
 
-/// Alone, with 40,000 keys in one shard, under so many hash tags.
+/// Starts a single node with 40,000 keys in one shard, spread over `tag_count` hash tags.
 async fn node_with_a_large_shard(tag_count: u32) -> Rc<Node> {
     let mut config = common::config(&common::cluster(1, 1), 0);
-    config.engine.segment_size = 32 << 20; // It has no reason to take a checkpoint by itself.
+    // Large enough that the node takes no checkpoint by itself.
+    config.engine.segment_size = 32 << 20;
     let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
     common::serving(&[&node]).await;
     set(&node, 0..100, tag_count).await;
     node
 }
 
-/// Four hundred keys a batch.
+/// Writes 400 keys per batch.
 async fn set(node: &Rc<Node>, batches: Range<u32>, tag_count: u32) {
     for batch in batches {
         let key =
@@ -33,42 +34,49 @@ async fn set(node: &Rc<Node>, batches: Range<u32>, tag_count: u32) {
     }
 }
 
-/// Takes a checkpoint: all bytes of its pages, and the most that were written between two waits. Time would say more
-/// about the machine.
+/// Takes a checkpoint. Returns the total page bytes and the most bytes written between two yields,
+/// which unlike elapsed time does not depend on the machine.
 async fn checkpoint(node: &Rc<Node>) -> (u64, u64) {
     let written = || node.checkpointer.page_bytes.get();
-    let (before, mut longest) = (written(), 0);
+    let (before, mut largest_step) = (written(), 0);
     let mut checkpoint = pin!(node.checkpointer.checkpoint(Plan::default()));
     poll_fn(|context| {
         let before = written();
         let polled = checkpoint.as_mut().poll(context);
-        longest = longest.max(written() - before);
+        largest_step = largest_step.max(written() - before);
         polled
     })
     .await;
-    (written() - before, longest)
+    (written() - before, largest_step)
 }
 
-/// Goal: nobody waits long for a checkpoint, however many keys a shard has.
+/// A checkpoint never blocks other tasks for long, however many keys a shard has.
 #[test]
 fn a_large_shard_is_written_in_small_steps() {
     runtime::block_on(async {
-        let (all, longest) = checkpoint(&node_with_a_large_shard(25).await).await;
-        assert!(1 << 20 <= all, "{all} bytes are no large shard");
-        assert!(longest <= all / 8, "{longest} of {all} bytes were written while everybody waited");
+        let (total, largest_step) = checkpoint(&node_with_a_large_shard(25).await).await;
+        assert!(1 << 20 <= total, "the shard has only {total} bytes");
+        assert!(
+            largest_step <= total / 8,
+            "{largest_step} of {total} bytes were written in one step"
+        );
     });
 }
 
-/// Goal: nor however many one hash tag has; and they are not all written again for each few that change. Method: the
-/// first checkpoint tells of changes, the second one makes a base of them; then two fifths of them change.
+/// A checkpoint yields often even if one hash tag has all keys, and does not rewrite them all after
+/// every change. The first checkpoint writes a delta and the second a base; then two fifths of the
+/// keys change.
 #[test]
-fn a_large_hash_slot_is_written_anew_in_small_steps_and_seldom() {
+fn a_large_hash_slot_is_rewritten_rarely_and_in_small_steps() {
     runtime::block_on(async {
         let node = node_with_a_large_shard(1).await;
         for _ in ["a delta", "a base"] {
-            let (all, longest) = checkpoint(&node).await;
-            assert!(1 << 20 <= all, "{all} bytes are no large slot");
-            assert!(longest <= all / 5, "{longest} of {all} bytes were written in one step");
+            let (total, largest_step) = checkpoint(&node).await;
+            assert!(1 << 20 <= total, "the slot has only {total} bytes");
+            assert!(
+                largest_step <= total / 5,
+                "{largest_step} of {total} bytes were written in one step"
+            );
         }
         set(&node, 0..40, 1).await;
         assert!(16 * 32 * 1024 < checkpoint(&node).await.0, "more than sixteen pages");
@@ -76,10 +84,10 @@ fn a_large_hash_slot_is_written_anew_in_small_steps_and_seldom() {
     });
 }
 
-/// Goal: what is written while a checkpoint is taken is a reason for the next one, and its own records are none.
-/// Method: it stands still behind its mark while a client writes.
+/// Writes during a checkpoint count towards the next one, but its own records do not. The
+/// checkpoint is suspended after its mark while a client writes.
 #[test]
-fn what_is_written_during_a_checkpoint_is_left_to_replay() {
+fn writes_during_a_checkpoint_count_as_replay_weight() {
     runtime::block_on(async {
         let node = node_with_a_large_shard(25).await;
         let weight = || node.storage.engine().replay_weight();
@@ -89,17 +97,22 @@ fn what_is_written_during_a_checkpoint_is_left_to_replay() {
         );
         let before = weight();
         set(&node, 0..10, 25).await;
-        let meanwhile = weight() - before;
+        let client_weight = weight() - before;
         checkpoint.await;
-        // The blocks of their chunks, two at most, are not told from others.
-        assert!([0, 4_096, 8_192].contains(&(weight() - meanwhile)), "{} of {meanwhile}", weight());
+        // The chunk overhead of the checkpoint's records, at most two blocks, is still counted.
+        assert!(
+            [0, 4_096, 8_192].contains(&(weight() - client_weight)),
+            "{} of {client_weight}",
+            weight()
+        );
     });
 }
 
-/// Goal: a checkpoint is taken however large a group's state is; nobody keeps room for that. Method: a log of 16 MiB, and
-/// a session with 20 MB of replies. An append that is refused would end this very process.
+/// A checkpoint succeeds however large a group's state is, although no space is reserved for it.
+/// Here a 16 MiB log must take a session with 20 MB of replies. A refused append would terminate
+/// the test process.
 #[test]
-fn a_state_that_has_no_room_is_granted_some() {
+fn a_large_group_state_gets_a_space_grant() {
     runtime::block_on(async {
         let mut config = common::config(&common::cluster(1, 1), 0);
         (config.engine.log_size_max, config.engine.compress) = (16 << 20, false);
@@ -110,8 +123,8 @@ fn a_state_that_has_no_room_is_granted_some() {
             let sessions = &mut group.machine_mut().sessions;
             sessions.open(1);
             for sequence in 1..20_000 {
-                let stamp = RequestId { session: 1, sequence, acknowledged_below: 0 };
-                sessions.applied(stamp, 1, &[b'x'; 1_000]);
+                let request_id = RequestId { session: 1, sequence, acknowledged_below: 0 };
+                sessions.applied(request_id, 1, &[b'x'; 1_000]);
             }
         }
         node.checkpointer.checkpoint(Plan::default()).await;
@@ -119,17 +132,17 @@ fn a_state_that_has_no_room_is_granted_some() {
     });
 }
 
-/// Goal: a node that is told to stop in the middle of a checkpoint closes its log. Method: it would end this very
-/// process if it appended anything to a log that is being closed.
+/// A node that is stopped during a checkpoint closes its log. An append to the closing log would
+/// terminate the test process.
 #[test]
-fn a_checkpoint_ends_with_its_node() {
+fn stopping_the_node_aborts_a_checkpoint() {
     runtime::block_on(async {
         let node = node_with_a_large_shard(25).await;
         let before = node.checkpointer.page_bytes.get();
         let mut checkpoint = pin!(node.checkpointer.checkpoint(Plan::default()));
         poll_fn(|context| {
             let polled = checkpoint.as_mut().poll(context);
-            assert!(polled.is_pending(), "it was to be stopped before its end");
+            assert!(polled.is_pending(), "the checkpoint finished before the stop");
             if before < node.checkpointer.page_bytes.get() {
                 Poll::Ready(())
             } else {
@@ -140,7 +153,7 @@ fn a_checkpoint_ends_with_its_node() {
         let stopping = Rc::clone(&node);
         let stopped = runtime::spawn(async move { stopping.stop().await });
         checkpoint.await;
-        assert!(node.context.is_closing(), "it ended before it was stopped");
+        assert!(node.context.is_closing(), "the checkpoint finished before the log was closing");
         stopped.await.unwrap();
     });
 }

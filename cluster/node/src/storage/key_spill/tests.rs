@@ -21,8 +21,8 @@ async fn start(cluster: &ClusterConfig, disk: &MemoryDisk, memory_bytes: u64) ->
     node
 }
 
-/// Alone; `k0`, `k1`, .. have their numbers as values, and are shelved.
-async fn shelved(disk: &MemoryDisk) -> Rc<Node> {
+/// Starts a single node whose keys `k0`, `k1`, ... are all spilled. Each value is the key's number.
+async fn node_with_spilled_keys(disk: &MemoryDisk) -> Rc<Node> {
     let node = start(&common::cluster(1, 2), disk, 64 << 20).await;
     for key in 0..COUNT {
         assert_eq!(run(&node, &["SET", &format!("k{key}"), &key.to_string()]).await, Reply::OK);
@@ -41,14 +41,14 @@ fn device_reads(node: &Node) -> u64 {
     node.storage.engine().status().device_reads
 }
 
-fn rot(disk: &MemoryDisk, place: Location) {
-    disk.overwrite(Area::Segment(place.segment), place.offset as usize, &[0xa5; 4]);
+fn corrupt(disk: &MemoryDisk, location: Location) {
+    disk.overwrite(Area::Segment(location.segment), location.offset as usize, &[0xa5; 4]);
 }
 
 #[test]
-fn a_hit_is_one_read_and_a_miss_is_none() {
+fn a_hit_costs_one_read_and_a_miss_costs_none() {
     runtime::block_on(async {
-        let node = shelved(&MemoryDisk::new()).await;
+        let node = node_with_spilled_keys(&MemoryDisk::new()).await;
         let before = device_reads(&node);
         for key in (0..COUNT).chain(0..COUNT) {
             assert_eq!(
@@ -62,12 +62,12 @@ fn a_hit_is_one_read_and_a_miss_is_none() {
     });
 }
 
-/// Goal: no command can tell. Method: each meets its keys shelved.
+/// Spilling is invisible to commands. All keys are spilled again before each command.
 #[test]
-fn commands_find_shelved_keys() {
+fn commands_find_spilled_keys() {
     runtime::block_on(async {
-        let node = shelved(&MemoryDisk::new()).await;
-        let story = [
+        let node = node_with_spilled_keys(&MemoryDisk::new()).await;
+        let cases = [
             ("EXISTS k1 k2 absent", Reply::Integer(2)),
             ("SETNX k3 x", Reply::Integer(0)),
             ("INCR k4", Reply::Integer(5)),
@@ -81,7 +81,7 @@ fn commands_find_shelved_keys() {
             ("FLUSHDB", Reply::OK),
             ("DBSIZE", Reply::Integer(0)),
         ];
-        for (line, reply) in story {
+        for (line, reply) in cases {
             assert_eq!(run(&node, &line.split(' ').collect::<Vec<_>>()).await, reply, "{line}");
             checkpoint(&node).await;
             node.spill.spill_all();
@@ -91,9 +91,9 @@ fn commands_find_shelved_keys() {
 }
 
 #[test]
-fn keys_are_drawn_listed_and_sized_without_all_names() {
+fn randomkey_and_reply_sizes_do_not_reload_all_keys() {
     runtime::block_on(async {
-        let node = shelved(&MemoryDisk::new()).await;
+        let node = node_with_spilled_keys(&MemoryDisk::new()).await;
         let get = OwnedCommand::of(&[b"GET", b"k7"]);
         assert_eq!(node.reply_size(KEYSPACE_DEFAULT, &parse(&get.arguments()).unwrap()), 3);
         assert!(matches!(run(&node, &["RANDOMKEY"]).await, Reply::Bulk(key) if key[0] == b'k'));
@@ -103,11 +103,12 @@ fn keys_are_drawn_listed_and_sized_without_all_names() {
     });
 }
 
-/// Goal: a pipeline keeps its order though its commands wait for different things.
+/// Pipeline order holds although the commands wait for different reloads.
 #[test]
-fn what_waits_for_a_name_is_not_overtaken() {
+fn a_command_that_waits_for_a_reload_is_not_overtaken() {
     runtime::block_on(async {
-        let (node, order) = (shelved(&MemoryDisk::new()).await, PipelineOrder::new());
+        let (node, order) =
+            (node_with_spilled_keys(&MemoryDisk::new()).await, PipelineOrder::new());
         let lines = ["DEL k1", "SET k1 a", "APPEND k1 b", "SET k2 c", "GET k2", "GET k1"];
         let begin = |line: &str| {
             let words: Vec<&str> = line.split(' ').collect();
@@ -122,16 +123,17 @@ fn what_waits_for_a_name_is_not_overtaken() {
     });
 }
 
-/// Goal: either copy of a name will do. Method: a value that has rotted is written anew; a page that has is made anew.
+/// Either copy of a key is enough: a key with a corrupt value can be overwritten, and a corrupt
+/// page is rewritten.
 #[test]
-fn a_name_is_in_its_record_and_in_a_page() {
+fn a_key_survives_corruption_of_its_record_or_its_page() {
     runtime::block_on(async {
         let disk = MemoryDisk::new();
-        let node = shelved(&disk).await;
+        let node = node_with_spilled_keys(&disk).await;
         run(&node, &["EXISTS", "k1"]).await;
-        let (home, _) = node.storage.store().value_pointer(slots::slot(b"k1"), b"k1").unwrap();
+        let (location, _) = node.storage.store().value_pointer(slots::slot(b"k1"), b"k1").unwrap();
         node.spill.spill_all();
-        rot(&disk, home);
+        corrupt(&disk, location);
         assert!(
             matches!(run(&node, &["GET", "k1"]).await, Reply::Error(it) if it.contains("damaged"))
         );
@@ -140,7 +142,7 @@ fn a_name_is_in_its_record_and_in_a_page() {
 
         let slot = slots::slot(b"k2");
         let page = node.storage.store().bucket_pages(slot)[0];
-        rot(&disk, page);
+        corrupt(&disk, page);
         node.storage.damage().suspect(page.segment);
         while node.storage.store().bucket_pages(slot).contains(&page) {
             runtime::sleep(Duration::from_millis(5)).await;
@@ -150,10 +152,11 @@ fn a_name_is_in_its_record_and_in_a_page() {
     });
 }
 
-/// Goal: a node takes more names than its budget has room for, and comes back with them, within that budget. Method: keys of a
-/// block each, which do not compress: half again as many as the least that names may take, and more than a restart keeps.
+/// A node stores more keys than fit its memory budget and stays within the budget after a restart.
+/// Each key is one incompressible block. Together they take 1.5 times the minimum size for
+/// spilling, which is more than a restart keeps in memory.
 #[test]
-fn a_budget_holds_with_more_names_than_fit() {
+fn the_memory_budget_holds_with_more_keys_than_fit() {
     let (cluster, disk, budget, count) =
         (common::cluster(1, 16), MemoryDisk::new(), 8 << 20, 6_000);
     let key = |number: u64| {
@@ -165,7 +168,8 @@ fn a_budget_holds_with_more_names_than_fit() {
         for number in 0..count {
             assert_eq!(run(&node, &["SET", &key(number), "v"]).await, Reply::OK, "{number}");
             if number % 200 == 0 {
-                runtime::sleep(Duration::from_millis(60)).await; // A disk in memory lets nobody else run.
+                // An in-memory disk never yields to other tasks.
+                runtime::sleep(Duration::from_millis(60)).await;
             }
         }
         checkpoint(&node).await;
@@ -173,12 +177,15 @@ fn a_budget_holds_with_more_names_than_fit() {
     let disk = disk.process_killed();
     runtime::block_on(async {
         let node = start(&cluster, &disk, budget).await;
-        assert!(0 < device_reads(&node), "not all pages were kept");
+        assert!(0 < device_reads(&node), "some pages must be read again");
         assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(count as i64));
         assert!(node.storage.store().bytes_used() <= budget);
         assert_eq!(run(&node, &["GET", &key(17)]).await, Reply::bulk("v"));
-        let name = Bytes::from(key(17));
+        let stored_key = Bytes::from(key(17));
         let store = node.storage.store();
-        assert_eq!(store.peek(slots::slot(&name), &name).unwrap().value, Value::Memory(b"v"));
+        assert_eq!(
+            store.peek(slots::slot(&stored_key), &stored_key).unwrap().value,
+            Value::Memory(b"v")
+        );
     });
 }

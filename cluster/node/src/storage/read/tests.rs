@@ -10,7 +10,7 @@ use crate::common;
 use crate::config::NodeConfig;
 use crate::server::Node;
 
-/// Alone, with no memory for values.
+/// Starts a single node with no memory for values.
 async fn node() -> Rc<Node> {
     let mut config =
         NodeConfig { default_memory_bytes: 1, ..common::config(&common::cluster(1, 1), 0) };
@@ -49,7 +49,7 @@ fn numbers(count: usize) -> Reply {
     Reply::Array((0..count).map(|key| Reply::bulk(key.to_string())).collect())
 }
 
-/// Goal: a record is read once for all its values, by one command and by a transaction of many.
+/// A record is read once for all its values, both by one command and by a transaction.
 #[test]
 fn values_of_one_record_are_read_together() {
     runtime::block_on(async {
@@ -66,26 +66,29 @@ fn values_of_one_record_are_read_together() {
     });
 }
 
-/// Goal: a small reply does not bring any number of large values into memory.
+/// A transaction with a small reply cannot load an unbounded amount of values into memory.
 #[test]
-fn a_transaction_fetches_only_so_much() {
+fn the_bytes_that_a_transaction_fetches_are_limited() {
     runtime::block_on(async {
         let node = node().await;
         for key in 0..40 {
             common::run(&node, &["SETRANGE", &format!("{{t}}{key}"), "999999", "x"]).await;
         }
-        let glances = |count| (0..count).map(|key| format!("GETRANGE {{t}}{key} 999999 999999"));
-        assert_eq!(transaction(&node, glances(20)).await, Reply::Array(vec![Reply::bulk("x"); 20]));
+        let getranges = |count| (0..count).map(|key| format!("GETRANGE {{t}}{key} 999999 999999"));
+        assert_eq!(
+            transaction(&node, getranges(20)).await,
+            Reply::Array(vec![Reply::bulk("x"); 20])
+        );
         let before = read_count(&node);
-        let Reply::Error(refusal) = transaction(&node, glances(40)).await else {
-            panic!("it is done")
+        let Reply::Error(refusal) = transaction(&node, getranges(40)).await else {
+            panic!("the transaction was not refused")
         };
         assert!(refusal.starts_with("ERR the transaction needs 40000000 bytes"), "{refusal}");
         assert_eq!(read_count(&node), before);
     });
 }
 
-/// Goal: a transaction is charged for what it leaves, and what it leaves is read back from the log.
+/// Only a transaction's final values count against its size, and they are read back from the log.
 #[test]
 fn values_that_a_transaction_replaces_are_not_written() {
     runtime::block_on(async {
@@ -102,10 +105,10 @@ fn values_that_a_transaction_replaces_are_not_written() {
             Reply::Array(replies.to_vec())
         );
         assert_eq!(common::run(&node, &["GETRANGE", "k", "899999", "-1"]).await, Reply::bulk("xy"));
-        let endless = transaction(&node, vec!["APPEND k z".to_owned(); 100]).await;
+        let oversized = transaction(&node, vec!["APPEND k z".to_owned(); 100]).await;
         assert!(
-            matches!(&endless, Reply::Error(text) if text.contains("one out of the other")),
-            "{endless:?}"
+            matches!(&oversized, Reply::Error(text) if text.contains("one out of the other")),
+            "{oversized:?}"
         );
         assert_eq!(common::run(&node, &["STRLEN", "k"]).await, Reply::Integer(900_001));
     });

@@ -3,7 +3,7 @@ use bytes::Bytes;
 use super::*;
 
 #[test]
-fn every_message_of_the_core_survives_the_wire() {
+fn every_consensus_message_round_trips() {
     let ballot = Ballot { round: 7, replica: ReplicaId(3) };
     let promised = Ballot { round: 8, replica: ReplicaId(1) };
     let voters = Configuration { voters: vec![ReplicaId(1), ReplicaId(3)] };
@@ -13,7 +13,7 @@ fn every_message_of_the_core_survives_the_wire() {
         Payload::Configuration(voters),
     ];
     let entry =
-        |slot| Entry { slot: LogIndex(slot), ballot, payload: payloads[slot as usize].clone() };
+        |index| Entry { slot: LogIndex(index), ballot, payload: payloads[index as usize].clone() };
     let messages = [
         Message::PrePrepare { ballot, last: LogIndex(1), commit: LogIndex(2), transfer: true },
         Message::PrePromise { ballot, granted: true, promised },
@@ -41,9 +41,9 @@ fn every_message_of_the_core_survives_the_wire() {
     }
 }
 
-/// Goal: bytes that are no entry never reach a log.
+/// Bytes that are not a valid entry never reach a log.
 #[test]
-fn a_foreign_payload_is_refused() {
+fn an_invalid_payload_is_rejected() {
     let payload = wire::Payload { kind: Some(PayloadKind::Application(Bytes::from_static(b"x"))) };
     let body = wire::Accept {
         ballot: Some(wire::Ballot { round: 1, replica: 1 }),

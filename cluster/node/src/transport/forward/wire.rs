@@ -1,4 +1,4 @@
-//! HEADER
+//! Converts forwarded requests and their outcomes between the node's types and the wire types.
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
@@ -13,7 +13,7 @@ use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
 use crate::transport::forward::Answer;
 
-pub(crate) fn from_outcome(outcome: ForwardOutcome) -> Answer {
+pub(super) fn from_outcome(outcome: ForwardOutcome) -> Answer {
     match outcome {
         ForwardOutcome::Reply(bytes) => Answer::Reply(reply::decode(&bytes)),
         ForwardOutcome::NotLeader(NotLeader { leader }) => {
@@ -25,23 +25,24 @@ pub(crate) fn from_outcome(outcome: ForwardOutcome) -> Answer {
     }
 }
 
-pub(crate) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forward {
-    let stamp = request.stamp.unwrap_or_default();
+pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forward {
+    let request_id = request.stamp.unwrap_or_default();
     let mut forward = Forward {
         id,
         map_epoch,
         shard: request.group,
-        session: stamp.session,
-        sequence: stamp.sequence,
-        acknowledged_below: stamp.acknowledged_below,
+        session: request_id.session,
+        sequence: request_id.sequence,
+        acknowledged_below: request_id.acknowledged_below,
         ..Forward::default()
     };
-    let kept = |command: &OwnedCommand| ForwardedCommand { arguments: command.arguments.clone() };
+    let to_wire =
+        |command: &OwnedCommand| ForwardedCommand { arguments: command.arguments.clone() };
     match &request.task {
-        Task::Command(command) => forward.commands = vec![kept(command)],
+        Task::Command(command) => forward.commands = vec![to_wire(command)],
         Task::Transaction { commands, watches } => {
             forward.transaction = true;
-            forward.commands = commands.iter().map(kept).collect();
+            forward.commands = commands.iter().map(to_wire).collect();
             let watch =
                 |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
             forward.watches = watches.iter().map(watch).collect();
@@ -53,7 +54,7 @@ pub(crate) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
                 .push(ForwardedCommand { arguments: vec![Bytes::from_static(b"FLUSHDB")] });
         }
         Task::Range { command, groups } => {
-            forward.commands.push(kept(command));
+            forward.commands.push(to_wire(command));
             forward.range_of.clone_from(groups);
         }
         Task::Versions(keys) => forward.versions_of.clone_from(keys),
@@ -74,9 +75,9 @@ pub(crate) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
     forward
 }
 
-/// `None`: not a request that this release knows.
+/// Returns `None` for a kind of request that this release does not know.
 pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
-    let stamp = (forward.session != 0).then_some(RequestId {
+    let request_id = (forward.session != 0).then_some(RequestId {
         session: forward.session,
         sequence: forward.sequence,
         acknowledged_below: forward.acknowledged_below,
@@ -118,5 +119,9 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else {
         return None;
     };
-    Some(Request { stamp, is_copy: forward.is_copy, ..Request::new(forward.shard, task) })
+    Some(Request {
+        stamp: request_id,
+        is_copy: forward.is_copy,
+        ..Request::new(forward.shard, task)
+    })
 }

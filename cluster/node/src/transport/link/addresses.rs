@@ -1,35 +1,35 @@
-//! Where a member may be, and which of that is dialled next.
+//! The candidate addresses of a member, and the choice of the next one to dial.
 //!
-//! An address that nobody has any more costs a dial its whole time-out, ten elections' worth: so a link stays with
-//! one that has worked, and goes on to another only when that has failed.
+//! Dialling a dead address takes the full connect timeout, about as long as ten elections. A link
+//! therefore keeps an address that has worked and tries another only after a failure.
 
 use std::net::SocketAddr;
 
-/// What became of a dial.
+/// The outcome of a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dial {
-    /// Nobody took it.
+pub(super) enum Dial {
+    /// No connection was established.
     Failed,
-    /// Somebody did, and the connection ended soon: the way may have broken, or a stranger is there.
+    /// The connection ended soon. The network may have failed, or a foreign node has the address.
     Brief,
-    /// It has lasted, so it led to whom we meant.
+    /// The connection lasted, so it reached the intended member.
     Proven,
 }
 
-/// See the module's text.
+/// The candidate addresses of one member.
 #[derive(Debug, Default)]
-pub(crate) struct Addresses {
-    /// Where the member says itself that it is, since it has moved.
-    told: Option<SocketAddr>,
-    /// Where the configuration says that it is, or a name server of the name that is there.
+pub(super) struct Addresses {
+    /// The address that the member advertised after moving.
+    advertised: Option<SocketAddr>,
+    /// The configured address, or the addresses that the configured host name resolves to.
     configured: Vec<SocketAddr>,
-    /// Where the map says that it is.
+    /// The address in the placement map.
     mapped: Option<SocketAddr>,
-    /// The one to dial, for as long as anybody names it.
-    chosen: Option<SocketAddr>,
-    /// The last connection to that one was brief.
-    is_doubted: bool,
-    /// Where it last was, unless it has moved since.
+    /// The address to dial, as long as it is still a candidate.
+    selected: Option<SocketAddr>,
+    /// The last connection to `selected` was brief.
+    was_brief: bool,
+    /// The last address that worked, unless another was selected for a new reason since.
     proven: Option<SocketAddr>,
 }
 
@@ -38,80 +38,85 @@ impl Addresses {
         Addresses { configured: Vec::from_iter(configured), ..Addresses::default() }
     }
 
-    /// Its name has these now. Whether one is news: then the member is dialled there next.
+    /// Records the result of a DNS lookup. Returns whether a new address was selected for the next
+    /// dial.
     pub(super) fn resolve(&mut self, found: Vec<SocketAddr>) -> bool {
         let known = self.all();
-        let news = found.iter().copied().find(|address| !known.contains(address));
-        // Beside one that is known, another is no sign that the member has moved.
-        let news = news.filter(|_| !self.next().is_some_and(|next| found.contains(&next)));
-        // Name servers of two minds answer in turns, and would have news each time: the latest that has gone stays.
-        let gone = self.configured.iter().rfind(|address| !found.contains(address)).copied();
-        self.configured.retain(|address| found.contains(address) || Some(*address) == gone);
+        let new_address = found.iter().copied().find(|address| !known.contains(address));
+        // A new address next to the current one does not mean that the member has moved.
+        let new_address =
+            new_address.filter(|_| !self.next().is_some_and(|next| found.contains(&next)));
+        // Keep the most recent address that disappeared. Otherwise two DNS servers with alternating
+        // answers would yield a new address every time.
+        let removed = self.configured.iter().rfind(|address| !found.contains(address)).copied();
+        self.configured.retain(|address| found.contains(address) || Some(*address) == removed);
         for address in found {
             if !self.configured.contains(&address) {
                 self.configured.push(address);
             }
         }
-        news.inspect(|address| self.choose(*address)).is_some()
+        new_address.inspect(|address| self.select(*address)).is_some()
     }
 
-    /// The map has this one. Whether it had another: then the member is dialled there next, and what it has said
-    /// before is over, or it would say so again.
-    pub(super) fn map(&mut self, address: SocketAddr) -> bool {
+    /// Records the address in the placement map. Returns whether it changed. If so, it is dialled
+    /// next and the advertised address is dropped; the member advertises it again if it is still
+    /// valid.
+    pub(super) fn set_mapped(&mut self, address: SocketAddr) -> bool {
         let has_moved = self.mapped.replace(address).is_some_and(|before| before != address);
         if has_moved {
-            self.told = None;
-            self.choose(address);
+            self.advertised = None;
+            self.select(address);
         }
         has_moved
     }
 
-    /// The member says where it is. Whether that is news: then it is dialled there next.
-    pub(super) fn tell(&mut self, address: SocketAddr) -> bool {
-        let has_changed_since = self.told.replace(address) != Some(address);
-        if has_changed_since {
-            self.choose(address);
+    /// Records the address that the member advertises. Returns whether it changed; if so, it is
+    /// dialled next.
+    pub(super) fn set_advertised(&mut self, address: SocketAddr) -> bool {
+        let has_changed = self.advertised.replace(address) != Some(address);
+        if has_changed {
+            self.select(address);
         }
-        has_changed_since
+        has_changed
     }
 
-    /// The member is back: it is dialled where it last was, wherever it was looked for meanwhile. Once: it may be
-    /// elsewhere, and call again and again.
-    pub(super) fn hear_call(&mut self) {
+    /// Selects the last address that worked, because the member has connected to this node. This
+    /// happens only once, since the member may have moved and keep connecting from elsewhere.
+    pub(super) fn on_inbound_connection(&mut self) {
         if let Some(address) = self.proven {
-            self.choose(address);
+            self.select(address);
         }
     }
 
-    fn choose(&mut self, address: SocketAddr) {
-        (self.chosen, self.is_doubted, self.proven) = (Some(address), false, None);
-    }
-
-    /// The one to dial, if there is any yet.
+    /// Returns the address to dial, or `None` if none is known yet.
     pub(super) fn next(&self) -> Option<SocketAddr> {
         let all = self.all();
-        self.chosen.filter(|chosen| all.contains(chosen)).or(all.first().copied())
+        self.selected.filter(|selected| all.contains(selected)).or(all.first().copied())
     }
 
-    /// A dial of `address` is over, and so is the connection that came of it.
-    pub(super) fn note(&mut self, address: SocketAddr, dial: Dial) {
+    /// Records the outcome of dialling `address`, after the resulting connection has ended.
+    pub(super) fn record_dial(&mut self, address: SocketAddr, dial: Dial) {
         if Some(address) != self.next() {
-            return; // Something newer is known.
+            return; // Another address was selected in the meantime.
         }
         if dial == Dial::Proven {
             self.proven = Some(address);
         }
-        let stays = dial == Dial::Proven || dial == Dial::Brief && !self.is_doubted;
+        let stays = dial == Dial::Proven || dial == Dial::Brief && !self.was_brief;
         let all = self.all();
-        let at = all.iter().position(|known| *known == address).expect("it is the next one");
-        self.chosen = Some(all[(at + usize::from(!stays)) % all.len()]);
-        self.is_doubted = stays && dial == Dial::Brief;
+        let at = all.iter().position(|known| *known == address).expect("`next` is a candidate");
+        self.selected = Some(all[(at + usize::from(!stays)) % all.len()]);
+        self.was_brief = stays && dial == Dial::Brief;
     }
 
-    /// Each once, by trust.
+    fn select(&mut self, address: SocketAddr) {
+        (self.selected, self.was_brief, self.proven) = (Some(address), false, None);
+    }
+
+    /// Returns the distinct candidates, most trusted first.
     fn all(&self) -> Vec<SocketAddr> {
         let mut all = Vec::new();
-        for &address in self.told.iter().chain(&self.configured).chain(&self.mapped) {
+        for &address in self.advertised.iter().chain(&self.configured).chain(&self.mapped) {
             if !all.contains(&address) && !address.ip().is_unspecified() {
                 all.push(address);
             }
@@ -128,72 +133,73 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
-    /// The ports that are dialled, if this becomes of each dial.
+    /// Returns the ports that are dialled, given the outcome of each dial.
     fn dialled<const N: usize>(addresses: &mut Addresses, dials: [Dial; N]) -> [u16; N] {
         dials.map(|dial| {
-            let next = addresses.next().expect("one is known");
-            addresses.note(next, dial);
+            let next = addresses.next().expect("an address is known");
+            addresses.record_dial(next, dial);
             next.port()
         })
     }
 
     #[test]
-    fn what_it_says_and_what_the_map_says_is_tried_when_the_configuration_is_wrong() {
+    fn advertised_and_mapped_addresses_are_tried_if_the_configured_one_fails() {
         let mut addresses = Addresses::new(Some(address(1)));
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 2]), [1, 1]);
-        addresses.map(address(2));
+        addresses.set_mapped(address(2));
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 3]), [1, 2, 1]);
-        addresses.tell(address(3));
+        addresses.set_advertised(address(3));
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 4]), [3, 1, 2, 3]);
-        addresses.tell(address(3)); // That is no news.
+        addresses.set_advertised(address(3)); // An unchanged address has no effect.
         assert_eq!(dialled(&mut addresses, [Dial::Brief; 5]), [1, 1, 2, 2, 3]);
-        // It has moved again, and the map was the first to hear (seed 190007761).
-        assert!(addresses.map(address(4)) && !addresses.map(address(4)));
+        // The member has moved again, and the map has the new address first.
+        assert!(addresses.set_mapped(address(4)) && !addresses.set_mapped(address(4)));
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 3]), [4, 1, 4]);
     }
 
-    /// Goal: a connection that breaks does not send the link to where its member was before (seed 180004770).
+    /// A broken connection does not send the link back to the member's previous address.
     #[test]
     fn an_address_that_has_worked_is_dialled_again() {
         let mut addresses = Addresses::new(Some(address(1)));
-        addresses.map(address(2));
+        addresses.set_mapped(address(2));
         let dials = [Dial::Failed, Dial::Proven, Dial::Brief, Dial::Proven, Dial::Brief];
         assert_eq!(dialled(&mut addresses, dials), [1, 2, 2, 2, 2]);
-        addresses.tell(address(3));
-        addresses.note(address(2), Dial::Brief); // The connection to its earlier process.
+        addresses.set_advertised(address(3));
+        addresses.record_dial(address(2), Dial::Brief); // The connection to the member's previous process.
         assert_eq!(addresses.next(), Some(address(3)));
     }
 
     #[test]
-    fn who_calls_is_dialled_where_it_last_was_once() {
+    fn an_inbound_connection_selects_the_last_working_address_once() {
         let mut addresses = Addresses::new(Some(address(1)));
-        addresses.map(address(2));
+        addresses.set_mapped(address(2));
         assert_eq!(dialled(&mut addresses, [Dial::Failed, Dial::Proven, Dial::Failed]), [1, 2, 2]);
-        addresses.hear_call();
+        addresses.on_inbound_connection();
         assert_eq!(dialled(&mut addresses, [Dial::Failed]), [2]);
-        addresses.hear_call();
+        addresses.on_inbound_connection();
         assert_eq!(addresses.next(), Some(address(1)));
     }
 
-    /// Goal: a name's new address is tried first, and a wrong one does not hide what the map knows.
+    /// A newly resolved address is tried first, and a wrong one does not hide the map's address.
     #[test]
-    fn what_a_name_server_says_is_one_more_place_to_look() {
+    fn resolved_addresses_are_additional_candidates() {
         let mut addresses = Addresses::new(None);
-        addresses.map(SocketAddr::from(([0, 0, 0, 0], 9)));
-        assert_eq!(addresses.next(), None, "the first map knows nothing of a name");
+        addresses.set_mapped(SocketAddr::from(([0, 0, 0, 0], 9)));
+        assert_eq!(addresses.next(), None, "the initial map has no address for a host name");
         assert!(addresses.resolve(vec![address(1), address(2)]));
         assert_eq!(dialled(&mut addresses, [Dial::Failed, Dial::Proven]), [1, 2]);
         assert!(!addresses.resolve(vec![address(3), address(2)]));
-        addresses.map(address(2));
+        addresses.set_mapped(address(2));
         assert!(addresses.resolve(vec![address(4)]) && !addresses.resolve(vec![address(4)]));
         assert_eq!(dialled(&mut addresses, [Dial::Failed; 4]), [4, 2, 3, 4]);
     }
 
-    /// Goal: two wrong answers in turns, one for each dial, do not keep the right address from its turn.
+    /// Two wrong DNS answers that alternate on each dial do not keep the right address from being
+    /// tried.
     #[test]
-    fn name_servers_of_two_minds_hide_nothing() {
+    fn alternating_dns_answers_do_not_starve_other_addresses() {
         let mut addresses = Addresses::new(None);
-        addresses.map(address(9));
+        addresses.set_mapped(address(9));
         let ports = [1, 2, 1, 2, 1, 2].map(|port| {
             addresses.resolve(vec![address(port)]);
             dialled(&mut addresses, [Dial::Failed])[0]

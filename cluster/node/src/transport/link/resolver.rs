@@ -1,6 +1,8 @@
-//! Host names are followed: those of other members while they cannot be reached, this node's own all the time.
+//! Periodic DNS resolution: of a peer's host name while the peer is unreachable, and of this node's
+//! own host names at all times.
 //!
-//! **Invariant.** Each name has a task of its own, with one question under way at most. No dial waits for an answer.
+//! Invariant: each name has its own task with at most one lookup in flight, and no dial waits for a
+//! lookup.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -15,13 +17,13 @@ use crate::config::{Endpoint, Lookup, Member, NodeConfig};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::link::{Link, PROVEN_US, Peers};
 
-/// Between two questions for a name that is missed,
-const MISSED_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between lookups for an unreachable peer or an unresolved name.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// and for this node's own, once it has had an answer: that may have been from before the node moved.
-const OWN_PAUSE: Duration = Duration::from_secs(5);
+/// Pause between lookups of this node's own name after a success. The answer may predate a move.
+const REFRESH_PAUSE: Duration = Duration::from_secs(5);
 
-/// Where others reach this node; nothing of a name that has not resolved yet.
+/// The addresses at which others reach this node. Each is `None` until its host name has resolved.
 #[derive(Default)]
 pub(crate) struct AdvertisedAddresses {
     pub(crate) peer: Cell<Option<SocketAddr>>,
@@ -37,40 +39,42 @@ impl AdvertisedAddresses {
     }
 }
 
-/// One of the two.
-type Whereabout = fn(&AdvertisedAddresses) -> &Cell<Option<SocketAddr>>;
+/// Selects the peer address or the client address.
+type AddressField = fn(&AdvertisedAddresses) -> &Cell<Option<SocketAddr>>;
 
 impl Peers {
-    /// Until the node stops. Without names it does nothing.
+    /// Starts a resolver task for each host name in the configuration. They run until the node
+    /// stops.
     pub(crate) fn start_resolvers(self: &Rc<Peers>, config: &NodeConfig) {
         let is_name = |endpoint: &Endpoint| endpoint.address().is_none();
         for Member { name, peer, .. } in &config.cluster.members {
             if let Some(link) = self.link(name).filter(|_| is_name(peer)) {
-                drop(runtime::spawn(follow(Rc::clone(self), link, Lookup::new(peer))));
+                drop(runtime::spawn(run_peer_resolver(Rc::clone(self), link, Lookup::new(peer))));
             }
         }
         let Some(own) = config.cluster.member(&config.name) else { return };
-        let both: [(_, _, Whereabout); 2] = [
-            (&own.peer, config.listen_peer, |here| &here.peer),
-            (&own.client, config.listen_client, |here| &here.client),
+        let both: [(_, _, AddressField); 2] = [
+            (&own.peer, config.listen_peer, |advertised| &advertised.peer),
+            (&own.client, config.listen_client, |advertised| &advertised.client),
         ];
-        for (endpoint, listen, which) in both.into_iter().filter(|(at, ..)| is_name(at)) {
+        for (endpoint, listen, field) in both.into_iter().filter(|(at, ..)| is_name(at)) {
             let lookup = Lookup::own(endpoint, listen);
-            drop(runtime::spawn(follow_own(Rc::clone(self), lookup, which)));
+            drop(runtime::spawn(run_own_resolver(Rc::clone(self), lookup, field)));
         }
     }
 
-    /// A member says where it is, if the map has it elsewhere.
+    /// Records the address in a `Hello`, which a member sets while the map has a different one.
     pub(crate) fn note_advertised_address(&self, name: &str, hello: &Hello) {
         if let (Some(link), Ok(address)) = (self.link(name), hello.peer_address.parse())
-            && link.addresses.borrow_mut().tell(address)
+            && link.addresses.borrow_mut().set_advertised(address)
         {
             tracing::info!(peer = name, %address, "it has moved, and is there now");
         }
     }
 
-    /// A connection that is busy greets only once, and may have done so before this node knew where it is.
-    fn tell_of_move(&self) {
+    /// Sends this node's new address to connected peers. A busy connection sends only one `Hello`,
+    /// possibly before this node's name had resolved.
+    fn announce_address(&self) {
         for link in self.links.borrow().iter().filter(|link| link.connected.get()) {
             let hello = self.hello(&link.name);
             if !hello.peer_address.is_empty() {
@@ -80,34 +84,35 @@ impl Peers {
     }
 }
 
-async fn follow(peers: Rc<Peers>, link: Rc<Link>, mut lookup: Lookup) {
+async fn run_peer_resolver(peers: Rc<Peers>, link: Rc<Link>, mut lookup: Lookup) {
     while !peers.stopped.get() {
-        let lasts_us = runtime::clock::monotonic_us().saturating_sub(link.dialled_us.get());
-        let is_reached = link.connected.get() && PROVEN_US < lasts_us;
+        let connected_for_us =
+            runtime::clock::monotonic_us().saturating_sub(link.connected_at_us.get());
+        let is_reached = link.connected.get() && PROVEN_US < connected_for_us;
         let found = if is_reached { Vec::new() } else { lookup.addresses().await };
         if !found.is_empty() {
             if link.addresses.borrow_mut().resolve(found) && !link.connected.get() {
-                link.called.notify_one();
+                link.redial.notify_one();
             }
             if planted(Bug::NameResolvedOnce) {
                 return;
             }
         }
-        runtime::sleep(MISSED_PAUSE).await;
+        runtime::sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn follow_own(peers: Rc<Peers>, mut lookup: Lookup, which: Whereabout) {
-    let here = which(&peers.here);
+async fn run_own_resolver(peers: Rc<Peers>, mut lookup: Lookup, field: AddressField) {
+    let advertised = field(&peers.advertised);
     while !peers.stopped.get() {
         let found = lookup.addresses().await;
-        // Name servers shuffle their answers.
-        let stays = here.get().is_some_and(|here| found.contains(&here));
-        if let Some(&address) = found.first().filter(|_| !stays) {
+        // DNS servers shuffle their answers, so keep the current address if it is among them.
+        let is_current = advertised.get().is_some_and(|advertised| found.contains(&advertised));
+        if let Some(&address) = found.first().filter(|_| !is_current) {
             tracing::info!(%address, "this node's host name says where it is");
-            here.set(Some(address));
-            peers.tell_of_move();
+            advertised.set(Some(address));
+            peers.announce_address();
         }
-        runtime::sleep(if found.is_empty() { MISSED_PAUSE } else { OWN_PAUSE }).await;
+        runtime::sleep(if found.is_empty() { RETRY_PAUSE } else { REFRESH_PAUSE }).await;
     }
 }

@@ -14,16 +14,16 @@ fn alone(address: SocketAddr) -> [Member; 1] {
     [Member { name: "me".to_owned(), peer: at.clone(), client: at }]
 }
 
-/// Goal: the vote of a removed node counts until the voters have changed, so it is still sent to, and told of
-/// its removal; but not when another has its name.
+/// A removed node's vote counts until the voters have changed, so it still receives messages and
+/// the new map. That ends when another node takes its name.
 #[test]
-fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
+fn a_removed_replica_is_reachable_until_its_name_is_reused() {
     let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let peers = Rc::new(Peers::new(me, &alone(address)));
     let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
     let mut change = |command: MapCommand| {
-        map.apply(&command).expect("it may be changed so");
+        map.apply(&command).expect("the command is valid");
         peers.update(&map);
         map.epoch()
     };
@@ -37,39 +37,40 @@ fn a_removed_replica_can_be_sent_to_until_another_has_its_name() {
     let epoch = change(admit(epoch, 2));
     assert!(is_known(2));
     let epoch = change(MapCommand::Remove { at_epoch: epoch, name: name() });
-    assert!(is_known(2), "removed, and still sent to");
-    let mut told = BytesMut::new();
-    peers.link("other").expect("it stays").send_queue.borrow_mut().take_turn(&mut told);
+    assert!(is_known(2), "a removed replica is still reachable");
+    let mut sent = BytesMut::new();
+    peers.link("other").expect("the link is kept").send_queue.borrow_mut().take_batch(&mut sent);
     assert!(
-        matches!(peer::decode(&mut told), Ok(Some(Frame::MapReply(map))) if map.epoch == epoch)
+        matches!(peer::decode(&mut sent), Ok(Some(Frame::MapReply(map))) if map.epoch == epoch)
     );
     let epoch = change(MapCommand::Expect { at_epoch: epoch, name: name() });
     change(admit(epoch, 3));
-    assert!(!is_known(2) && is_known(3), "the name is another's");
+    assert!(!is_known(2) && is_known(3), "another replica has taken the name");
 }
 
-/// Goal: a node says where it is for as long as the map has it elsewhere. Method: a map that follows.
+/// A node advertises its address for as long as the map has a different one.
 #[test]
-fn a_node_that_has_moved_says_so_until_the_map_knows_it() {
+fn a_moved_node_advertises_its_address_until_the_map_has_it() {
     let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let address = SocketAddr::from(([127, 0, 0, 1], 2));
     let peers = Rc::new(Peers::new(me, &alone(address)));
-    let said = || peers.hello("other").peer_address;
+    let advertised = || peers.hello("other").peer_address;
     let mut map = PlacementMap::initial(vec![node(1, "me")], 1).expect("a map");
     peers.update(&map);
-    assert_eq!(said(), "127.0.0.1:2");
+    assert_eq!(advertised(), "127.0.0.1:2");
     let node = ReplicaId(1);
     let (peer_address, client_address) = (address, address);
-    let follow = MapCommand::SetAddresses { at_epoch: 1, node, peer_address, client_address };
-    map.apply(&follow).expect("it may be changed so");
+    let set_addresses =
+        MapCommand::SetAddresses { at_epoch: 1, node, peer_address, client_address };
+    map.apply(&set_addresses).expect("the command is valid");
     peers.update(&map);
-    assert_eq!(said(), "");
+    assert_eq!(advertised(), "");
 }
 
-/// Goal: a large write is not given up while its peer takes it. Method: twice as much as a peer takes within the
-/// time of silence, and as the kernel holds.
+/// A large write does not time out while the peer keeps reading. The write is twice what the peer
+/// reads within `SILENCE_US_MAX` plus the kernel's buffers.
 #[test]
-fn a_slow_peer_is_no_silent_one() {
+fn a_write_to_a_slow_peer_does_not_time_out() {
     const STEP_BYTES: usize = 1 << 20;
     const STEP_COUNT: usize = 64;
     runtime::block_on(async {
@@ -86,39 +87,40 @@ fn a_slow_peer_is_no_silent_one() {
             }
         });
         let (_, mut writer) = stream.into_split();
-        write_while_taken(&mut writer, &vec![0; STEP_COUNT * STEP_BYTES]).await.unwrap();
+        write_with_stall_timeout(&mut writer, &vec![0; STEP_COUNT * STEP_BYTES]).await.unwrap();
         reading.abort();
     });
 }
 
-/// Goal: an earlier copy is told nothing, but it does not cost a healthy node of its name the link.
+/// A node on a stale copy of its data directory is fenced, but a healthy node with the same name
+/// keeps its link.
 #[test]
-fn only_the_copy_is_shunned() {
+fn only_the_stale_copy_is_fenced() {
     let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let peers = Rc::new(Peers::new(me, &[]));
     peers.update(&PlacementMap::initial(vec![node(1, "me"), node(2, "other")], 1).expect("a map"));
-    let link = peers.link("other").expect("the map has it");
-    let shuns = |node, age_us| {
+    let link = peers.link("other").expect("the member is in the map");
+    let fences = |node, age_us| {
         peers.fence_peer(&Hello { node, name: "other".to_owned(), age_us, ..Hello::default() });
         link.is_fenced.get()
     };
-    link.last_remote_reply_us.set(runtime::clock::monotonic_us() + 1);
+    link.last_received_us.set(runtime::clock::monotonic_us() + 1);
     runtime::block_on(async { runtime::sleep(Duration::from_millis(2)).await });
-    assert!(!shuns(3, 1), "another life has taken its place");
-    assert!(!shuns(2, u64::MAX), "the original runs beside it");
-    assert!(shuns(2, 1));
-    link.heard();
+    assert!(!fences(3, 1), "the link belongs to another incarnation");
+    assert!(!fences(2, u64::MAX), "the original is still running");
+    assert!(fences(2, 1));
+    link.record_received();
     assert!(!link.is_fenced.get());
     runtime::block_on(async { runtime::sleep(Duration::from_micros(SILENCE_US_MAX)).await });
     assert!(
-        shuns(2, u64::MAX),
-        "a copy of a whole machine is as old as the original, which is gone"
+        fences(2, u64::MAX),
+        "a machine clone reports the uptime of the original, which is gone"
     );
 }
 
-/// Goal: no vouch leaves without word of how far the log is durable, however soon after the last one.
+/// Every batch carries the durable sequence number, so no durable ack is sent without it.
 #[test]
-fn every_batch_says_how_long_the_log_is() {
+fn every_batch_carries_the_durable_sequence_number() {
     let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
     let (peers, link) = (Peers::new(me, &[]), Link::new("other".to_owned(), None));
     for durable in [7, 8] {
