@@ -1,4 +1,5 @@
-//! What the door sees of a node: requests in, replies out, and what there is to tell about the cluster.
+//! The types that the gateway exchanges with a node: replies, cluster topology, admin commands and
+//! their results.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -13,251 +14,257 @@ pub use crate::diagnostics::status::{KeySpillStatus, KeyspaceStatus, NodeStatus,
 pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;
 
-/// The keyspace that `SELECT 0` means: replicated, strong, durable.
+/// The keyspace of `SELECT 0`: replicated, linearizable and durable.
 pub const KEYSPACE_DEFAULT: u8 = 0;
 
-/// The keyspace that `SELECT 1` means: in this node's memory, not replicated, not durable.
+/// The keyspace of `SELECT 1`: local to this node, not replicated and not durable.
 pub const KEYSPACE_CACHE: u8 = 1;
 
-/// The names of the keyspaces, by number.
+/// Keyspace names, indexed by keyspace number.
 pub const KEYSPACE_NAMES: [&str; 2] = ["default", "cache"];
 
-/// A reply that is not there yet. It borrows nothing and may be dropped: the request goes on, and only
-/// its reply is lost.
+/// A future that yields a reply. It borrows nothing. Dropping it discards the reply but does not
+/// cancel the request.
 pub type PendingReply = Pin<Box<dyn Future<Output = Reply>>>;
 
-/// What became of a request so far.
+/// The state of a request after it was started.
 pub enum Execution {
-    /// Answered.
+    /// The request has completed.
     Done(Reply),
-    /// Under way; later commands of the same connection may start meanwhile.
+    /// The request is in flight. Later commands of the same connection may start meanwhile.
     Pending(PendingReply),
 }
 
-/// A key that commands are about to name: see `Node::warm`.
+/// A prefetch hint for a key that a command is about to access. See `Node::warm`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Hint {
     pub(crate) keyspace: u8,
     pub(crate) hint: evenkeel_engine::store::Hint,
 }
 
-/// A key as `WATCH` saw it.
+/// A key and its version at the time of `WATCH`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {
-    /// The keyspace's number.
+    /// The keyspace number.
     pub keyspace: u8,
     /// The key.
     pub key: Bytes,
-    /// Its version then; of an absent key, since when at the earliest.
+    /// The key's version. For an absent key, a marker derived from the last deletion in its hash
+    /// slot, so that a key that was created and deleted again counts as changed.
     pub version: u64,
 }
 
-/// Who serves what, as far as this node knows.
+/// The cluster's members and shards, as known to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topology {
     /// The placement map's epoch.
     pub epoch: u64,
-    /// Grows whenever anything in here changes, leaders included: a key for cached replies.
+    /// Changes whenever any other field does, including the leaders. Use it to invalidate cached
+    /// replies.
     pub generation: u64,
-    /// This node's place in `members`.
+    /// This node's index in `members`.
     pub me: usize,
-    /// The cluster's members, by name.
+    /// The cluster's members, sorted by replica id.
     pub members: Vec<TopologyMember>,
-    /// The shards, by number.
+    /// The shards, indexed by shard number.
     pub shards: Vec<TopologyShard>,
-    /// Whether clients should follow the leaders themselves (`cluster_enabled`).
+    /// Whether clients are redirected to the leaders (`cluster_enabled`).
     pub redirect: bool,
 }
 
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopologyMember {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Forty hexadecimal digits, as cluster clients expect.
+    /// The node id: 40 hexadecimal digits, as Redis Cluster clients expect.
     pub id: String,
-    /// Where clients reach it.
+    /// The address for client connections.
     pub client_address: SocketAddr,
-    /// Where peers reach it.
+    /// The address for peer connections.
     pub peer_address: SocketAddr,
-    /// Whether this node has heard from it lately; always true of itself.
+    /// Whether this node has recently received a message from the member. Always true for the node
+    /// itself.
     pub connected: bool,
 }
 
-/// One shard.
+/// The hash slots and replicas of one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopologyShard {
-    /// The hash slots it owns.
+    /// The hash slots that the shard owns.
     pub slots: Range<u16>,
-    /// Its leader's place in `members`, if known.
+    /// The leader's index in `members`, if the leader is known.
     pub leader: Option<usize>,
-    /// Its voters' places in `members`.
+    /// The voters' indexes in `members`.
     pub voters: Vec<usize>,
 }
 
-/// What an operator may ask for. Nodes go by their names, shards by their numbers.
+/// An admin command. Nodes are identified by name, shards by number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// Who votes on each shard, who leads it, and who is on the way.
+    /// Lists the voters, leader and learner of each shard.
     Shards,
-    /// Another leader for a shard: this node, or the best one. Done when it leads.
+    /// Transfers the leadership of a shard. Completes when the new leader is in place.
     Transfer {
-        /// Which shard.
+        /// The shard number.
         shard: u16,
-        /// Whom; `None` for whoever is best.
+        /// The new leader; `None` lets the current leader pick the best voter.
         to: Option<String>,
     },
-    /// These voters for a shard. Done when it is decided; then they change one by one.
+    /// Sets the voters of a shard. Completes when the new map is committed; the voters then change
+    /// one at a time.
     Move {
-        /// Which shard.
+        /// The shard number.
         shard: u16,
-        /// All of them.
+        /// The complete new set of voters.
         voters: Vec<String>,
     },
-    /// Every vote of a node goes to another one, and so does its leadership.
+    /// Moves all replicas and leaderships off a node.
     Drain {
-        /// Which node.
+        /// The node name.
         node: String,
     },
-    /// Votes spread evenly; if they are, leaders.
+    /// Spreads replicas evenly over the nodes. If they are already balanced, spreads leaders.
     Balance {
-        /// Over all nodes but these.
+        /// Nodes to exclude.
         without: Vec<String>,
     },
-    /// A node of this name may join. Done when that is decided; it joins when it is started.
+    /// Adds a pending member. Completes when the new map is committed; the node joins once it is
+    /// started.
     Join {
-        /// Its name.
+        /// The node name.
         node: String,
     },
-    /// A node without votes goes for good. Done when it is decided.
+    /// Permanently removes a node that has no replicas. Completes when the new map is committed.
     Remove {
-        /// Which node.
+        /// The node name.
         node: String,
     },
-    /// Who is in the cluster, and who is expected.
+    /// Lists the members and pending members.
     Nodes,
-    /// How far the node that is asked has read its disk, and what it found.
+    /// Reports the scrub progress and results of the node that receives the command.
     Scrub {
-        /// A pass is to begin.
+        /// Whether to start a pass.
         begin: bool,
     },
-    /// Take a snapshot of a shard, for a client to fetch in parts.
+    /// Takes a snapshot of a shard, which the client then fetches in parts.
     SnapshotBegin {
-        /// Which shard.
+        /// The shard number.
         shard: u16,
     },
-    /// One part of it.
+    /// Fetches one part of a snapshot.
     SnapshotNext {
-        /// From `SnapshotBegun`.
+        /// The token from `SnapshotBegun`.
         token: String,
-        /// Parts count from 0.
+        /// The part number, starting at 0.
         index: u64,
     },
-    /// It is not wanted any more.
+    /// Releases a snapshot.
     SnapshotEnd {
-        /// From `SnapshotBegun`.
+        /// The token from `SnapshotBegun`.
         token: String,
     },
 }
 
-/// What came of an `Operation`.
+/// The result of an `Operation`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operated {
-    /// It is done.
+    /// The command has completed.
     Done,
-    /// It is decided, and under way.
+    /// A change of voters is committed and is being carried out.
     Decided(Decided),
-    /// The answer to `Operation::Shards`, by number.
+    /// The result of `Operation::Shards`, sorted by shard number.
     Shards(Vec<ShardState>),
-    /// It is decided, by the map of this epoch.
+    /// The change is in the placement map as of this epoch.
     Epoch(u64),
-    /// The answer to `Operation::Nodes`, by name.
+    /// The result of `Operation::Nodes`, sorted by name.
     Nodes(Vec<NodeState>),
-    /// The answer to `Operation::Scrub`.
+    /// The result of `Operation::Scrub`.
     Scrub(ScrubStatus),
-    /// The answer to `Operation::SnapshotBegin`.
+    /// The result of `Operation::SnapshotBegin`.
     Begun(SnapshotBegun),
-    /// The answer to `Operation::SnapshotNext`, as `evenkeel_wire::backup` has it; `None`: that was all.
+    /// The result of `Operation::SnapshotNext`, in the format of `evenkeel_wire::backup`. `None`
+    /// follows the last part.
     Part(Option<Bytes>),
 }
 
-/// A node of the cluster, or the name of one that is expected.
+/// A member or pending member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeState {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Who and where it is; `None` while it is expected.
+    /// The replica id and addresses; `None` for a pending member.
     pub place: Option<NodePlace>,
-    /// Whether the node that was asked has heard from it lately.
+    /// Whether the reporting node has recently received a message from this member.
     pub is_connected: bool,
-    /// On how many shards it should vote.
+    /// Number of shards for which the placement map lists this node as a voter.
     pub votes: usize,
 }
 
-/// Who a node is, and where.
+/// A member's replica id and addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodePlace {
-    /// Its identity; another one after it has lost its disk.
+    /// The replica id. A node that restarts with an empty data directory gets a new one.
     pub replica: u64,
-    /// Where its peers reach it.
+    /// The address for peer connections.
     pub peer_address: SocketAddr,
-    /// Where clients reach it.
+    /// The address for client connections.
     pub client_address: SocketAddr,
 }
 
-/// A snapshot of a shard that can be fetched.
+/// A snapshot of a shard that is ready to be fetched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotBegun {
-    /// Names it, to any node of the cluster.
+    /// Identifies the snapshot. Every node of the cluster accepts it.
     pub token: String,
-    /// Which shard.
+    /// The shard number.
     pub shard: u16,
-    /// The slot of the shard's log that it is as of.
+    /// The log index at which the snapshot was taken.
     pub position: u64,
-    /// What had expired by then is not in it: Unix milliseconds.
+    /// When the snapshot was taken, in Unix milliseconds. It omits keys that had expired by then.
     pub taken_ms: u64,
-    /// The cluster's number.
+    /// The cluster id.
     pub cluster: u64,
     /// The epoch of the placement map.
     pub epoch: u64,
-    /// How many shards there are.
+    /// Number of shards in the cluster.
     pub shard_count: u32,
 }
 
-/// A change of voters that was decided.
+/// A committed change of voters.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decided {
-    /// The map's epoch from which on it holds.
+    /// The epoch of the first placement map that contains the change.
     pub epoch: u64,
-    /// The shards that change, each with its voters to be.
+    /// The affected shards, each with its new voters.
     pub shards: Vec<(u16, Vec<String>)>,
-    /// Copies of shards that have to be made.
+    /// Number of replicas that must be created.
     pub votes_moved: usize,
-    /// Fewer than this cannot be enough.
+    /// A lower bound on the number of replicas that any plan must create.
     pub lower_bound: usize,
-    /// Shards that should change and cannot: no node without a vote is there to take one.
+    /// Shards that should change but cannot, because no available node lacks a replica of them.
     pub stuck: Vec<u16>,
 }
 
-/// One shard, as its leader sees it.
+/// The state of one shard, as reported by its leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ShardState {
-    /// Its number.
+    /// The shard number.
     pub shard: u16,
-    /// Its leader, if one answered. Without one, `voters`, `learner` and `lag_max` are empty.
+    /// The leader, if one answered. Otherwise `voters`, `learner` and `lag_max` are empty.
     pub leader: Option<String>,
-    /// Who should vote.
+    /// The voters according to the placement map.
     pub voters_wanted: Vec<String>,
-    /// Who votes.
+    /// The current voters.
     pub voters: Vec<String>,
-    /// Who is about to, and catches up.
+    /// The replica that is catching up in order to become a voter.
     pub learner: Option<String>,
-    /// How many slots the one that is furthest behind lacks.
+    /// Number of entries that the slowest follower lacks.
     pub lag_max: u64,
 }
 
 impl ShardState {
-    /// Whether those vote who should, under a leader.
+    /// Returns whether the shard has a leader and its voters match the placement map.
     pub fn is_settled(&self) -> bool {
         self.leader.is_some() && self.voters == self.voters_wanted
     }

@@ -1,4 +1,4 @@
-//! HEADER
+//! State that all modules share, and the mapping between hash slots and consensus groups.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use evenkeel_runtime as runtime;
 
 use crate::config::NodeConfig;
 
-/// The group that decides the placement map. Shard `n` is group `n + 1`.
+/// The consensus group that stores the placement map. Shard `n` is group `n + 1`.
 pub(crate) const PLACEMENT_GROUP: u32 = 0;
 
-/// What every module may read: the configuration, the identity of this node and its shutdown state.
+/// The configuration, identity and shutdown state of this node.
 pub(crate) struct NodeContext {
     config: NodeConfig,
     replica: ReplicaId,
@@ -33,21 +33,22 @@ impl NodeContext {
         })
     }
 
-    /// Whether `replica` is this node.
+    /// Returns whether `replica` is this node.
     pub(crate) fn is_self(&self, replica: ReplicaId) -> bool {
         self.replica == replica
     }
 
-    /// Of so many entries of each group it is remembered where they are.
+    /// Returns the number of entries per group whose disk locations are cached.
     pub(crate) fn history_max(&self) -> usize {
         self.config.history_max / self.group_count() as usize
     }
 
-    /// The hash slots of a shard's group.
+    /// Returns the hash slots of a shard's group.
     pub(crate) fn slots_of(&self, group: u32) -> Range<u16> {
         slots_of(group, self.config.cluster.shard_count)
     }
 
+    /// Returns the group that owns a hash slot.
     pub(crate) fn group_of(&self, slot: u16) -> u32 {
         group_of(slot, self.config.cluster.shard_count)
     }
@@ -56,12 +57,12 @@ impl NodeContext {
         &self.config
     }
 
-    /// This node's replica id, which is the same in every group.
+    /// Returns this node's replica id, which is the same in every group.
     pub(crate) fn replica(&self) -> ReplicaId {
         self.replica
     }
 
-    /// The number of groups: the placement group and one for each shard.
+    /// Returns the number of groups: the placement group and one for each shard.
     pub(crate) fn group_count(&self) -> u32 {
         self.config.cluster.shard_count + 1
     }
@@ -85,18 +86,19 @@ impl NodeContext {
     }
 }
 
+/// Returns the monotonic time in the type that the consensus core uses.
 pub(crate) fn now() -> Micros {
     Micros(runtime::clock::monotonic_us())
 }
 
-/// The hash slots of a shard's group.
+/// Returns the hash slots of a shard's group. Panics for the placement group.
 pub(crate) fn slots_of(group: u32, shard_count: u32) -> Range<u16> {
     assert!(group != PLACEMENT_GROUP, "the placement group owns no keys");
     let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(shard_count) as u16;
     first(group - 1)..first(group)
 }
 
-/// The group that owns a hash slot, as `PlacementMap::shard_of` has it.
+/// Returns the group that owns a hash slot. Must agree with `PlacementMap::shard_of`.
 pub(crate) fn group_of(slot: u16, shard_count: u32) -> u32 {
     u32::from(slot) * shard_count / u32::from(SLOT_COUNT) + 1
 }

@@ -1,61 +1,66 @@
-//! Why a node does not start.
+//! Errors that prevent a node from starting.
 
 use evenkeel_engine::EngineError;
 
-/// One variant per thing the operator can do about it. Nothing was changed on disk unless said.
+/// A startup error. Each variant calls for a different action by the operator. The disk is
+/// unchanged unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// Mend the configuration.
+    /// The configuration is invalid.
     #[error("the configuration cannot work: {problem}")]
     Config {
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
     },
 
-    /// Somebody else listens there, or the address is not this machine's.
+    /// The peer address is in use or does not belong to this machine.
     #[error("cannot listen for peers on {address}: is another node running there?")]
     Listen {
-        /// As configured.
+        /// The configured address.
         address: std::net::SocketAddr,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
 
-    /// The data directory belongs to another node or cluster: check `data_dir`.
+    /// The data directory belongs to another node or cluster. Check `node.dir`.
     #[error("the data directory belongs to {found}, this node is {wanted}")]
     Identity {
-        /// Whose it is.
+        /// The owner of the directory.
         found: String,
-        /// Who this node is.
+        /// The configured node.
         wanted: String,
     },
 
-    /// The log holds what this release cannot read; a newer one may have written it.
+    /// The log contains a record that this release cannot read. A newer release may have written
+    /// it.
     #[error(
         "the log holds a record this release cannot read, at byte {offset} of segment {segment}"
     )]
     Foreign {
-        /// The segment.
+        /// The number of the segment that contains the record.
         segment: u32,
-        /// The byte.
+        /// The record's byte offset in the segment.
         offset: u32,
     },
 
-    /// The engine did not open. If its data is damaged and the cluster has other copies: empty the
-    /// directory and start again; the node then joins as a new one and copies from its peers.
+    /// The storage engine failed to open. If its data is corrupt and the cluster has other
+    /// replicas, empty the data directory and restart. The node then joins as a new incarnation and
+    /// copies the data from its peers.
     #[error("the data directory cannot be opened")]
     Engine(#[from] EngineError),
 
-    /// Even with holes it cannot start. Keep the folder, if there is no other copy: the values are still in it.
+    /// The bootstrap record is corrupt, so the node cannot start even with `serve_with_holes`. If
+    /// no other copy exists, keep the data directory: it still contains the values.
     #[error(
         "what is damaged in the data directory says which cluster this is, and a start with holes cannot do without: \
          restore the folder from a copy, or replace the node"
     )]
     MapLost,
 
-    /// What the keyspace `cache` had on its disk can neither be used nor made void: remove its folder, which
-    /// holds nothing but copies. The log has files of the same names beside it.
+    /// The disk tier of `cache` can be neither used nor invalidated. Remove its directory, which
+    /// holds only cached data. The log's files in the parent directory have the same names and must
+    /// stay.
     #[error(
         "the keyspace `cache` cannot use its disk: remove the folder `cache` in the data directory, and \
          nothing beside it"

@@ -1,4 +1,4 @@
-//! What the fuzz targets see of this room: the readers of its log, and of what peers send with a snapshot.
+//! Entry point for fuzzing the decoders of log records and snapshot state.
 
 use bytes::Bytes;
 
@@ -6,8 +6,8 @@ use crate::encoding::Reader;
 use crate::encoding::entry::{self, Context};
 use crate::state_machine::{CheckpointState, MetaRecord, StateMachine};
 
-/// Reads bytes as all that they may be: a `MetaRecord` record, a checkpoint's parts put together, a group's machine, an
-/// entry, and an entry's context. Panics if something that can be read is not written the same way again.
+/// Decodes `bytes` as a `MetaRecord`, a `CheckpointState`, a `StateMachine`, an entry and an entry
+/// context. Panics if a decoded value does not survive an encode and decode round trip.
 pub fn read_all(bytes: &[u8]) {
     if let Some(state) = MetaRecord::decode(bytes) {
         assert_eq!(MetaRecord::decode(&state.encode()), Some(state));

@@ -1,11 +1,11 @@
-//! What an operator asks of the cluster: other leaders, other voters, an empty node. Any node takes it.
+//! Admin commands that change leaders and voters. Any node accepts them.
 //!
-//! A change of voters is thought out here, from this node's map, decided in the placement group for the
-//! very map it was made for, and carried out by the shards' leaders, one voter at a time. So whoever
-//! does not hear whether it was decided looks at the map, and asks again for what is still missing.
+//! This node plans a change of voters from its own copy of the map. The placement group commits the
+//! change, and the shards' leaders carry it out one voter at a time.
+//!
+//! **Invariant.** A command applies only to the map epoch for which it was planned. So a caller
+//! that gets no reply can safely plan again from the current map.
 
-use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use evenkeel_core::consensus::{Configuration, LogIndex, ReplicaId};
 use evenkeel_core::placement::plan::{self, Plan, ShardLeader};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Decided, ShardState};
@@ -26,19 +27,19 @@ use crate::transport::Peers;
 
 mod nodes;
 
-/// How long to wait for a leader to take over, or for a newer map to arrive here.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for a leader transfer, or for a newer map to reach this node.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often to look.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The polling interval while waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A hand-over that came to nothing is asked for again after so many looks.
-const LOOKS_PER_TRANSFER: u32 = 50;
+/// A leader transfer that has not taken effect is requested again after this many polls.
+const POLLS_PER_TRANSFER: u32 = 50;
 
-/// How many shards are asked at a time.
-const ASKED_COUNT_MAX: usize = 64;
+/// Maximum number of shards that are queried or transferred concurrently.
+const CONCURRENCY_MAX: usize = 64;
 
-/// A voter that is so many slots behind at most has everything but what is on its way.
+/// A voter that lags by at most this many entries counts as caught up.
 const LAG_MAX: u64 = 64;
 
 /// Carries out an operator's changes to leaders, voters and nodes.
@@ -50,20 +51,20 @@ pub(crate) struct Admin {
     client: Rc<GroupClient>,
 }
 
-/// A group as its leader describes it, in the integers of an array: leader, learner or 0, the highest
-/// lag in slots, then the voters.
-struct Described {
+/// A leader's reply to `Task::Describe`. On the wire it is an array of integers: the leader, the
+/// learner or 0, the largest lag in entries, then the voters.
+struct GroupDescription {
     leader: ReplicaId,
     learner: Option<ReplicaId>,
     lag_max: u64,
     voters: Configuration,
 }
 
-/// What became of a change of the map.
-pub(crate) enum Placed {
-    /// It is in the map from this epoch on.
-    At(u64),
-    /// The map had changed meanwhile.
+/// The result of a map command.
+enum MapChange {
+    /// The map contains the change as of this epoch.
+    Applied(u64),
+    /// The map changed first, so the command was not applied.
     Stale,
 }
 
@@ -84,10 +85,8 @@ impl Admin {
         })
     }
 
-    /// Has a node lead a shard, or, without a name, whoever can best. Returns once it does.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Transfers a shard's leadership to the named node, or to the best voter. Returns once the new
+    /// leader is in place. Fails if there is no eligible voter or after `COMMAND_TIMEOUT`.
     pub(crate) async fn transfer_leader(
         &self,
         shard: u16,
@@ -96,8 +95,8 @@ impl Admin {
         let number = self.placement.group_of_shard(shard)?;
         let wanted = to.map(|name| self.placement.replica_named(name)).transpose()?;
         let before = self.describe(number).await?;
-        let takes = |voter: ReplicaId| before.voters.contains(voter);
-        if let Some(name) = to.filter(|_| wanted.is_some_and(|to| !takes(to))) {
+        let is_voter = |voter: ReplicaId| before.voters.contains(voter);
+        if let Some(name) = to.filter(|_| wanted.is_some_and(|to| !is_voter(to))) {
             let voters = self.placement.names(&before.voters.voters).join(", ");
             return Err(ErrorKind::FailedPrecondition.error(format_args!(
                 "`{name}` has no vote on shard {shard}: it can be led by {voters}"
@@ -108,37 +107,35 @@ impl Admin {
                 .error(format_args!("shard {shard} has one voter: nobody else can lead it")));
         }
         let is_done = |leader| wanted.map_or(leader != before.leader, |wanted| leader == wanted);
-        let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
-        let (mut leader, mut looks) = (before.leader, 0);
+        let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
+        let (mut leader, mut polls) = (before.leader, 0);
         while !is_done(leader) {
-            if end <= runtime::clock::monotonic_us() {
+            if deadline_us <= runtime::clock::monotonic_us() {
                 let name = self.placement.name_of(leader);
                 return Err(ErrorKind::Incomplete.error(format_args!(
                     "shard {shard} is still led by `{name}`: nobody took over in time; is the \
                      target connected, and does it keep up?"
                 )));
             }
-            if looks % LOOKS_PER_TRANSFER == 0 {
+            if polls % POLLS_PER_TRANSFER == 0 {
                 self.client.ask(number, Task::Transfer(wanted)).await?;
             }
-            looks += 1;
-            runtime::sleep(PAUSE).await;
+            polls += 1;
+            runtime::sleep(POLL_INTERVAL).await;
             leader = self.describe(number).await?.leader;
         }
         Ok(())
     }
 
-    /// Gives a shard these voters. Returns once that is decided.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Sets the voters of a shard. Returns once the new map is committed. Fails if the shard or the
+    /// voter list is invalid.
     pub(crate) async fn move_shard(
         &self,
         shard: u16,
         voters: &[String],
     ) -> Result<Decided, RequestError> {
         self.placement.group_of_shard(shard)?;
-        self.decide(|map| {
+        self.commit_plan(|map| {
             let named = voters.iter().map(|name| self.placement.replica_named(name));
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
             plan::move_shard(map, shard, &voters).map_err(|refusal| match refusal {
@@ -151,45 +148,43 @@ impl Admin {
         .await
     }
 
-    /// Takes every vote from a node, and leadership before that: afterwards it may go for good. What
-    /// could not be moved is in `Decided::stuck`. Returns once it is decided.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Moves all replicas and leaderships off a node, so that it can be removed. Returns once the
+    /// new map is committed. `Decided::stuck` lists the shards that cannot be moved.
     pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, RequestError> {
-        let is_there = |replica: ReplicaId| {
+        let is_connected_replica = |replica: ReplicaId| {
             let map = self.placement.map();
             let name = map.node(replica).map(|node| &node.name);
             self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
         };
-        let decided = self.decide(|map| {
-            // By name each time: it may be born again while this waits, and is another replica then.
+        let decided = self.commit_plan(|map| {
+            // Look up the name on each attempt, because the node may rejoin with a new replica id
+            // meanwhile.
             let node = self.placement.replica_named(name)?;
-            plan::drain(map, node, is_there)
+            plan::drain(map, node, is_connected_replica)
                 .map_err(|refusal| ErrorKind::FailedPrecondition.error(refusal))
         });
         let decided = decided.await?;
         for state in self.shard_states().await {
             if state.leader.as_deref() == Some(name) {
-                // If nobody is fit to take over now, the leader goes when its vote does.
-                let asked = self.client.ask(u32::from(state.shard) + 1, Task::Transfer(None)).await;
-                tracing::debug!(shard = state.shard, ?asked, "leadership leaves a drained node");
+                // If no voter can take over now, leadership moves when this node stops being a
+                // voter.
+                let result =
+                    self.client.ask(u32::from(state.shard) + 1, Task::Transfer(None)).await;
+                tracing::debug!(shard = state.shard, ?result, "leadership leaves a drained node");
             }
         }
         Ok(decided)
     }
 
-    /// Spreads votes evenly over all nodes but some, and returns once that is decided. If they are, it spreads leaders,
-    /// and returns once those lead.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Spreads replicas evenly over all nodes except `without`, and returns once the new map is
+    /// committed. If they are already balanced, spreads leaders instead and waits for the
+    /// transfers.
     pub(crate) async fn balance(
         self: &Rc<Self>,
         without: &[String],
     ) -> Result<Decided, RequestError> {
         let named = || without.iter().map(|name| self.placement.replica_named(name));
-        let decided = self.decide(|map| {
+        let decided = self.commit_plan(|map| {
             let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;
             if without.len() == map.nodes().len() {
                 return Err(ErrorKind::Rejected.error("no node is left to vote"));
@@ -203,116 +198,123 @@ impl Admin {
         Ok(decided)
     }
 
-    /// A shard takes no writes while it is handed over: so none is that a voter lags in, or whose voters change.
-    async fn spread_leaders(self: &Rc<Self>, without: &[String]) -> Result<(), RequestError> {
-        let is_able = |name: &&String| {
-            !without.contains(name)
-                && (**name == self.context.config().name || self.peers.is_connected(name))
-        };
-        let led = |state: ShardState| {
-            let may_move = state.voters == state.voters_wanted && state.lag_max <= LAG_MAX;
-            let able = state.voters.iter().filter(|name| may_move && is_able(name));
-            let successors =
-                able.filter_map(|name| self.placement.replica_named(name).ok()).collect();
-            let leader = self.placement.replica_named(state.leader.as_ref()?).ok()?;
-            Some(((state.shard, leader), ShardLeader { leader, successors }))
-        };
-        let (before, mut after): (Vec<_>, Vec<_>) =
-            self.shard_states().await.into_iter().filter_map(led).unzip();
-        plan::spread_leaders(&mut after);
-        let moves = before.into_iter().zip(after).filter(|((_, was), led)| *was != led.leader);
-        let moves: Vec<_> = moves.map(|((shard, _), led)| (shard, led.leader)).collect();
-        for some in moves.chunks(ASKED_COUNT_MAX) {
-            let begin = |&(shard, to): &(u16, ReplicaId)| {
-                let (this, to) = (Rc::clone(self), self.placement.name_of(to));
-                runtime::spawn(async move { this.transfer_leader(shard, Some(&to)).await })
-            };
-            for transfer in some.iter().map(begin).collect::<Vec<_>>() {
-                transfer.await.transpose()?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Every shard as its leader sees it.
+    /// Returns the state of every shard, as reported by its leader.
     pub(crate) async fn shard_states(self: &Rc<Self>) -> Vec<ShardState> {
         let shards: Vec<u16> = (0..self.placement.map().shards().len() as u16).collect();
         let mut states = Vec::with_capacity(shards.len());
-        for some in shards.chunks(ASKED_COUNT_MAX) {
-            let asked: Vec<_> = some
+        for batch in shards.chunks(CONCURRENCY_MAX) {
+            let requests: Vec<_> = batch
                 .iter()
                 .map(|&shard| {
                     let this = Rc::clone(self);
                     runtime::spawn(async move { this.describe(u32::from(shard) + 1).await })
                 })
                 .collect();
-            for (&shard, described) in some.iter().zip(asked) {
-                let described = described.await.and_then(Result::ok);
-                states.push(self.shard_state(shard, described));
+            for (&shard, description) in batch.iter().zip(requests) {
+                let description = description.await.and_then(Result::ok);
+                states.push(self.shard_state(shard, description));
             }
         }
         states
     }
 
-    fn shard_state(&self, shard: u16, described: Option<Described>) -> ShardState {
+    /// Returns the shard's commit index if its voters match the map, it has no learner and all
+    /// voters have caught up.
+    pub(crate) async fn confirm_replicated_elsewhere(&self, number: u32) -> Option<LogIndex> {
+        let description = self.describe(number).await.ok()?;
+        let is_complete = {
+            let map = self.placement.map();
+            let wanted = &map.shards()[number as usize - 1].voters;
+            let is_settled = description.voters == *wanted && description.learner.is_none();
+            is_settled && description.lag_max <= LAG_MAX
+        };
+        // Request the commit index after the voters, so that it covers their configuration entry.
+        let progress =
+            self.client.ask(number, Task::Progress).await.ok().filter(|_| is_complete)?;
+        let commit_index = ReadIndex::read(&progress)?.chosen;
+        // The voters' logs show that this index is committed only once they contain two more
+        // entries. Until then, a restarted voter would look for the old voters. Any entries will
+        // do.
+        for _ in 0..2 {
+            let nonce = runtime::random_u64();
+            let opened = self.client.ask(number, Task::OpenSession { nonce }).await.ok()?;
+            if !matches!(opened, Reply::Integer(index) if commit_index.0 < index as u64) {
+                return None;
+            }
+        }
+        Some(commit_index)
+    }
+
+    /// Spreads leaders evenly. A shard accepts no writes during a transfer, so shards with a
+    /// lagging voter or a pending change of voters keep their leader.
+    async fn spread_leaders(self: &Rc<Self>, without: &[String]) -> Result<(), RequestError> {
+        let is_eligible = |name: &&String| {
+            !without.contains(name)
+                && (**name == self.context.config().name || self.peers.is_connected(name))
+        };
+        let candidate = |state: ShardState| {
+            let may_move = state.voters == state.voters_wanted && state.lag_max <= LAG_MAX;
+            let eligible = state.voters.iter().filter(|name| may_move && is_eligible(name));
+            let successors =
+                eligible.filter_map(|name| self.placement.replica_named(name).ok()).collect();
+            let leader = self.placement.replica_named(state.leader.as_ref()?).ok()?;
+            Some(((state.shard, leader), ShardLeader { leader, successors }))
+        };
+        let (before, mut after): (Vec<_>, Vec<_>) =
+            self.shard_states().await.into_iter().filter_map(candidate).unzip();
+        plan::spread_leaders(&mut after);
+        let moves = before
+            .into_iter()
+            .zip(after)
+            .filter(|((_, old_leader), planned)| *old_leader != planned.leader);
+        let moves: Vec<_> = moves.map(|((shard, _), planned)| (shard, planned.leader)).collect();
+        for batch in moves.chunks(CONCURRENCY_MAX) {
+            let begin = |&(shard, to): &(u16, ReplicaId)| {
+                let (this, to) = (Rc::clone(self), self.placement.name_of(to));
+                runtime::spawn(async move { this.transfer_leader(shard, Some(&to)).await })
+            };
+            for transfer in batch.iter().map(begin).collect::<Vec<_>>() {
+                transfer.await.transpose()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn shard_state(&self, shard: u16, description: Option<GroupDescription>) -> ShardState {
         let voters_wanted = {
             let map = self.placement.map();
             map.shards()[usize::from(shard)].voters.voters.clone()
         };
         let voters_wanted = self.placement.names(&voters_wanted);
-        match described {
+        match description {
             None => ShardState { shard, voters_wanted, ..ShardState::default() },
-            Some(described) => ShardState {
+            Some(description) => ShardState {
                 shard,
                 voters_wanted,
-                leader: Some(self.placement.name_of(described.leader)),
-                voters: self.placement.names(&described.voters.voters),
-                learner: described.learner.map(|learner| self.placement.name_of(learner)),
-                lag_max: described.lag_max,
+                leader: Some(self.placement.name_of(description.leader)),
+                voters: self.placement.names(&description.voters.voters),
+                learner: description.learner.map(|learner| self.placement.name_of(learner)),
+                lag_max: description.lag_max,
             },
         }
     }
 
-    /// Whether those vote on a shard who should, nobody is on the way there, and all of them have what there is: how
-    /// far that is.
-    pub(crate) async fn confirm_replicated_elsewhere(&self, number: u32) -> Option<LogIndex> {
-        let described = self.describe(number).await.ok()?;
-        let is_complete = {
-            let map = self.placement.map();
-            let wanted = &map.shards()[number as usize - 1].voters;
-            let is_settled = described.voters == *wanted && described.learner.is_none();
-            is_settled && described.lag_max <= LAG_MAX
-        };
-        // Asked for later than who votes: so that is chosen up to there.
-        let told = self.client.ask(number, Task::Progress).await.ok().filter(|_| is_complete)?;
-        let chosen = ReadIndex::read(&told)?.chosen;
-        // That it is chosen, their disks know when they have the next entry but one: after a restart they would look for
-        // those who voted before. Any entries do.
-        for _ in 0..2 {
-            let nonce = runtime::random_u64();
-            let opened = self.client.ask(number, Task::OpenSession { nonce }).await.ok()?;
-            if !matches!(opened, Reply::Integer(slot) if chosen.0 < slot as u64) {
-                return None;
-            }
-        }
-        Some(chosen)
-    }
-
-    async fn describe(&self, number: u32) -> Result<Described, RequestError> {
-        let strange = || ErrorKind::InvalidPeerReply.error("a strange description");
+    /// Asks a group's leader for its voters, learner and lag.
+    async fn describe(&self, number: u32) -> Result<GroupDescription, RequestError> {
+        let malformed = || ErrorKind::InvalidPeerReply.error("a strange description");
         let Reply::Array(parts) = self.client.ask(number, Task::Describe).await? else {
-            return Err(strange());
+            return Err(malformed());
         };
         let numbers = parts.iter().map(|part| match part {
             Reply::Integer(number) => Some(*number as u64),
             _ => None,
         });
-        let numbers: Vec<u64> = numbers.collect::<Option<_>>().ok_or_else(strange)?;
-        let [leader, learner, lag_max, voters @ ..] = &numbers[..] else { return Err(strange()) };
+        let numbers: Vec<u64> = numbers.collect::<Option<_>>().ok_or_else(malformed)?;
+        let [leader, learner, lag_max, voters @ ..] = &numbers[..] else { return Err(malformed()) };
         if voters.is_empty() {
-            return Err(strange());
+            return Err(malformed());
         }
-        Ok(Described {
+        Ok(GroupDescription {
             leader: ReplicaId(*leader),
             learner: Some(ReplicaId(*learner)).filter(|learner| *learner != ReplicaId(0)),
             lag_max: *lag_max,
@@ -320,50 +322,54 @@ impl Admin {
         })
     }
 
-    /// Thinks a change out and has it decided; if the map has changed meanwhile, once more.
-    async fn decide(
+    /// Plans a change of voters and commits it. Plans again if the map has changed meanwhile.
+    async fn commit_plan(
         &self,
-        think: impl Fn(&PlacementMap) -> Result<Plan, RequestError>,
+        build: impl Fn(&PlacementMap) -> Result<Plan, RequestError>,
     ) -> Result<Decided, RequestError> {
-        let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
+        let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
         let mut first: Option<Plan> = None;
         loop {
             let map = self.placement.map().clone();
-            let plan = think(&map)?;
+            let plan = build(&map)?;
             let Some(command) = plan.command(&map) else {
-                // Nothing to do, or it was decided and the answer was lost.
+                // There is nothing to do, or an earlier attempt was committed and its reply was
+                // lost.
                 let plan = first.map(|first| Plan { stuck: plan.stuck.clone(), ..first });
-                return Ok(self.decided(map.epoch(), &plan.unwrap_or_default()));
+                return Ok(self.summarize_plan(map.epoch(), &plan.unwrap_or_default()));
             };
-            match self.place(&command, end).await? {
-                Placed::At(epoch) => return Ok(self.decided(epoch, &plan)),
-                Placed::Stale => first.get_or_insert(plan),
+            match self.commit_map_command(&command, deadline_us).await? {
+                MapChange::Applied(epoch) => return Ok(self.summarize_plan(epoch, &plan)),
+                MapChange::Stale => first.get_or_insert(plan),
             };
         }
     }
 
-    /// As `decide`, for what is no matter of votes. `None` from `think`: it is so already. Returns the
-    /// epoch of the map of which that holds.
-    pub(crate) async fn change_map(
+    /// Like `commit_plan`, for changes that do not affect voters. `build` returns `None` if the map
+    /// already has the change. Returns the epoch of a map that has it.
+    async fn change_map(
         &self,
-        think: impl Fn(&PlacementMap) -> Result<Option<MapCommand>, RequestError>,
+        build: impl Fn(&PlacementMap) -> Result<Option<MapCommand>, RequestError>,
     ) -> Result<u64, RequestError> {
-        let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
+        let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
         loop {
             let map = self.placement.map().clone();
-            let Some(command) = think(&map)? else { return Ok(map.epoch()) };
-            if let Placed::At(epoch) = self.place(&command, end).await? {
+            let Some(command) = build(&map)? else { return Ok(map.epoch()) };
+            if let MapChange::Applied(epoch) =
+                self.commit_map_command(&command, deadline_us).await?
+            {
                 return Ok(epoch);
             }
         }
     }
 
-    /// Has a change of the map decided, and waits until this node's map has it, or whatever was faster.
-    pub(crate) async fn place(
+    /// Submits a command to the placement group, then waits until this node's map contains it or
+    /// the change that made it stale.
+    async fn commit_map_command(
         &self,
         command: &MapCommand,
-        end: u64,
-    ) -> Result<Placed, RequestError> {
+        deadline_us: u64,
+    ) -> Result<MapChange, RequestError> {
         let task = Task::Place(Bytes::from(command.encode()));
         let (epoch, is_applied) = match self.client.call(PLACEMENT_GROUP, task).await.into_result()
         {
@@ -371,7 +377,8 @@ impl Admin {
             Ok(_) => return Err(ErrorKind::InvalidPeerReply.error("a strange reply")),
             Err(error) => match (error.kind(), error.detail().parse()) {
                 (ErrorKind::StaleEpoch, Ok(epoch)) => (epoch, false),
-                // A request without a session is reported as not applied, but this one may be in the log.
+                // A request without a session is reported as not applied, but this one may be in
+                // the log.
                 (ErrorKind::NoLeader, _) => return Err(ErrorKind::Timeout.error(
                     "the placement group did not answer in time; the outcome is unknown: look at \
                      the shards, and ask again",
@@ -379,25 +386,26 @@ impl Admin {
                 _ => return Err(error),
             },
         };
-        if !self.has_map(epoch, end).await {
+        if !self.wait_for_epoch(epoch, deadline_us).await {
             return Err(ErrorKind::Timeout
                 .error(format_args!("the map of epoch {epoch} has not arrived here in time")));
         }
-        Ok(if is_applied { Placed::At(epoch) } else { Placed::Stale })
+        Ok(if is_applied { MapChange::Applied(epoch) } else { MapChange::Stale })
     }
 
-    /// Waits until this node's map is this new.
-    async fn has_map(&self, epoch: u64, end: u64) -> bool {
+    /// Waits until this node's map has reached `epoch`. Returns `false` if the deadline passes
+    /// first.
+    async fn wait_for_epoch(&self, epoch: u64, deadline_us: u64) -> bool {
         while self.placement.map().epoch() < epoch {
-            if end <= runtime::clock::monotonic_us() {
+            if deadline_us <= runtime::clock::monotonic_us() {
                 return false;
             }
-            runtime::sleep(PAUSE).await;
+            runtime::sleep(POLL_INTERVAL).await;
         }
         true
     }
 
-    fn decided(&self, epoch: u64, plan: &Plan) -> Decided {
+    fn summarize_plan(&self, epoch: u64, plan: &Plan) -> Decided {
         let shards = plan.shards.iter();
         Decided {
             epoch,

@@ -1,12 +1,14 @@
-//! HEADER
+//! The client-facing side of a backup: starts a snapshot on a shard's leader and fetches its parts.
+//!
+//! The token names the node that holds the snapshot, so any node can relay a request without
+//! keeping state. `snapshot/backup.rs` implements the holder's side.
 
-use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::SnapshotBegun;
@@ -17,10 +19,10 @@ use crate::router::{GroupClient, LocalExecutor};
 use crate::snapshot::gone;
 use crate::transport::{Answer, Forwarder};
 
-/// A holder that cannot be reached for so long has gone.
-const HOLDER_PATIENCE: Duration = Duration::from_secs(3);
+/// A holder that is unreachable for this long is considered lost.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long to wait before asking it again.
+/// Pause before a request to the holder is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Relays a client's backup commands to the node that holds the snapshot.
@@ -32,7 +34,7 @@ pub(crate) struct BackupClient {
     client: Rc<GroupClient>,
 }
 
-/// Which snapshot, and where it is: `shard.holder.id`, what `begin` gives out.
+/// Identifies a snapshot and the node that holds it. The text form is `shard.holder.id`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Token {
     shard: u16,
@@ -57,10 +59,8 @@ impl BackupClient {
         })
     }
 
-    /// Has the leader of a shard take a snapshot of it, as of a moment after this was called.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Asks a shard's leader for a snapshot that includes every write acknowledged before this
+    /// call. Fails if the shard does not exist or no leader answers.
     pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, RequestError> {
         let number = self.placement.group_of_shard(shard)?;
         let id = runtime::random_u64() >> 1;
@@ -88,29 +88,29 @@ impl BackupClient {
         })
     }
 
-    /// The part of this number, as bytes, or nothing behind the last one.
+    /// Fetches part `index` as a bulk reply. Any other reply means that there are no more parts.
     ///
     /// # Errors
-    /// `NOSNAPSHOT`: begin again. Others: ask again.
+    /// After `NOSNAPSHOT` the client must start a new snapshot. After other errors it may retry.
     pub(crate) async fn next_backup_part(
         &self,
         token: &str,
         index: u64,
     ) -> Result<Reply, RequestError> {
-        let token = self.token(token)?;
-        self.ask_holder(token, Task::BackupNext { id: token.id, index }).await
+        let token = self.parse_token(token)?;
+        self.call_holder(token, Task::BackupNext { id: token.id, index }).await
     }
 
-    /// It is not wanted any more.
+    /// Releases a snapshot.
     ///
     /// # Errors
-    /// The holder cannot be reached: it will notice by itself.
+    /// Fails if the holder is unreachable. The holder then releases the snapshot after a timeout.
     pub(crate) async fn end_backup(&self, token: &str) -> Result<Reply, RequestError> {
-        let token = self.token(token)?;
-        self.ask_holder(token, Task::BackupEnd { id: token.id }).await
+        let token = self.parse_token(token)?;
+        self.call_holder(token, Task::BackupEnd { id: token.id }).await
     }
 
-    fn token(&self, text: &str) -> Result<Token, RequestError> {
+    fn parse_token(&self, text: &str) -> Result<Token, RequestError> {
         let token = Token::parse(text);
         let token = token.filter(|token| self.placement.group_of_shard(token.shard).is_ok());
         token.ok_or_else(|| {
@@ -119,14 +119,15 @@ impl BackupClient {
         })
     }
 
-    /// Asks until there is an answer. A holder that takes long is not given up for as long as it is heard of
-    /// at all: values that are read one by one from a slow disk take their time.
-    async fn ask_holder(&self, token: Token, task: Task) -> Result<Reply, RequestError> {
+    /// Sends a task to the holder, retrying until the request timeout. A slow holder is not
+    /// considered lost while it is responsive, because reading values one by one from a slow disk
+    /// takes time.
+    async fn call_holder(&self, token: Token, task: Task) -> Result<Reply, RequestError> {
         let request = Request::new(u32::from(token.shard) + 1, task);
         let us = |duration: Duration| duration.as_micros() as u64;
-        let mut last_remote_reply_us = runtime::clock::monotonic_us();
-        let deadline = last_remote_reply_us + us(self.context.config().request_timeout);
-        let patience_us = us(HOLDER_PATIENCE.min(self.context.config().request_timeout));
+        let mut last_seen_us = runtime::clock::monotonic_us();
+        let deadline = last_seen_us + us(self.context.config().request_timeout);
+        let holder_timeout_us = us(HOLDER_TIMEOUT.min(self.context.config().request_timeout));
         loop {
             let answer = if self.context.is_self(token.holder) {
                 match self.local.lead(&request, self.local.attempt(&request)).await {
@@ -141,9 +142,9 @@ impl BackupClient {
             }
             let now_us = runtime::clock::monotonic_us();
             if self.placement.is_responsive(token.holder) {
-                last_remote_reply_us = now_us;
+                last_seen_us = now_us;
             }
-            if patience_us <= now_us.saturating_sub(last_remote_reply_us) {
+            if holder_timeout_us <= now_us.saturating_sub(last_seen_us) {
                 let shard = token.shard;
                 return Err(gone(&format!("the node that holds shard {shard} is not heard of")));
             }
@@ -159,7 +160,7 @@ impl BackupClient {
 }
 
 impl Token {
-    pub(crate) fn parse(text: &str) -> Option<Token> {
+    fn parse(text: &str) -> Option<Token> {
         let mut parts = text.split('.');
         let shard = parts.next()?.parse().ok()?;
         let holder = ReplicaId(u64::from_str_radix(parts.next()?, 16).ok()?);
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_says_what_it_is_and_nothing_else_is_one() {
+    fn token_round_trips_and_malformed_tokens_are_rejected() {
         let token = Token { shard: 63, holder: ReplicaId(u64::MAX), id: 5 };
         assert_eq!(Token::parse(&token.to_string()), Some(token));
         for text in ["", "1", "1.2", "1.2.3.4", "x.1.2", "65536.1.1", "1.g.1", "-1.1.1"] {

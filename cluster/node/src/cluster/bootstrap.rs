@@ -1,11 +1,13 @@
-//! Who am I? Answered once, when a node finds an empty directory.
+//! Bootstrap: determines the identity of a node that starts with an empty data directory.
 //!
-//! A founder has an identity that every member can work out from the cluster's id and the node's name,
-//! so that a cluster can form without anybody in charge. It may be claimed only by a node that never
-//! was: a life that has voted and lost its disk must not vote again. So every member remembers,
-//! durably and before it listens to it, each life of each other member; and an empty node claims to be
-//! a founder only when *all* others have answered that they never met it. Otherwise it takes a new
-//! identity and asks to replace the old one.
+//! An initial member's replica id is derived from the cluster id and the node name, so a cluster
+//! can form without a coordinator. Every member durably records each incarnation of every other
+//! member before it processes that incarnation's messages. An empty node takes its initial replica
+//! id only after *all* other members have answered that they have never seen it. Otherwise it takes
+//! a random replica id and asks to join, replacing its earlier incarnation if there is one.
+//!
+//! **Invariant.** A replica that has voted and then lost its disk never votes again under the same
+//! replica id.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,56 +26,108 @@ use crate::error::NodeError;
 use crate::placement::{bootstrap_token, initial_map, initial_replica_id};
 use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, encode, next_frame};
 
-/// How long one member may take to answer.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of a request to one member.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long to wait before asking everybody again.
-const ASK_PAUSE: Duration = Duration::from_millis(100);
+/// Pause between two rounds of requests.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A map that nothing has changed yet has this epoch.
-const FOUNDING_EPOCH: u64 = 1;
+/// The epoch of the initial placement map.
+const INITIAL_EPOCH: u64 = 1;
 
-/// The life with which an empty node begins.
+/// The identity and placement map with which an empty node starts.
 pub(crate) struct Bootstrap {
     pub(crate) replica: ReplicaId,
     pub(crate) is_initial_member: bool,
     pub(crate) map: PlacementMap,
-    /// Lives that others have met, and told of: who comes later must not know less than who goes.
-    pub(crate) met: Vec<(String, ReplicaId)>,
+    /// The incarnations that other members have seen. A joining node inherits them, so that the
+    /// cluster still knows them after those members leave.
+    pub(crate) known_members: Vec<(String, ReplicaId)>,
 }
 
-/// Where a node says that it is.
+/// This node's advertised addresses.
 #[derive(Clone, Copy)]
-struct Here {
+struct OwnAddresses {
     peer: SocketAddr,
     client: SocketAddr,
 }
 
-/// A member that is asked.
-struct Other {
-    /// Who has to answer, if any is found by a host name: that may lead to another member for a while, whose "never met"
-    /// would count twice. Else empty.
+/// Another configured member.
+struct OtherMember {
+    /// The member that must answer; empty if no member has a host name. A host name can temporarily
+    /// resolve to a different member, whose "never seen" answer would then count twice.
     name: String,
     lookup: Lookup,
 }
 
-/// What the others said.
+/// The conclusion from the other members' answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// Everybody answered, nobody has met this node.
-    Founder,
-    /// Somebody has met an earlier life, or expects this name.
-    Newcomer,
-    /// A running cluster has no such node, and expects none.
-    Stranger,
-    /// A member that begins as well has another list of members, or of shards.
-    AtOdds,
-    /// Not everybody answered.
+    /// All members answered, and none has seen this node.
+    InitialMember,
+    /// A member has seen an earlier incarnation of this node, or this node is a pending member.
+    MustJoin,
+    /// A running cluster has this name neither as a member nor as a pending member.
+    NotAMember,
+    /// Another bootstrapping member has a different member list or shard count.
+    ConfigMismatch,
+    /// Not all members have answered.
     Unknown,
 }
 
-/// The same members, where a map has them. A founder that comes late and elsewhere sees by that that it has moved.
-fn as_in(cluster: &ClusterConfig, map: &PlacementMap) -> ClusterConfig {
+/// Determines the identity of an empty node by querying the other members. Retries without a time
+/// limit. Fails if the configuration conflicts with the cluster's.
+pub(crate) async fn bootstrap_node(config: &NodeConfig) -> Result<Bootstrap, NodeError> {
+    let cluster = &config.cluster;
+    let others = cluster.members.iter().filter(|member| member.name != config.name);
+    let has_host_names = others.clone().any(|member| member.peer.address().is_none());
+    let other = |member: &Member| OtherMember {
+        name: if has_host_names { member.name.clone() } else { String::new() },
+        lookup: Lookup::new(&member.peer),
+    };
+    let mut others: Vec<OtherMember> = others.map(other).collect();
+    let mut last_logged = None;
+    loop {
+        let (verdict, earliest_map) = query_all(config, &mut others).await;
+        let verdict = match verdict {
+            Verdict::MustJoin if planted(Bug::OldIdentityReused) => Verdict::InitialMember,
+            verdict => verdict,
+        };
+        match verdict {
+            Verdict::InitialMember => {
+                let replica = initial_replica_id(cluster.id, &config.name);
+                // All initial members must start with the same addresses. A member that has moved
+                // updates its address through the placement group.
+                let map = match earliest_map {
+                    Some(first) if first.epoch() == INITIAL_EPOCH => first,
+                    Some(later) => initial_map(&with_addresses_from(cluster, &later))?,
+                    None => initial_map(cluster)?,
+                };
+                let known_members = vec![bootstrap_token::generate(&config.name)];
+                return Ok(Bootstrap { replica, is_initial_member: true, map, known_members });
+            }
+            Verdict::MustJoin => break,
+            Verdict::ConfigMismatch => {
+                return Err(NodeError::Config {
+                    problem: "another member of `cluster.nodes` begins with other nodes in its own \
+                              `cluster.nodes`, or another number of shards: make them the same on all"
+                        .to_string(),
+                });
+            }
+            Verdict::Unknown | Verdict::NotAMember => {
+                log_wait_reason(&mut last_logged, verdict, &config.name);
+                runtime::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+    let addresses = resolve_own_addresses(config).await;
+    check_name_is_unused(config, addresses).await?;
+    join(config, addresses, &mut others).await
+}
+
+/// Returns `cluster` with the addresses from `map`. An initial member that starts late at a
+/// different address can then detect that it has moved.
+fn with_addresses_from(cluster: &ClusterConfig, map: &PlacementMap) -> ClusterConfig {
     let mut cluster = cluster.clone();
     for member in &mut cluster.members {
         if let Some(node) = map.node_named(&member.name) {
@@ -84,235 +138,210 @@ fn as_in(cluster: &ClusterConfig, map: &PlacementMap) -> ClusterConfig {
     cluster
 }
 
-/// Finds out, by asking the others, who this empty node is. Takes as long as it takes.
-pub(crate) async fn bootstrap_node(config: &NodeConfig) -> Result<Bootstrap, NodeError> {
-    let cluster = &config.cluster;
-    let others = cluster.members.iter().filter(|member| member.name != config.name);
-    let has_names = others.clone().any(|member| member.peer.address().is_none());
-    let other = |member: &Member| Other {
-        name: if has_names { member.name.clone() } else { String::new() },
-        lookup: Lookup::new(&member.peer),
-    };
-    let mut others: Vec<Other> = others.map(other).collect();
-    let mut told = None;
-    loop {
-        let (to_response, theirs) = ask_all(config, &mut others).await;
-        let to_response = match to_response {
-            Verdict::Newcomer if planted(Bug::OldIdentityReused) => Verdict::Founder,
-            to_response => to_response,
-        };
-        match to_response {
-            Verdict::Founder => {
-                let replica = initial_replica_id(cluster.id, &config.name);
-                // All must begin with the same addresses, too; who has moved since says so through the log.
-                let map = match theirs {
-                    Some(first) if first.epoch() == FOUNDING_EPOCH => first,
-                    Some(later) => initial_map(&as_in(cluster, &later))?,
-                    None => initial_map(cluster)?,
-                };
-                let met = vec![bootstrap_token::draw(&config.name)];
-                return Ok(Bootstrap { replica, is_initial_member: true, map, met });
-            }
-            Verdict::Newcomer => break,
-            Verdict::AtOdds => {
-                return Err(NodeError::Config {
-                    problem: "another member of `cluster.nodes` begins with other nodes in its own \
-                              `cluster.nodes`, or another number of shards: make them the same on all"
-                        .to_string(),
-                });
-            }
-            Verdict::Unknown | Verdict::Stranger => {
-                tell_once(&mut told, to_response, &config.name);
-                runtime::sleep(ASK_PAUSE).await;
-            }
-        }
-    }
-    let here = locate(config).await;
-    check_name(config, here).await?;
-    join(config, here, &mut others).await
-}
-
-/// A newcomer may be in nobody's configuration: it does not ask to be let in before it can say where it is.
-async fn locate(config: &NodeConfig) -> Here {
+/// Resolves this node's own addresses, retrying until that succeeds. A joining node may be in no
+/// other node's configuration, so its request must include them.
+async fn resolve_own_addresses(config: &NodeConfig) -> OwnAddresses {
     let first = async |endpoint, listen| {
         let mut lookup = Lookup::own(endpoint, listen);
         loop {
             match lookup.addresses().await.first() {
                 Some(address) => return *address,
-                None => runtime::sleep(ASK_PAUSE).await,
+                None => runtime::sleep(RETRY_PAUSE).await,
             }
         }
     };
-    let own = own(config);
-    let peer = first(&own.peer, config.listen_peer).await;
-    Here { peer, client: first(&own.client, config.listen_client).await }
+    let member = own_member(config);
+    let peer = first(&member.peer, config.listen_peer).await;
+    OwnAddresses { peer, client: first(&member.client, config.listen_client).await }
 }
 
-/// A configuration that was copied from another node may still have its name. To take that node's place would end it.
-async fn check_name(config: &NodeConfig, here: Here) -> Result<(), NodeError> {
+/// Fails if another process runs under this node's name, as happens with a copied configuration.
+/// Joining would replace that node and make it exit.
+async fn check_name_is_unused(
+    config: &NodeConfig,
+    addresses: OwnAddresses,
+) -> Result<(), NodeError> {
     let name = &config.name;
-    let answer = ask(config, ("", here.peer), question(config, ReplicaId(0), here)).await;
-    // Who answers names itself last; this node, which has no life yet, names nobody.
-    if answer.is_some_and(|answer| answer.met.last().is_some_and(|life| life.name == *name)) {
+    let answer =
+        send_join(config, ("", addresses.peer), join_request(config, ReplicaId(0), addresses))
+            .await;
+    // A responder lists itself last. This node has no replica id yet, so its own listener returns
+    // an empty list.
+    if answer.is_some_and(|answer| answer.met.last().is_some_and(|member| member.name == *name)) {
         let problem = format!(
             "another process runs as `{name}` at {}: give this one a `node.name` of its own, or stop that one",
-            here.peer
+            addresses.peer
         );
         return Err(NodeError::Config { problem });
     }
     Ok(())
 }
 
-/// Becomes a node of a cluster that runs, as a replica that never was.
+/// Joins a running cluster under a new replica id.
 async fn join(
     config: &NodeConfig,
-    here: Here,
-    others: &mut [Other],
+    addresses: OwnAddresses,
+    others: &mut [OtherMember],
 ) -> Result<Bootstrap, NodeError> {
     let replica = ReplicaId(runtime::random_u64().max(1));
     tracing::info!(replica = replica.0, "this disk is empty: joining the cluster as a new node");
-    let (mut told, mut met) = (None, Vec::new());
+    let (mut last_logged, mut known_members) = (None, Vec::new());
     loop {
         for other in &mut *others {
-            let Some(reply) = other.ask(config, question(config, replica, here)).await else {
+            let Some(reply) =
+                other.send_join(config, join_request(config, replica, addresses)).await
+            else {
                 continue;
             };
-            // Who answers may be of another founding: birthmarks count only from who lets this node in.
-            let lives = reply
+            // The responder may belong to another bootstrap, so keep tokens only from the member
+            // that admits this node.
+            let members = reply
                 .met
                 .into_iter()
                 .map(|KnownMember { name, replica }| (name, ReplicaId(replica)));
-            let (marks, lives): (Vec<_>, Vec<_>) =
-                lives.partition(|(name, _)| bootstrap_token::is_one(name));
-            for life in lives {
-                if !met.contains(&life) {
-                    met.push(life);
+            let (tokens, members): (Vec<_>, Vec<_>) =
+                members.partition(|(name, _)| bootstrap_token::is_token(name));
+            for member in members {
+                if !known_members.contains(&member) {
+                    known_members.push(member);
                 }
             }
             let Ok(map) = PlacementMap::decode(&reply.placement) else { continue };
-            let (there, here) = (map.shards().len(), config.cluster.shard_count);
-            if there != here as usize {
+            let (actual, configured) = (map.shards().len(), config.cluster.shard_count);
+            if actual != configured as usize {
                 let problem = format!(
-                    "the cluster has {there} shards, the configuration says {here}: the number is fixed"
+                    "the cluster has {actual} shards, the configuration says {configured}: the number is fixed"
                 );
                 return Err(NodeError::Config { problem });
             }
-            if !reply.refused.is_empty() && told.is_none() {
+            if !reply.refused.is_empty() && last_logged.is_none() {
                 tracing::error!(
                     reason = reply.refused,
                     "this node cannot begin with an empty disk"
                 );
-                told = Some(Verdict::Unknown);
+                last_logged = Some(Verdict::Unknown);
             }
             if map.node(replica).is_some() {
-                met.retain(|(name, _)| *name != config.name);
-                met.extend(marks);
-                return Ok(Bootstrap { replica, is_initial_member: false, map, met });
+                known_members.retain(|(name, _)| *name != config.name);
+                known_members.extend(tokens);
+                return Ok(Bootstrap { replica, is_initial_member: false, map, known_members });
             }
-            if is_strange(&map, &config.name) {
-                tell_once(&mut told, Verdict::Stranger, &config.name);
+            if is_unknown_node(&map, &config.name) {
+                log_wait_reason(&mut last_logged, Verdict::NotAMember, &config.name);
             }
         }
-        runtime::sleep(ASK_PAUSE).await;
+        runtime::sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Says what is waited for, when that changes.
-fn tell_once(told: &mut Option<Verdict>, now: Verdict, name: &str) {
-    if *told == Some(now) {
+/// Logs why the node is waiting, if the reason has changed.
+fn log_wait_reason(last_logged: &mut Option<Verdict>, verdict: Verdict, name: &str) {
+    if *last_logged == Some(verdict) {
         return;
     }
-    match now {
-        Verdict::Stranger => tracing::warn!(
+    match verdict {
+        Verdict::NotAMember => tracing::warn!(
             "the cluster has no node `{name}` and expects none: let it in with `evenkeel cluster join \
              {name}`, sent to a node that is in it"
         ),
         _ => tracing::info!("waiting for the other members: a new node must hear from each once"),
     }
-    *told = Some(now);
+    *last_logged = Some(verdict);
 }
 
-fn is_strange(map: &PlacementMap, name: &str) -> bool {
+/// Returns whether `name` is neither a member nor a pending member.
+fn is_unknown_node(map: &PlacementMap, name: &str) -> bool {
     map.node_named(name).is_none() && !map.expects(name)
 }
 
-/// Who this node is, by what all others say; and the earliest map of those who run. Who is not born yet has epoch 0, and
-/// tells only what its configuration says: if nobody runs, all take the same of those.
-async fn ask_all(config: &NodeConfig, others: &mut [Other]) -> (Verdict, Option<PlacementMap>) {
-    let mut to_response = Verdict::Founder;
-    let mut first = initial_map(&config.cluster).ok().map(|own| (true, own));
-    let here = Here { peer: own(config).peer.at_first(), client: own(config).client.at_first() };
+/// Queries all other members. Returns the combined verdict and the earliest map of any running
+/// member.
+///
+/// A member that is still bootstrapping replies with epoch 0 and the map from its configuration. If
+/// no member is running, all of them pick the same one of those maps.
+async fn query_all(
+    config: &NodeConfig,
+    others: &mut [OtherMember],
+) -> (Verdict, Option<PlacementMap>) {
+    let mut verdict = Verdict::InitialMember;
+    let mut earliest = initial_map(&config.cluster).ok().map(|map| (true, map));
+    let addresses = OwnAddresses {
+        peer: own_member(config).peer.initial_address(),
+        client: own_member(config).client.initial_address(),
+    };
     for other in others {
-        let said = other.ask(config, question(config, ReplicaId(0), here)).await;
-        let map = said.as_ref().and_then(|reply| {
+        let answer = other.send_join(config, join_request(config, ReplicaId(0), addresses)).await;
+        let map = answer.as_ref().and_then(|reply| {
             Some((reply.epoch == 0, PlacementMap::decode(&reply.placement).ok()?))
         });
-        first = first
+        earliest = earliest
             .into_iter()
             .chain(map)
-            .min_by_key(|(is_unborn, map)| (*is_unborn, map.epoch(), map.encode()));
-        match said.map_or(Verdict::Unknown, |reply| judge(config, &reply)) {
-            to_response @ (Verdict::Newcomer | Verdict::AtOdds) => return (to_response, None),
-            // Whoever does not answer may have met it; a stranger is one in any case.
-            Verdict::Stranger => to_response = Verdict::Stranger,
-            Verdict::Unknown if to_response == Verdict::Founder => to_response = Verdict::Unknown,
-            Verdict::Unknown | Verdict::Founder => (),
+            .min_by_key(|(is_bootstrapping, map)| (*is_bootstrapping, map.epoch(), map.encode()));
+        match answer.map_or(Verdict::Unknown, |reply| interpret_reply(config, &reply)) {
+            verdict @ (Verdict::MustJoin | Verdict::ConfigMismatch) => return (verdict, None),
+            // A member that does not answer may have seen this node. `NotAMember` holds regardless.
+            Verdict::NotAMember => verdict = Verdict::NotAMember,
+            Verdict::Unknown if verdict == Verdict::InitialMember => verdict = Verdict::Unknown,
+            Verdict::Unknown | Verdict::InitialMember => (),
         }
     }
-    (to_response, first.map(|(_, map)| map))
+    (verdict, earliest.map(|(_, map)| map))
 }
 
-/// What one member's answer means. Without a map it has just been set up itself, by an earlier release.
-fn judge(config: &NodeConfig, reply: &JoinReply) -> Verdict {
+/// Interprets one member's answer. An answer without a map comes from a bootstrapping member of an
+/// earlier release.
+fn interpret_reply(config: &NodeConfig, reply: &JoinReply) -> Verdict {
     if reply.refused == REFUSED_AS_KNOWN {
-        return Verdict::Newcomer;
+        return Verdict::MustJoin;
     }
     if reply.placement.is_empty() {
-        return Verdict::Founder;
+        return Verdict::InitialMember;
     }
     let Ok(map) = PlacementMap::decode(&reply.placement) else { return Verdict::Unknown };
     match map.node_named(&config.name) {
         Some(node) if node.replica == initial_replica_id(config.cluster.id, &config.name) => {
             let ours = initial_map(&config.cluster).ok();
-            let agrees = ours.is_none_or(|ours| may_come_of(&map, &ours, config.cluster.id));
-            if agrees { Verdict::Founder } else { Verdict::AtOdds }
+            let agrees = ours.is_none_or(|ours| may_derive_from(&map, &ours, config.cluster.id));
+            if agrees { Verdict::InitialMember } else { Verdict::ConfigMismatch }
         }
-        // It was admitted, and never got so far as to write that down.
-        Some(_) => Verdict::Newcomer,
-        None if is_strange(&map, &config.name) => Verdict::Stranger,
-        None => Verdict::Newcomer,
+        // This node was admitted earlier but did not persist its identity.
+        Some(_) => Verdict::MustJoin,
+        None if is_unknown_node(&map, &config.name) => Verdict::NotAMember,
+        None => Verdict::MustJoin,
     }
 }
 
-/// Whether a map may be a founding map, or a later form of it. Addresses may differ: only who is meant counts, and how
-/// many shards. A founder may have been removed since (seed 205003021).
-fn may_come_of(map: &PlacementMap, founding: &PlacementMap, cluster: u64) -> bool {
-    let mut founders =
+/// Returns whether `map` can be `initial` or a successor of it. Compares the initial members and
+/// the shard count, but not addresses. A successor may lack initial members that were removed.
+fn may_derive_from(map: &PlacementMap, initial: &PlacementMap, cluster: u64) -> bool {
+    let mut initial_members =
         map.nodes().iter().filter(|node| node.replica == initial_replica_id(cluster, &node.name));
-    founders.all(|node| founding.node(node.replica).is_some())
-        && map.shards().len() == founding.shards().len()
-        && (FOUNDING_EPOCH < map.epoch() || map.nodes().len() == founding.nodes().len())
+    initial_members.all(|node| initial.node(node.replica).is_some())
+        && map.shards().len() == initial.shards().len()
+        && (INITIAL_EPOCH < map.epoch() || map.nodes().len() == initial.nodes().len())
 }
 
-fn own(config: &NodeConfig) -> &Member {
-    config.cluster.member(&config.name).expect("a node that is no member does not start")
+fn own_member(config: &NodeConfig) -> &Member {
+    config.cluster.member(&config.name).expect("startup validated that this node is a member")
 }
 
-/// `replica` zero: only what a member knows; else to be put into the map.
-fn question(config: &NodeConfig, replica: ReplicaId, here: Here) -> Join {
+/// Builds a `Join` request. With `replica` zero it is only a query; otherwise it asks to be added
+/// to the map.
+fn join_request(config: &NodeConfig, replica: ReplicaId, addresses: OwnAddresses) -> Join {
     Join {
         id: 1,
         node: replica.0,
         name: config.name.clone(),
-        peer_address: here.peer.to_string(),
-        client_address: here.client.to_string(),
+        peer_address: addresses.peer.to_string(),
+        client_address: addresses.client.to_string(),
     }
 }
 
-impl Other {
-    async fn ask(&mut self, config: &NodeConfig, join: Join) -> Option<JoinReply> {
+impl OtherMember {
+    async fn send_join(&mut self, config: &NodeConfig, join: Join) -> Option<JoinReply> {
         for address in self.lookup.addresses().await {
-            if let Some(reply) = ask(config, (&self.name, address), join.clone()).await {
+            if let Some(reply) = send_join(config, (&self.name, address), join.clone()).await {
                 return Some(reply);
             }
         }
@@ -320,13 +349,14 @@ impl Other {
     }
 }
 
-/// Asks the member of this name at this address; without a name, whoever is there.
-async fn ask(
+/// Sends `join` to `address` and returns the reply, or `None` after an error or timeout. Unless
+/// `name` is empty, only the member with that name answers.
+async fn send_join(
     config: &NodeConfig,
     (name, address): (&str, SocketAddr),
     join: Join,
 ) -> Option<JoinReply> {
-    let conversation = async {
+    let exchange = async {
         let stream = TcpStream::connect(address).await.ok()?;
         let (mut reader, mut writer) = stream.into_split();
         let me = NodeIdentity {
@@ -346,5 +376,5 @@ async fn ask(
             }
         }
     };
-    runtime::timeout(ASK_TIMEOUT, conversation).await.ok().flatten()
+    runtime::timeout(REQUEST_TIMEOUT, exchange).await.ok().flatten()
 }

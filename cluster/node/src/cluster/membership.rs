@@ -1,13 +1,12 @@
-//! Who belongs to the cluster: names that are expected, nodes that come in, nodes that go.
+//! Cluster membership: admits joining nodes, publishes address changes and stops a removed node.
 //!
 //! ```text
-//!   operator: join NAME ─▶ expected ◀── asks ── a node with an empty disk and that name
-//!                              │                      ▲
-//!                              └─ admitted, as a new replica ─ the map that has it
+//! operator: `cluster join NAME` ──▶ pending member
+//! empty node NAME sends `Join`  ──▶ member with a new replica id; the reply carries the map
 //! ```
 //!
-//! Invariant: nobody becomes a node by asking alone. An operator expects its name, or an earlier life of
-//! its name is in the map.
+//! **Invariant.** A node cannot become a member on its own request alone. Its name must be a
+//! pending member, or an earlier incarnation with that name must be in the map.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,7 +27,7 @@ use crate::transport::{AdvertisedAddresses, Peers, REFUSED_AS_KNOWN};
 
 mod reconcile;
 
-/// A node that is in the map no more goes on for so long: others may still count on its vote.
+/// How long a removed node keeps running, because other nodes may still need its vote.
 const REMOVED_GRACE_US: u64 = 5_000_000;
 
 /// Keeps the placement map and the groups' voters in line with the nodes that exist.
@@ -39,9 +38,9 @@ pub(crate) struct Membership {
     members: Rc<KnownMembers>,
     groups: Rc<Groups>,
     client: Rc<GroupClient>,
-    /// A change of the map for a joining or moved node is in flight.
-    admits: Cell<bool>,
-    /// Since when this node is no longer in the map.
+    /// Whether a map command for a join or an address change is in flight.
+    is_changing_map: Cell<bool>,
+    /// When this node first found itself missing from the map.
     removed_us: Cell<Option<u64>>,
 }
 
@@ -61,20 +60,21 @@ impl Membership {
             members: Rc::clone(members),
             groups: Rc::clone(groups),
             client: Rc::clone(client),
-            admits: Cell::default(),
+            is_changing_map: Cell::default(),
             removed_us: Cell::default(),
         })
     }
 
-    /// Answers a node with an empty disk: is its name known, and if it asks for it, make room for it.
+    /// Answers a `Join` from a node with an empty disk. A query learns whether its name has been
+    /// seen before. A request with a replica id also starts the admission.
     pub(crate) fn answer_join(self: &Rc<Self>, join: &Join) -> JoinReply {
-        let met = self.members.has_seen(&join.name);
+        let was_seen = self.members.has_seen(&join.name);
         if join.node != 0 {
-            self.make_room(join);
+            self.propose_admission(join);
         }
         let map = self.placement.map();
         let refused = match map.only_copies(&join.name) {
-            _ if join.node == 0 && met => REFUSED_AS_KNOWN.to_string(),
+            _ if join.node == 0 && was_seen => REFUSED_AS_KNOWN.to_string(),
             count if join.node != 0 && count != 0 => {
                 format!(
                     "{count} shards had no other copy than the one that `{}` has lost",
@@ -93,50 +93,35 @@ impl Membership {
         }
     }
 
-    /// Has it decided that the newcomer takes its old life's place, or that of a name that is expected.
-    fn make_room(self: &Rc<Self>, join: &Join) {
-        let Some(command) = admission(&self.placement.map(), join) else { return };
-        if self.admits.replace(true) {
-            return; // The newcomer asks again soon.
-        }
-        tracing::info!(name = join.name, replica = join.node, "a node with an empty disk joins");
-        let this = Rc::clone(self);
-        drop(runtime::spawn(async move {
-            let task = Task::Place(Bytes::from(command.encode()));
-            let _asks_again = this.client.call(PLACEMENT_GROUP, task).await;
-            this.admits.set(false);
-        }));
-    }
-
-    /// Has the map say where this node is, if its configuration says that it has moved: it is by the map
-    /// that clients are sent to it. Where others are is theirs to say.
+    /// Updates this node's addresses in the map if they have changed, because clients are
+    /// redirected by the map. Each node updates only its own addresses.
     pub(crate) fn update_advertised_address(self: &Rc<Self>) {
         let Some(command) =
-            moved(&self.placement.map(), self.context.replica(), self.peers.advertised())
+            address_command(&self.placement.map(), self.context.replica(), self.peers.advertised())
         else {
             return;
         };
-        if self.admits.replace(true) {
+        if self.is_changing_map.replace(true) {
             return;
         }
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
             let task = Task::Place(Bytes::from(command.encode()));
-            let _looks_again = this.client.call(PLACEMENT_GROUP, task).await;
-            this.admits.set(false);
+            let _retried_next_tick = this.client.call(PLACEMENT_GROUP, task).await;
+            this.is_changing_map.set(false);
         }));
     }
 
-    /// Ends the process some time after the map has this replica no more, so that nobody takes what it
-    /// still holds for the cluster's.
+    /// Exits the process `REMOVED_GRACE_US` after this node has left the map, so that its stale
+    /// data is not mistaken for the cluster's.
     pub(crate) fn exit_if_removed(&self) {
         let now = runtime::clock::monotonic_us();
-        let (is_there, epoch) = {
+        let (is_member, epoch) = {
             let map = self.placement.map();
             (map.node(self.context.replica()).is_some(), map.epoch())
         };
         match self.removed_us.get() {
-            _ if is_there => self.removed_us.set(None),
+            _ if is_member => self.removed_us.set(None),
             None => {
                 tracing::warn!(epoch, "this node is not in the placement map any more");
                 self.removed_us.set(Some(now));
@@ -152,10 +137,26 @@ impl Membership {
             Some(_) => (),
         }
     }
+
+    /// Proposes that the joining node replaces its earlier incarnation or a pending member.
+    fn propose_admission(self: &Rc<Self>, join: &Join) {
+        let Some(command) = admission_command(&self.placement.map(), join) else { return };
+        if self.is_changing_map.replace(true) {
+            return; // The joining node retries soon.
+        }
+        tracing::info!(name = join.name, replica = join.node, "a node with an empty disk joins");
+        let this = Rc::clone(self);
+        drop(runtime::spawn(async move {
+            let task = Task::Place(Bytes::from(command.encode()));
+            let _retried_by_joiner = this.client.call(PLACEMENT_GROUP, task).await;
+            this.is_changing_map.set(false);
+        }));
+    }
 }
 
-/// What puts a newcomer into the map, if it may come.
-fn admission(map: &PlacementMap, join: &Join) -> Option<MapCommand> {
+/// Returns the map command that admits a joining node, or `None` if it is already a member or may
+/// not join.
+fn admission_command(map: &PlacementMap, join: &Join) -> Option<MapCommand> {
     let (name, replica) = (join.name.clone(), ReplicaId(join.node));
     let peer_address = join.peer_address.parse().ok()?;
     let client_address = join.client_address.parse().ok()?;
@@ -173,12 +174,17 @@ fn admission(map: &PlacementMap, join: &Join) -> Option<MapCommand> {
     }
 }
 
-/// What tells the map where this replica is now, if that is elsewhere than the map says.
-fn moved(map: &PlacementMap, replica: ReplicaId, here: &AdvertisedAddresses) -> Option<MapCommand> {
+/// Returns the map command that updates this replica's addresses, or `None` if the map has the
+/// advertised ones.
+fn address_command(
+    map: &PlacementMap,
+    replica: ReplicaId,
+    advertised: &AdvertisedAddresses,
+) -> Option<MapCommand> {
     let node = map.node(replica)?;
-    let peer_address = here.peer.get().unwrap_or(node.peer_address);
-    let client_address = here.client.get().unwrap_or(node.client_address);
-    let moved = (node.peer_address, node.client_address) != (peer_address, client_address);
+    let peer_address = advertised.peer.get().unwrap_or(node.peer_address);
+    let client_address = advertised.client.get().unwrap_or(node.client_address);
+    let has_moved = (node.peer_address, node.client_address) != (peer_address, client_address);
     let (at_epoch, node) = (map.epoch(), replica);
-    moved.then_some(MapCommand::SetAddresses { at_epoch, node, peer_address, client_address })
+    has_moved.then_some(MapCommand::SetAddresses { at_epoch, node, peer_address, client_address })
 }

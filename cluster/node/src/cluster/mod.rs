@@ -1,4 +1,5 @@
-//! HEADER
+//! Cluster management: bootstrap, membership changes, admin commands, backup requests and replica
+//! garbage collection.
 
 pub(crate) use self::admin::Admin;
 pub(crate) use self::backup::BackupClient;

@@ -1,13 +1,15 @@
-//! Giving up shards that have moved away.
+//! Replica garbage collection: drops the data of shards that have moved to other nodes.
 //!
-//! A replica that has no vote any more would keep its keys, and the room for whose sake its shard was moved.
-//! Once those who vote now have everything, it begins again with nothing, as on an empty disk, but for its
-//! promise, and for how far the others were by then. Its own log need not know that it was voted out: it may have
-//! been away, or full, and nobody tells it any more. A replica that has no room for a shard's new state beside its old
-//! one does the same (`reservation`).
+//! A replica that is no longer a voter would otherwise keep the disk space that the move was meant
+//! to free. Once the new voters have caught up, the replica discards everything except its promise
+//! and their commit index. It asks the shard's leader, because its own replication log may lack the
+//! change of voters: it may have been down or out of space, and it no longer receives entries. A
+//! replica that has no space for an inbound snapshot beside its old state discards its data in the
+//! same way (see `snapshot/receive/space.rs`).
 //!
-//! **Invariant.** What this replica had accepted may have been counted on. Until it has all of that again, it
-//! stands for no election, and answers only candidates that can do without it.
+//! **Invariant.** A quorum may have relied on the entries that this replica accepted. Until it has
+//! them again, it does not start elections and votes only for candidates that do not need those
+//! entries from it.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,8 +26,8 @@ use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::snapshot::SnapshotReceiver;
 
-/// How long after a look at all shards there may be another one.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Minimum pause between two collection rounds.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Drops the data of shards that have moved to other nodes.
 pub(crate) struct ReplicaGc {
@@ -34,8 +36,8 @@ pub(crate) struct ReplicaGc {
     groups: Rc<Groups>,
     snapshot_receiver: Rc<SnapshotReceiver>,
     admin: Rc<Admin>,
-    /// A round is running, or has just ended.
-    clears_out: Cell<bool>,
+    /// Whether a round or the pause after it is in progress.
+    is_collecting: Cell<bool>,
 }
 
 impl ReplicaGc {
@@ -52,40 +54,34 @@ impl ReplicaGc {
             groups: Rc::clone(groups),
             snapshot_receiver: Rc::clone(snapshot_receiver),
             admin: Rc::clone(admin),
-            clears_out: Cell::default(),
+            is_collecting: Cell::default(),
         })
     }
 
-    /// Whether this replica has, or had, keys of a shard that is others' by the map.
-    pub(crate) fn has_moved_away(&self, number: u32) -> bool {
-        let group = self.groups.get(number);
-        !group.is_leader()
-            && LogIndex(0) < group.machine().applied
-            && !self.placement.is_voter(number)
-    }
-
-    /// Gives up what has moved away, if there is anything and others can do without it.
+    /// Starts a round that discards each moved shard once its new voters have caught up.
     pub(crate) fn collect_moved_shards(self: &Rc<Self>) {
-        let all = 1..self.context.group_count();
-        if planted(Bug::MovedShardKept) || !all.clone().any(|number| self.has_moved_away(number)) {
+        let shard_groups = 1..self.context.group_count();
+        if planted(Bug::MovedShardKept)
+            || !shard_groups.clone().any(|number| self.has_moved_away(number))
+        {
             return;
         }
-        if self.clears_out.replace(true) {
+        if self.is_collecting.replace(true) {
             return;
         }
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
-            for number in all {
+            for number in shard_groups {
                 if this.has_moved_away(number)
-                    && let Some(chosen) = this.admin.confirm_replicated_elsewhere(number).await
-                    // Much may have happened since its leader was asked.
+                    && let Some(commit_index) = this.admin.confirm_replicated_elsewhere(number).await
+                    // Check again, because the map may have changed during the request.
                     && this.has_moved_away(number)
                 {
-                    this.snapshot_receiver.give_up(number, chosen).await;
+                    this.snapshot_receiver.give_up(number, commit_index).await;
                 }
             }
-            runtime::sleep(PAUSE).await;
-            this.clears_out.set(false);
+            runtime::sleep(ROUND_PAUSE).await;
+            this.is_collecting.set(false);
         }));
     }
 
@@ -93,5 +89,13 @@ impl ReplicaGc {
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         let moved = (1..self.context.group_count()).filter(|number| self.has_moved_away(*number));
         status.shards_left_over = moved.count();
+    }
+
+    /// Returns whether this replica has data of a shard that the map assigns to other nodes.
+    fn has_moved_away(&self, number: u32) -> bool {
+        let group = self.groups.get(number);
+        !group.is_leader()
+            && LogIndex(0) < group.machine().applied
+            && !self.placement.is_voter(number)
     }
 }

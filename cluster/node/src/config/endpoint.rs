@@ -1,8 +1,8 @@
-//! Where the configuration says that a member is: at an address, or wherever a host name points.
+//! A member's configured address, either an IP address or a host name, and its resolution.
 //!
-//! **Invariant.** A name is a hint. Name servers are late, down and of different minds, so nothing that members must
-//! agree on is made of what one of them has heard there, and nothing that has another way waits for them
-//! ([0055](../../../docs/decisions/0055-a-name-is-a-hint.md)).
+//! **Invariant.** A DNS result is only a hint. Name servers can be slow, down or inconsistent. So
+//! no state that members must agree on is derived from a lookup, and nothing waits for a lookup if
+//! it has an alternative.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,30 +10,30 @@ use std::str::FromStr;
 
 use evenkeel_runtime::net;
 
-/// RFC 1035, 2.3.4.
+/// Length limits from RFC 1035, section 2.3.4.
 const HOST_SIZE_MAX: usize = 253;
 
 const LABEL_SIZE_MAX: usize = 63;
 
-/// Of a name's addresses so many count: each that is wrong may cost a dial its time-out.
+/// Maximum number of addresses used per host name. Each wrong one can cost a connect timeout.
 const ADDRESS_COUNT_MAX: usize = 4;
 
-/// `10.0.0.1:7001`, `[::1]:7001` or `db-1.example.org:7001`.
+/// An address such as `10.0.0.1:7001`, `[::1]:7001` or `db-1.example.org:7001`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Endpoint {
-    /// Nobody has to be asked.
+    /// An IP address and port, which need no lookup.
     Address(SocketAddr),
-    /// It is looked up again and again.
+    /// A host name and port. The name is resolved again periodically.
     Name {
-        /// In lower case.
+        /// The host name, in lower case.
         host: String,
-        /// Of TCP.
+        /// The TCP port.
         port: u16,
     },
 }
 
 impl Endpoint {
-    /// Its address, if it is one.
+    /// Returns the socket address, or `None` for a host name.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             Endpoint::Address(address) => Some(*address),
@@ -41,8 +41,9 @@ impl Endpoint {
         }
     }
 
-    /// What the first map has, the same for whoever works it out: of a name `0.0.0.0`, until its member says more.
-    pub(crate) fn at_first(&self) -> SocketAddr {
+    /// Returns the address for the initial placement map, which must be the same on every node. A
+    /// host name maps to `0.0.0.0` until its member advertises an address.
+    pub(crate) fn initial_address(&self) -> SocketAddr {
         match self {
             Endpoint::Address(address) => *address,
             Endpoint::Name { port, .. } => SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), *port),
@@ -78,7 +79,8 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// RFC 1123, 2.1, and the underscores of Docker Compose. What ends in a number is a misspelt address.
+/// Checks the syntax of RFC 1123, section 2.1, but allows underscores, which Docker Compose uses. A
+/// name whose last label is numeric is rejected as a mistyped IP address.
 fn is_host_name(host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     let is_label = |label: &str| {
@@ -91,32 +93,33 @@ fn is_host_name(host: &str) -> bool {
         && !host.rsplit('.').next().is_some_and(is_number)
 }
 
-/// Asks where an endpoint is, as often as somebody wants to know. Trouble is told once, and so is its end.
+/// Resolves an endpoint on demand. Logs only the first failure and the following recovery.
 pub(crate) struct Lookup {
     endpoint: Endpoint,
-    /// Where this node listens, if the endpoint is its own.
+    /// This node's listen address, if the endpoint is its own.
     listen: Option<IpAddr>,
     has_failed: bool,
 }
 
 impl Lookup {
-    /// Of another member.
+    /// Creates a lookup for another member's endpoint.
     pub(crate) fn new(endpoint: &Endpoint) -> Lookup {
         Lookup { endpoint: endpoint.clone(), listen: None, has_failed: false }
     }
 
-    /// Of this node, which will tell others what it finds.
+    /// Creates a lookup for this node's own endpoint, whose result it will advertise.
     pub(crate) fn own(endpoint: &Endpoint, listen: SocketAddr) -> Lookup {
         Lookup { listen: Some(listen.ip()), ..Lookup::new(endpoint) }
     }
 
-    /// The likeliest first; none if nobody knows. Takes as long as the name server does.
+    /// Returns the addresses, most likely first, or none if the lookup fails. Has no timeout of its
+    /// own.
     pub(crate) async fn addresses(&mut self) -> Vec<SocketAddr> {
         let Endpoint::Name { host, port } = &self.endpoint else {
-            return vec![self.endpoint.at_first()];
+            return vec![self.endpoint.initial_address()];
         };
-        let said = net::resolve(host).await.map_err(|error| error.to_string());
-        let found = said.and_then(|said| usable(host, said, self.listen));
+        let resolved = net::resolve(host).await.map_err(|error| error.to_string());
+        let found = resolved.and_then(|resolved| usable(host, resolved, self.listen));
         match (&found, std::mem::replace(&mut self.has_failed, found.is_err())) {
             (Err(problem), false) => tracing::warn!(
                 host,
@@ -130,10 +133,14 @@ impl Lookup {
     }
 }
 
-/// Of what a name server has said; `listen` if it is this node's own name.
-fn usable(host: &str, said: Vec<IpAddr>, listen: Option<IpAddr>) -> Result<Vec<IpAddr>, String> {
+/// Filters and orders the result of a lookup. `listen` is set if `host` is this node's own name.
+fn usable(
+    host: &str,
+    resolved: Vec<IpAddr>,
+    listen: Option<IpAddr>,
+) -> Result<Vec<IpAddr>, String> {
     let mut found = Vec::new();
-    for ip in said.into_iter().filter(|ip| !ip.is_unspecified()) {
+    for ip in resolved.into_iter().filter(|ip| !ip.is_unspecified()) {
         if !found.contains(&ip) {
             found.push(ip);
         }
@@ -142,7 +149,8 @@ fn usable(host: &str, said: Vec<IpAddr>, listen: Option<IpAddr>) -> Result<Vec<I
         return Err("it has no address".to_owned());
     }
     if let Some(listen) = listen {
-        // Debian's `/etc/hosts` has a machine's own name at 127.0.1.1: clients would be sent to themselves.
+        // Debian's `/etc/hosts` maps the machine's own name to 127.0.1.1. Advertising that would
+        // redirect clients to their own machines.
         found.retain(|ip| !ip.is_loopback() || listen.is_loopback() || host == "localhost");
         if found.contains(&listen) || found.is_empty() && !listen.is_unspecified() {
             return Ok(vec![listen]);

@@ -1,4 +1,4 @@
-//! Everything a node must be told. A `NodeConfig` that exists is valid.
+//! The configuration of a node and its cluster. `Node::start` validates it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,109 +10,110 @@ pub(crate) use self::endpoint::Lookup;
 
 mod endpoint;
 
-/// How many shards a cluster has unless told otherwise.
+/// Default number of shards.
 pub const SHARD_COUNT_DEFAULT: u32 = 64;
 
-/// The most shards a cluster may have: each owns at least one hash slot.
+/// Maximum number of shards. Each shard owns at least one hash slot.
 pub const SHARD_COUNT_MAX: u32 = 4096;
 
-/// The most nodes in one cluster, for now: each shard lives on up to three of them.
+/// Maximum number of nodes in a cluster. Each shard has replicas on up to three of them.
 pub const NODE_COUNT_MAX: usize = 7;
 
-/// Of so many entries a node remembers where its log has them, unless told otherwise: 24 MiB.
+/// Default for `NodeConfig::history_max`, which takes 24 MiB.
 pub const HISTORY_MAX: usize = 2 << 20;
 
-/// So many applied entries of each shard stay in memory, unless a node is told otherwise.
+/// Default for `NodeConfig::retained_max`.
 pub const RETAINED_MAX: u64 = 1_024;
 
-/// One node's view of the world at start.
+/// The startup configuration of one node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// This node's name; one of `cluster.members`.
+    /// This node's name, which must be in `cluster.members`.
     pub name: String,
-    /// Who is in the cluster, the same on every node.
+    /// The cluster configuration, which is the same on every node.
     pub cluster: ClusterConfig,
-    /// Where peers connect to this node.
+    /// The listen address for peer connections.
     pub listen_peer: SocketAddr,
-    /// Where its clients do: of a host name's addresses it tells them one that goes with this.
+    /// The listen address for client connections. If this node's host name resolves to several
+    /// addresses, the node advertises one that matches this one.
     pub listen_client: SocketAddr,
-    /// What a node does with a key that another node leads.
+    /// How to handle a key whose shard another node leads.
     pub mode: ClusterMode,
     /// Memory for the `default` keyspace's values and index, in bytes.
     pub default_memory_bytes: u64,
-    /// Whose values leave memory when that is full.
+    /// The policy that evicts values of `default` from memory.
     pub default_eviction: Eviction,
-    /// Times to live in `default` are shorter than asked for by up to so many percent.
+    /// Maximum percentage by which TTLs in `default` are shortened.
     pub default_ttl_jitter_percent: u8,
-    /// Whether its keys are kept in order, for `KEYRANGE`.
+    /// Whether `default` has an ordered index, which `KEYRANGE` needs.
     pub default_ordered: bool,
     /// Memory for the `cache` keyspace, in bytes.
     pub cache_memory_bytes: u64,
-    /// Who has to go when that is full.
+    /// The eviction policy of `cache`.
     pub cache_eviction: Eviction,
-    /// The same in `cache`.
+    /// Maximum percentage by which TTLs in `cache` are shortened.
     pub cache_ttl_jitter_percent: u8,
-    /// And whether these keys are kept in order.
+    /// Whether `cache` has an ordered index.
     pub cache_ordered: bool,
-    /// How the consensus groups tell time.
+    /// Heartbeat, election and lease timing of the consensus groups.
     pub timing: evenkeel_core::paxos::timing::Timing,
-    /// The engine's options.
+    /// Options of the storage engine.
     pub engine: evenkeel_engine::Options,
-    /// How long one look at everything on the disk takes, and how often there is one; zero: only when an
-    /// operator asks.
+    /// The period and target duration of a scrub pass. If zero, passes run only on request.
     pub scrub_interval: Duration,
-    /// How long a request may take before its client hears that the outcome is unknown.
+    /// How long a request may take before the client gets an error with an unknown outcome.
     pub request_timeout: Duration,
-    /// What a replica answers itself may be so old; zero: it is as fresh as the leader's answer.
+    /// Maximum staleness of a replica read. If zero, replica reads are linearizable.
     pub replica_staleness_max: Duration,
-    /// Of so many entries, of all shards together, the node remembers where its log has them, at twelve bytes
-    /// each. A replica that lacks older ones needs a snapshot.
+    /// Number of entries, over all shards, whose disk locations are cached, at 12 bytes each. A
+    /// follower that lacks older entries needs a snapshot.
     pub history_max: usize,
-    /// So many applied entries of each shard stay in memory, at most, for replicas that are a little behind.
+    /// Maximum number of applied entries per shard that stay in memory for slightly lagging
+    /// followers.
     pub retained_max: u64,
 }
 
-/// Where the keyspace `cache` overflows to, if it does.
+/// The disk tier of the `cache` keyspace.
 pub struct CacheDisk {
-    /// It has a folder of its own.
+    /// The tier's disk, which has its own directory.
     pub disk: Box<dyn evenkeel_engine::disk::Disk>,
-    /// How much it may take, and what it may trust.
+    /// The tier's size and rate limits, identity and encryption.
     pub options: evenkeel_engine::flash::Options,
 }
 
-/// The cluster as its operator wrote it down.
+/// The static configuration of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterConfig {
-    /// Tells clusters apart: a node of another one is refused.
+    /// The cluster id. Peers with a different id are rejected.
     pub id: u64,
-    /// The members, by name.
+    /// The configured members.
     pub members: Vec<Member>,
-    /// How many shards the key space is cut into; fixed for the cluster's life.
+    /// Number of shards. It cannot change after bootstrap.
     pub shard_count: u32,
 }
 
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Where its peers reach it.
+    /// The address for peer connections.
     pub peer: Endpoint,
-    /// Where its clients reach it.
+    /// The address for client connections.
     pub client: Endpoint,
 }
 
-/// What a node does with a key that another node leads.
+/// How a node handles a key whose shard another node leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterMode {
-    /// Ask the leader on the client's behalf: a plain client works against any node.
+    /// Forward the request to the leader, so that a standalone client works with any node.
     Proxy,
-    /// Answer `MOVED`: a cluster client follows.
+    /// Reply with `MOVED`, which a cluster client follows.
     Redirect,
 }
 
 impl ClusterConfig {
-    /// The member of that name.
+    /// Returns the member with this name.
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.name == name)
     }

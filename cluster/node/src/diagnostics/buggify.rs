@@ -1,51 +1,54 @@
-//! Whims: what this crate may do at any time, and hardly ever does. The simulator has it do some of that all
-//! the time, so that what lies behind a rare moment is met in many worlds
-//! ([0025](../../../docs/decisions/0025-whims-beside-planted-bugs.md)).
+//! Buggify points: behavior that is always legal but rare. The simulator forces some of them, so
+//! that many runs reach the code that handles these cases. See docs/design/simulation.md.
 //!
-//! **Invariant.** Whims are no bugs: with any of them, or all, every promise holds.
+//! **Invariant.** A buggify point is not a bug: every guarantee holds with any combination enabled.
 //!
-//! Without the feature `planted-bugs` both questions are a constant `false`.
+//! Without the feature `planted-bugs`, `buggify` and `buggify_sometimes` are always `false`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One thing that is allowed, and where.
+/// A legal but rare behavior. Each description starts with the modules that implement it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u64)]
 pub enum BuggifyPoint {
-    /// `driver`: what a step sends leaves before anything else that it asks for is done.
+    /// `replication`: the messages of a step are sent before its other effects are executed.
     SendsFirst = 1,
-    /// `retry_loop`: now and then the answer to a request that was sent on is lost.
+    /// `router`: the reply to a forwarded request is sometimes lost.
     AnswerLost = 1 << 1,
-    /// `node`: a leader keeps next to nothing for those who are behind.
+    /// `replication`: a leader keeps almost no applied entries for lagging followers.
     ShortTail = 1 << 2,
-    /// `send_queue`: messages never travel as one.
+    /// `transport`: queued messages are never coalesced.
     NoCoalescing = 1 << 3,
-    /// `send_queue`: now and then there is no room for a message.
+    /// `transport`: the send queue sometimes rejects a message as if it were full.
     OutboxFull = 1 << 4,
-    /// `recovery`: nothing that was applied before a restart is kept for those who are behind.
+    /// `recovery`: no entry that was applied before a restart is kept for lagging followers.
     NothingKept = 1 << 5,
-    /// `sessions`: whoever was idle for a while is forgotten.
+    /// `state_machine`: the session table is tiny, so idle client sessions are evicted early.
     FewSessions = 1 << 6,
-    /// `view`, `snapshot`: it is taken, and arrives, key by key. `checkpoint`: all pages are written before their group's
-    /// turn, bases key by key. `flush`, `sweep`: keys go, and those of one slot are shown, one by one.
+    /// `snapshot`, `state_machine`, `maintenance`: batched work proceeds one key at a time. This
+    /// covers taking and installing snapshots, `FLUSHDB`, scans within a hash slot and base pages.
+    /// A checkpoint also writes all of a group's pages ahead of the group's state.
     KeyByKey = 1 << 7,
-    /// `checkpoint`: it waits for others for a fifth of a second, not for ten. (Not at all would be
-    /// against the rules: large snapshots would begin anew for ever.)
+    /// `maintenance`: a checkpoint waits 200 ms for pending work instead of 10 s. Not waiting
+    /// at all would be a bug, because large snapshots would restart forever.
     HastyCheckpoint = 1 << 8,
-    /// `snapshot`: its sender does not wait to hear what became of it, and sends another one at once. (Not when it
-    /// tries again: what was written behind a state is kept only for one that the sender hears of.)
+    /// `snapshot`: the sender does not wait for the result of a snapshot and immediately sends
+    /// another. This does not apply to retries, because the entries after a snapshot are retained
+    /// only if the sender learns its result.
     SentTwice = 1 << 9,
-    /// `retry_loop`: now and then the answer to a read that was sent on takes its time, and counts as late.
+    /// `router`: the reply to a forwarded read is sometimes delayed and treated as late.
     AnswerLate = 1 << 10,
-    /// `replica`: of reads that have waited together the first gives up, and the others take their time.
+    /// `replication`: of the replica reads that wait together, the first times out and the others
+    /// are delayed.
     FirstReaderTimesOut = 1 << 11,
-    /// `shelving`: every key is shelved that may be, however much memory there is; for that, now and then a checkpoint is
-    /// taken. `recovery`: no page is kept for its shard's turn.
+    /// `storage`, `maintenance`: every eligible key is spilled regardless of free memory, with
+    /// extra checkpoints to make keys eligible. `recovery`: no index page stays in memory until its
+    /// shard is loaded.
     SpillAll = 1 << 12,
 }
 
 impl BuggifyPoint {
-    /// All of them, as people type them.
+    /// All buggify points, with their names in scenario files and on the command line.
     pub const ALL: &'static [(BuggifyPoint, &'static str)] = &[
         (BuggifyPoint::SendsFirst, "sends-first"),
         (BuggifyPoint::AnswerLost, "answer-lost"),
@@ -69,41 +72,46 @@ static TRIGGERED: AtomicU64 = AtomicU64::new(0);
 
 static CALLS: AtomicU64 = AtomicU64::new(0);
 
-/// From now on this process has this one, too. Without the feature, none.
+/// Enables a buggify point for this process. Has no effect without the feature `planted-bugs`.
 pub fn enable(point: BuggifyPoint) {
     ENABLED.fetch_or(point as u64, Ordering::Relaxed);
 }
 
-/// From now on nothing gets lost by a whim: four heartbeats in a row would be enough for another election.
+/// Disables the points that drop messages. Four lost heartbeats in a row would cause another
+/// election.
 pub fn disable_message_loss() {
     let lossy = BuggifyPoint::AnswerLost as u64 | BuggifyPoint::OutboxFull as u64;
     ENABLED.fetch_and(!lossy, Ordering::Relaxed);
 }
 
-/// Whether it has ever made a difference.
+/// Returns whether the point has been triggered in this process.
 pub fn was_triggered(point: BuggifyPoint) -> bool {
     TRIGGERED.load(Ordering::Relaxed) & point as u64 != 0
 }
 
-/// Whether to give in to this one, every time.
+/// Returns whether to take the rare path, which is always the case if the point is enabled.
 pub(crate) fn buggify(point: BuggifyPoint) -> bool {
     trigger(point, || true)
 }
 
-/// Whether to give in to this one now: once in sixteen times. Counted, not drawn: a run stays the same run. But not
-/// every sixteenth time: an idle cluster repeats itself, and it would always be the same message that is lost.
+/// Like `buggify`, but true for only one call in 16 on average.
+///
+/// The choice is a hash of a call counter, so it consumes no randomness and runs stay reproducible.
+/// A fixed period would not work: an idle cluster is periodic, so the same message would be lost
+/// every time.
 pub(crate) fn buggify_sometimes(point: BuggifyPoint) -> bool {
-    let is_now = || {
+    let is_selected = || {
         let call = CALLS.fetch_add(1, Ordering::Relaxed);
         let mixed = call.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 60 == 0
     };
-    trigger(point, is_now)
+    trigger(point, is_selected)
 }
 
-fn trigger(point: BuggifyPoint, now: impl FnOnce() -> bool) -> bool {
-    let has = cfg!(feature = "planted-bugs") && ENABLED.load(Ordering::Relaxed) & point as u64 != 0;
-    let is_triggered = has && now();
+fn trigger(point: BuggifyPoint, is_selected: impl FnOnce() -> bool) -> bool {
+    let is_enabled =
+        cfg!(feature = "planted-bugs") && ENABLED.load(Ordering::Relaxed) & point as u64 != 0;
+    let is_triggered = is_enabled && is_selected();
     if is_triggered {
         TRIGGERED.fetch_or(point as u64, Ordering::Relaxed);
     }

@@ -1,164 +1,192 @@
-//! Bugs planted on purpose, at the places where such bugs are made. They exist only with the feature
-//! `planted-bugs`, which only the simulator turns on: it must find every one of them.
+//! Planted bugs: deliberate mistakes at the places where such mistakes would be made. The simulator
+//! must find each of them. They exist only with the feature `planted-bugs`, which only the
+//! simulator enables.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-/// One way in which this crate could be wrong.
+/// A planted bug. Each description starts with the module that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Bug {
-    /// `driver`: a message that vouches for a write leaves before the disk has reported it.
+    /// `replication`: a write is acknowledged to a peer before it is flushed.
     VouchBeforeFlush = 1,
-    /// `machine`: a repeated write is applied again.
+    /// `state_machine`: a retried write is applied again.
     RepeatedWriteApplied,
-    /// `machine`: a write takes effect although a key is not what it relied on.
+    /// `state_machine`: a write takes effect although its conditions fail.
     ConditionsIgnored,
-    /// `machine`: the session table is left out of snapshots and recovery.
+    /// `state_machine`: the session table is omitted from snapshots and recovery.
     SessionsLeftOut,
-    /// `lead`: the reply to a write that changes nothing does not wait for the writes it saw.
+    /// `replication`: the reply to a no-op write does not wait for the uncommitted writes that it
+    /// read.
     SpeculativeReply,
-    /// `lead`: any replica answers reads, whether it leads or not.
+    /// `replication`: any replica answers reads as if it were the leader.
     ReadAnywhere,
-    /// `lead`: a leader answers reads without asking whether its lease still holds.
+    /// `replication`: a leader answers reads without checking its lease.
     LeaseNotChecked,
-    /// `retry_loop`: a write whose outcome is unknown is reported as not done.
+    /// `router`: a write with an unknown outcome is reported as not applied.
     TimeoutReportedAsFailure,
-    /// `retry_loop`: a write is repeated under a new number.
+    /// `router`: a write is retried with a new sequence number.
     RepeatedUnderNewNumber,
-    /// `bootstrap_map`: a node that lost its disk takes up its old identity.
+    /// `cluster`: a node that lost its disk reuses its old replica id.
     OldIdentityReused,
     /// `snapshot`: a snapshot counts as installed before it is durable.
     SnapshotBeforeFlush,
-    /// `snapshot`: keys that the snapshot does not have stay.
+    /// `snapshot`: keys that are not in the snapshot survive its installation.
     SnapshotKeepsOldKeys,
-    /// `requests`: the reply to a write leaves when it is proposed.
+    /// `replication`: a write is answered when it is proposed, before it is committed.
     ReplyBeforeCommit,
-    /// `snapshot`: whoever installs a snapshot keeps the voters that it knew before.
+    /// `snapshot`: a replica keeps its old voter configuration after installing a snapshot.
     SnapshotWithoutVoters,
-    /// `snapshot`: a snapshot is installed although a checkpoint was taken since its first items came,
-    /// which a restart will not see.
+    /// `snapshot`: a snapshot is installed although a checkpoint was taken after its first items
+    /// arrived, so replay will miss those items.
     SnapshotAcrossCheckpoint,
-    /// `checkpoint`: what was installed while a checkpoint was taken does not keep its segments.
+    /// `maintenance`: a checkpoint frees segments that gained live data while it was being taken.
     VictimNotAskedAgain,
-    /// `checkpoint`: what has changed since a group's pages were written is left out, if it is little.
+    /// `maintenance`: a checkpoint omits small changes made after a group's pages were written.
     SmallChangesLeftOut,
-    /// `machine`: a version is trusted, whatever ballot it was expected of.
+    /// `state_machine`: a write is applied although it was evaluated in an earlier leader's term.
     GhostChainApplied,
-    /// `client_session`: a client that goes away while its node opens a session leaves it half open for ever.
+    /// `router`: if a client disconnects while its node opens a session, the session stays half
+    /// open forever.
     OpeningLeftOpen,
-    /// `retry_loop`: the write of a client that goes away is waited for ever, and so no reply is forgotten.
+    /// `router`: the write of a disconnected client stays in flight forever, so cached replies are
+    /// never released.
     GoneClientAwaited,
-    /// `view`: what a key was when a snapshot began is not noted before it changes.
+    /// `state_machine`: a snapshot view does not save a key's old state before the key changes.
     CutMovesOn,
-    /// `backup`: a snapshot for a backup does not hold on to the segments that it refers to.
+    /// `snapshot`: a backup snapshot does not pin the segments that it refers to.
     BackupNotPinned,
-    /// `backup`: who thinks that it leads hands out a snapshot, without asking whether it still does.
+    /// `snapshot`: a leader takes a backup snapshot without confirming its leadership.
     BackupUnconfirmed,
-    /// `backup`: a snapshot is held for a client that has gone, for ever.
+    /// `snapshot`: the backup snapshot of a disconnected client is never released.
     BackupHeldForEver,
-    /// `membership`: a node that was removed from the cluster goes on.
+    /// `cluster`: a node that was removed from the cluster keeps running.
     RemovedLivesOn,
-    /// `repair_value`: a replica that is asked for a value gives the one it has, whatever its version.
+    /// `replication`: a replica answers a repair request with its own value, regardless of the
+    /// version.
     AnotherVersionGiven,
-    /// `repair_value`: a value that another replica had is used once, and not put back.
+    /// `replication`: a value fetched from another replica is used once but not written back.
     MendNotKept,
-    /// `recovery`: entries that were applied before a restart hold their segments for as long as the process
-    /// lives.
+    /// `recovery`: entries that were applied before a restart pin their segments until the process
+    /// exits.
     AppliedHoldsSegments,
-    /// `space`: no room is kept for the entries that a checkpoint appends again.
+    /// `storage`: no space is reserved for the unapplied entries that a checkpoint appends again.
     UnappliedNotReserved,
-    /// `replica`: a replica answers reads as it is, without asking the leader how far it should be.
+    /// `replication`: a replica answers reads without a ReadIndex request.
     ReplicaAsksNobody,
-    /// `replica`: a replica asks the leader, and answers before it has applied what it was told of.
+    /// `replication`: a replica answers a read before it has applied up to the read index.
     ReplicaReadsEarly,
-    /// `replica`: a replica that was up to date once counts as up to date from then on.
+    /// `replication`: a replica that was up to date once is never considered stale.
     ReplicaNeverStale,
-    /// `replica`: reads are answered while a snapshot takes the place of the old keys.
+    /// `replication`: a replica answers reads while a snapshot is replacing its keys.
     ReplicaHalfInstalled,
-    /// `replica`: what a leader has told a client is unsaid by a replica that may be behind.
+    /// `replication`: a replica read returns older state than a leader has already returned to the
+    /// client.
     ReplicaUnsays,
-    /// `forward`: an answer that never comes is awaited for ever.
+    /// `transport`: a forwarded request whose reply is lost waits forever.
     LostAnswerAwaited,
-    /// `clock`: after a clock was ahead, a group's time stands still until the wall clocks have caught up.
+    /// `state_machine`: after a clock was ahead, a group's time stops until the wall clocks catch
+    /// up.
     TimeStandsStill,
-    /// `leftovers`: a node keeps what it has of shards that have moved away.
+    /// `cluster`: a node keeps the data of shards that have moved away.
     MovedShardKept,
-    /// `lead`: a key is called gone by the leader's clock alone, which the next leader may not share.
+    /// `replication`: a key is reported as expired by the leader's clock alone, which the next
+    /// leader may not share.
     EndNotKept,
-    /// `range`: a leader speaks for all shards that it was asked about, those included that it does not lead.
+    /// `replication`: a leader answers a range request for all requested shards, including those it
+    /// does not lead.
     RangeSkipsAShard,
-    /// `snapshot`: a chunk is acknowledged before the disk has it, however much waits for that already.
+    /// `snapshot`: a chunk is acknowledged before it is durable, regardless of the disk's backlog.
     SnapshotOutrunsDisk,
-    /// `node`: a node takes the data folder of another one for its own.
+    /// `server`: a node opens the data directory of another node.
     StrangersFolderOpened,
-    /// `order`: a write begins before an earlier one of its connection, to the same slot, has its place in the log.
+    /// `pipeline`: a write starts before an earlier write of its connection to the same hash slot
+    /// has a log index.
     WriteOvertakes,
-    /// `forward`: of a write that was sent twice, the first answer counts, though the second copy may do something.
+    /// `transport`: the first reply to a write that was sent twice is final, although the retry may
+    /// still take effect.
     FirstAnswerCounts,
-    /// `order`: of two reads of one pipeline, the later one may tell of an older state.
+    /// `pipeline`: the later of two pipelined reads may return older state.
     ReadUnsaysRead,
-    /// `lead`: a new leader evaluates writes before it has applied what earlier leaders have left.
+    /// `replication`: a new leader evaluates writes before it has applied the entries of earlier
+    /// leaders.
     EvaluatedTooEarly,
-    /// A write that may have to be tried again lets those behind it on its connection pass.
+    /// `replication`: a write that may have to be retried lets later writes of its connection
+    /// proceed.
     UnsurePlaceCounts,
-    /// An entry that no client has asked for says how late it is, and its leader does not listen.
+    /// `replication`: a leader does not advance its clock to the time in an entry that it proposed
+    /// without a client request.
     OwnTimeUnheard,
-    /// `lagging_follower`: what is written while somebody is sent a state may be forgotten before he asks for it.
+    /// `replication`: entries written during a snapshot transfer may be dropped before the follower
+    /// requests them.
     StateIsNeverEnough,
-    /// `lead`: a key whose time is over is served until somebody removes it.
+    /// `router`: an expired key is served until it is removed.
     ExpiredKeyServed,
-    /// `flush`: a key that was written since a flush began stays, with all that it had before.
+    /// `state_machine`: a key that was written after `FLUSHDB` began survives with its earlier
+    /// contents.
     RewrittenKeySpared,
-    /// `sweep`: a scan that has shown a part of a slot goes on with the next slot.
+    /// `state_machine`: a scan that has returned part of a hash slot continues with the next slot.
     RestOfSlotSkipped,
-    /// `snapshot`: its last record is appended a moment after its end has come, behind items of the next one.
+    /// `snapshot`: the final record of a snapshot is appended late, after items of the next
+    /// snapshot.
     ArrivalsInterleave,
-    /// `reservation`: snapshots that were given up for want of room begin again as they did before.
+    /// `snapshot`: snapshots that were abandoned for lack of space restart without reserving space.
     ArrivalsCrowd,
-    /// `lagging_follower`: who needs a snapshot in the end is first sent what the log still has of the beginning.
+    /// `snapshot`: a follower that will need a snapshot anyway is first sent the early entries that
+    /// the log still has.
     ReplayedInVain,
-    /// `disk_tier`: a read in `cache` is answered before an earlier one of its connection that waits for the SSD.
+    /// `cache`: a read is answered before an earlier read of its connection that waits for the disk
+    /// tier.
     CachedReadOvertakes,
-    /// `lagging_follower`: a leader that has not all entries any more has nothing for who lacks them.
+    /// `snapshot`: a leader sends no snapshot to a follower that needs entries which the log no
+    /// longer has.
     StateNeverSent,
-    /// `chores`: whatever map a peer sends is taken, also an older one.
+    /// `placement`: any placement map from a peer is adopted, even an older one.
     OldMapAdopted,
-    /// `group`: a lease lasts as much longer as the wall clock was set back.
+    /// `replication`: a lease is extended when the wall clock is set back.
     LeaseByWallClock,
-    /// `retry_loop`: a read whose answer comes late counts as asked when it comes.
+    /// `router`: a read whose reply is late is treated as if it had started when the reply arrived.
     LateTakenForNew,
-    /// `retry_loop`: a replica's answer counts as of now, though a leader has told its client of more meanwhile.
+    /// `router`: a replica's reply is treated as current, although a leader has returned newer
+    /// state to the client meanwhile.
     CaughtUpTakenForNew,
-    /// `lead`: a write that has nothing to do is answered at once, though one before it has only its place in the log.
+    /// `replication`: a no-op write is answered immediately, although an earlier write of its
+    /// connection is only proposed.
     NoOpOvertakes,
-    /// `peers`: a name server's first answer holds for as long as the process lives.
+    /// `transport`: the first DNS result is used until the process exits.
     NameResolvedOnce,
-    /// `amnesia`: a replica whose log is damaged tells a candidate what it still has, as if that were all.
+    /// `replication`: a replica with a corrupt log reports its remaining entries to a candidate as
+    /// if they were complete.
     DamagedEntryNacked,
-    /// `amnesia`: a replica whose log is damaged follows any leader at once, whatever it may have promised.
+    /// `replication`: a replica with a corrupt log follows any leader, regardless of promises that
+    /// it may have lost.
     LostPromiseBroken,
-    /// `amnesia`: a replica goes on from before the damage as if nothing had been behind it, and may lead.
+    /// `recovery`: a replica treats the log before a corrupt range as complete, and may become
+    /// leader.
     LeaderDespiteHoles,
-    /// `node`: applied entries stay in memory for a follower that may lack them, however many.
+    /// `replication`: applied entries stay in memory without limit for a follower that may lack
+    /// them.
     TailKeptForEver,
-    /// `views`: a key that has no name in memory is not there.
+    /// `state_machine`: a spilled key is treated as absent.
     ShelvedTakenForAbsent,
-    /// `sweep`: a scan passes over buckets whose names are not in memory.
+    /// `state_machine`: a scan skips buckets that have spilled keys.
     ShelvedNotScanned,
-    /// `group`: a leader answers by its lease while what is chosen waits for names.
+    /// `replication`: a leader serves lease reads while committed entries wait for spilled keys.
     StalledLeaseServed,
-    /// `stall`: a read that is confirmed does not wait for what is chosen.
+    /// `replication`: a confirmed read does not wait for committed entries to be applied.
     StalledReadAnswered,
-    /// `space`: a write is refused as soon as compaction is behind.
+    /// `storage`: a write is rejected as soon as compaction falls behind.
     RoomNotAwaited,
-    /// `space`: what a cycle moves is taken from clients until it has ended.
+    /// `storage`: the space that a compaction cycle uses for copies is unavailable to clients until
+    /// the cycle ends.
     MovesCrowdOutPuts,
-    /// `space`: a cycle that gains less than a segment, or what is still pinned, counts as in vain.
+    /// `maintenance`: a compaction cycle counts as useless if it frees less than a segment or only
+    /// pinned segments.
     GainsUnseen,
 }
 
 impl Bug {
-    /// All of them.
+    /// All planted bugs.
     pub const ALL: &'static [Bug] = &[
         Bug::VouchBeforeFlush,
         Bug::RepeatedWriteApplied,
@@ -235,7 +263,7 @@ impl Bug {
         Bug::GainsUnseen,
     ];
 
-    /// As people type it.
+    /// Returns the bug's name on the command line.
     #[expect(clippy::too_many_lines, reason = "a table")]
     pub fn name(self) -> &'static str {
         match self {
@@ -318,25 +346,26 @@ impl Bug {
 
 static PLANTED: AtomicU32 = AtomicU32::new(0);
 
-/// By their numbers, which begin at 1: whether a bug's site was passed.
-static PASSED: [AtomicBool; Bug::ALL.len() + 1] = [const { AtomicBool::new(false) }; _];
+/// Whether each bug's site was reached, indexed by discriminant. Discriminants start at 1.
+static REACHED: [AtomicBool; Bug::ALL.len() + 1] = [const { AtomicBool::new(false) }; _];
 
-/// Plants one bug in this process, or none. Without the feature, nothing.
+/// Selects the active bug of this process, or none. Has no effect without the feature
+/// `planted-bugs`.
 pub fn plant(bug: Option<Bug>) {
     PLANTED.store(bug.map_or(0, |bug| bug as u32), Ordering::Relaxed);
 }
 
-/// Whether this bug is planted. Always `false` without the feature, and then free.
+/// Returns whether this bug is active. Compiles to `false` without the feature `planted-bugs`.
 pub(crate) fn planted(bug: Bug) -> bool {
     if !cfg!(feature = "planted-bugs") {
         return false;
     }
-    PASSED[bug as usize].store(true, Ordering::Relaxed);
+    REACHED[bug as usize].store(true, Ordering::Relaxed);
     PLANTED.load(Ordering::Relaxed) == bug as u32
 }
 
-/// Whether this process has come to where this bug makes a difference. If not, planting it would have changed
-/// nothing.
+/// Returns whether this process has reached the bug's site. If not, planting the bug would have
+/// changed nothing.
 pub fn was_passed(bug: Bug) -> bool {
-    PASSED[bug as usize].load(Ordering::Relaxed)
+    REACHED[bug as usize].load(Ordering::Relaxed)
 }

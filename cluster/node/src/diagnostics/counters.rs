@@ -1,36 +1,37 @@
-//! What a node counts.
+//! Helpers for counters, histograms and rate-limited log messages.
 
 use std::cell::Cell;
 
 use evenkeel_engine::Histogram;
 
-/// Adds one.
+/// Increments a counter.
 pub(crate) fn count(counter: &Cell<u64>) {
     counter.set(counter.get() + 1);
 }
 
-/// Lets one line a second into the log, of something that may happen at any rate.
+/// Limits a log message to one per second.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
     next_us: Cell<u64>,
-    untold: Cell<u64>,
+    suppressed: Cell<u64>,
 }
 
 impl Throttle {
-    const PAUSE_US: u64 = 1_000_000;
+    const INTERVAL_US: u64 = 1_000_000;
 
-    /// It has happened, at `now_us` on a monotonic clock. If that is to be told: how often it was not since the last line.
+    /// Records an event at the monotonic time `now_us`. If it should be logged, returns the number
+    /// of events suppressed since the last message.
     pub(crate) fn admit(&self, now_us: u64) -> Option<u64> {
         if now_us < self.next_us.get() {
-            count(&self.untold);
+            count(&self.suppressed);
             return None;
         }
-        self.next_us.set(now_us + Self::PAUSE_US);
-        Some(self.untold.take())
+        self.next_us.set(now_us + Self::INTERVAL_US);
+        Some(self.suppressed.take())
     }
 }
 
-/// The median, the 99th percentile, the highest.
+/// Returns the median, the 99th percentile and the maximum.
 pub(crate) fn quantiles(histogram: &Histogram) -> [u64; 3] {
     [histogram.quantile(500), histogram.quantile(990), histogram.max()]
 }

@@ -1,4 +1,4 @@
-//! HEADER
+//! Status counters, and the simulator's hooks: observations, buggify points and planted bugs.
 
 pub mod buggify;
 pub mod bugs;

@@ -1,7 +1,7 @@
-//! What an oracle may see of a node: facts, as they become facts here.
+//! Events and state that a node exposes to the simulator's oracles.
 //!
-//! Production installs no observer, and then an observation costs one thread-local check. The
-//! simulator installs one and holds the facts of all nodes against each other.
+//! Production installs no observer, so an observation costs one thread-local check. The simulator
+//! installs one and checks the events of all nodes against each other.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,146 +9,151 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 
-/// A fact about one replica.
+pub use crate::compat::observe::*;
+
+/// An event at one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observation {
-    /// The replica it is about.
+    /// The replica at which the event occurred.
     pub replica: ReplicaId,
-    /// Its shard; `u32::MAX` is the placement group.
+    /// The group number: 0 for the placement group, `n + 1` for shard `n`.
     pub shard: u32,
-    /// What happened.
+    /// The event.
     pub fact: Fact,
 }
 
-/// What happened.
+/// An event that an oracle can check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact {
-    /// The replica's role, or its idea of the leader, changed; with the ballot it has promised.
+    /// The replica's role or known leader changed.
     Role {
         /// The new role.
         role: Role,
-        /// The promised ballot at that moment.
+        /// The promised ballot at that time.
         ballot: Ballot,
     },
     /// A promise is durable.
     PromiseDurable(Ballot),
     /// An accepted entry is durable.
     AcceptDurable {
-        /// Where.
+        /// The entry's log index.
         slot: LogIndex,
-        /// In which ballot.
+        /// The ballot in which the entry was accepted.
         ballot: Ballot,
         /// A digest of the payload.
         digest: u64,
     },
-    /// The replica believes this slot chosen.
+    /// The replica considers this entry committed.
     Chosen {
-        /// Where.
+        /// The entry's log index.
         slot: LogIndex,
         /// A digest of the payload.
         digest: u64,
     },
-    /// The replica has applied up to this slot; the digest rolls over every effect so far.
+    /// The replica has applied all entries up to a log index.
     Applied {
-        /// The slot.
+        /// The applied index.
         slot: LogIndex,
-        /// Equal at every replica that has applied the same slots.
+        /// A rolling digest of all effects so far. It is equal on replicas with the same applied
+        /// index.
         state: u64,
     },
-    /// A read left this replica on the strength of its lease.
+    /// The replica served a read under its lease.
     LeaseServed {
-        /// In which ballot.
+        /// The ballot of the lease.
         ballot: Ballot,
     },
-    /// A snapshot took the place of everything the replica had, and counts as durable.
+    /// A snapshot replaced the replica's state and is considered durable.
     Installed {
-        /// Everything up to here is in its store.
+        /// The applied index of the snapshot.
         applied: LogIndex,
-        /// The state digest there.
+        /// The state digest at that index.
         state: u64,
     },
-    /// The replica has no vote, and gave up all that it had but its promise.
+    /// The replica discarded all of its state except its promise.
     GivenUp,
-    /// The node has found its log damaged, and starts all the same.
+    /// The node found corruption in its log and is starting anyway.
     LogDamaged,
-    /// The replica that starts next may lack any promise and any entry, and knows that.
+    /// The replica that restarts next knows that it may have lost any promise or entry.
     Forgot,
-    /// It knows again how much it has to have before it may vote.
+    /// A replica that lost data has learned up to which log index it must catch up before it votes.
     Reminded,
-    /// The replica forgot and started over from its disk.
+    /// The replica restarted from its on-disk state.
     Restarted {
-        /// Everything up to here is in its store.
+        /// The recovered applied index.
         applied: LogIndex,
-        /// The state digest there.
+        /// The state digest at that index.
         state: u64,
-        /// The promise it remembers.
+        /// The recovered promise.
         promised: Ballot,
     },
-    /// What recovery found accepted above what is applied: slots, ballots, digests of the payloads.
+    /// The accepted but unapplied entries that recovery found: log index, ballot and payload
+    /// digest.
     Recovered(Vec<(LogIndex, Ballot, u64)>),
-    /// These voters are in force here from this slot on, or, after a snapshot, as of this slot.
+    /// A voter configuration took effect, through an entry or a snapshot.
     Voters {
-        /// The slot.
+        /// The log index of the entry or snapshot.
         slot: LogIndex,
         /// The voters.
         voters: Configuration,
     },
-    /// The replica has told its peer that it has a part of a snapshot.
+    /// The replica acknowledged a part of a snapshot.
     PartTaken {
-        /// Its disk has it.
+        /// Whether the part was durable.
         is_durable: bool,
     },
-    /// The bytes of a value are not where this replica's index says.
+    /// The value that this replica's index points to is corrupt.
     ValueDamaged,
-    /// A key is said to be over by this replica's clock alone: its log has no room to say how late it is.
+    /// A key was reported as expired by this replica's clock alone, because the log has no space to
+    /// record the time.
     EndUnwritten,
-    /// The replica remembers durably that it has met this life of another member: from now on, what
-    /// that life says counts.
+    /// The replica has durably recorded this incarnation of another member, and accepts its
+    /// messages from now on.
     Met(ReplicaId),
-    /// The node does not listen to this life of another member, whose log has less than it had.
+    /// The node fenced this incarnation of another member, because that member's log has shrunk.
     Shunned(ReplicaId),
 }
 
-/// A key as one replica has it, its value apart.
+/// The metadata of a key on one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyState {
-    /// The slot that wrote it.
+    /// The log index of the entry that wrote the key.
     pub version: u64,
-    /// Unix milliseconds, 0 for never.
+    /// The expiry in Unix milliseconds, or 0 for none.
     pub expires_at_ms: u64,
-    /// Of the value, in bytes.
+    /// The size of the value in bytes.
     pub size: u32,
 }
 
-/// The keys at one place of the index: mostly one.
+/// The keys that share a hash slot and rank in the index. There is usually one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Alike {
-    /// How many there are.
+pub struct KeysAtRank {
+    /// Number of keys, including spilled ones.
     pub count: usize,
-    /// Those of them that are not shelved.
+    /// The keys that are not spilled.
     pub named: BTreeMap<Bytes, KeyState>,
 }
 
-/// What a keyspace takes, in bytes.
+/// The memory usage of a keyspace, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Memory {
-    /// As it counts itself.
+    /// Usage according to the keyspace's own accounting.
     pub used: u64,
-    /// What it may use. Keys are never refused for want of a few kilobytes, so those of `default` may take what they
-    /// take.
+    /// The budget. `u64::MAX` if `default` holds only keys in memory, because keys may exceed the
+    /// budget.
     pub max: u64,
-    /// What it holds for its items, counted or not.
+    /// Memory allocated for items, whether accounted for or not.
     pub allocated: u64,
 }
 
-/// Something that has a bound.
+/// The length and limit of a bounded queue.
 #[derive(Debug, Clone, Copy)]
 pub struct Queue {
-    /// What is counted, as it stands behind a number.
+    /// What is counted, worded to follow a number in a report.
     pub what: &'static str,
-    /// How many there are.
+    /// The current length.
     pub length: u64,
-    /// How many there may be.
+    /// The limit.
     pub max: u64,
 }
 
@@ -161,25 +166,25 @@ thread_local! {
 
 /// Installs the observer of this thread; `None` removes it.
 pub fn set_observer(observer: Option<Observer>) {
-    OBSERVER.with(|slot| *slot.borrow_mut() = observer);
+    OBSERVER.with(|cell| *cell.borrow_mut() = observer);
 }
 
-/// Whether anyone looks: lets callers skip computing digests.
+/// Returns whether an observer is installed, so that callers can skip computing digests.
 pub(crate) fn observed() -> bool {
-    OBSERVER.with(|slot| slot.borrow().is_some())
+    OBSERVER.with(|cell| cell.borrow().is_some())
 }
 
-/// Reports a fact, if anyone looks.
+/// Reports an event to the observer, if one is installed.
 pub(crate) fn observe(replica: ReplicaId, shard: u32, fact: impl FnOnce() -> Fact) {
-    OBSERVER.with(|slot| {
-        if let Some(observer) = slot.borrow_mut().as_mut() {
+    OBSERVER.with(|cell| {
+        if let Some(observer) = cell.borrow_mut().as_mut() {
             observer(Observation { replica, shard, fact: fact() });
         }
     });
 }
 
-/// 64 bits over a state and some bytes, eight at a time: for comparing, not for security. The same on
-/// every machine, but not for ever: nothing that is kept may depend on it.
+/// Mixes `bytes` into the 64-bit digest `state`. The digest is not cryptographic. It is the same on
+/// every machine but may change between releases, so stored data must not depend on it.
 pub(crate) fn digest(state: u64, bytes: &[u8]) -> u64 {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     let mix = |state: u64, word: u64| {

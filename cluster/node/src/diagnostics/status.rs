@@ -1,182 +1,184 @@
 //! The counters and gauges that a node reports. `INFO` and `evenkeel status` are made from them.
 
-/// Everything about a node that a person or a metric may ask for. Sizes are bytes, times microseconds.
+/// The status of a node. Sizes are in bytes, and counters start at zero when the process starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeStatus {
     /// The node's name.
     pub name: String,
-    /// Forty hexadecimal digits.
+    /// The node id: 40 hexadecimal digits.
     pub id: String,
-    /// Since the node started.
+    /// Time since the node started, in microseconds.
     pub uptime_us: u64,
-    /// How many shards this node leads.
+    /// Number of shards that this node leads.
     pub shards_led: usize,
-    /// How many shards there are.
+    /// Number of shards in the cluster.
     pub shard_count: usize,
-    /// How many shards have a leader that this node knows of.
+    /// Number of shards whose leader this node knows.
     pub shards_with_leader: usize,
-    /// Shards whose keys are not in memory yet, after a restart: they serve as soon as they are.
+    /// Number of shards that are not loaded yet after a restart.
     pub shards_loading: usize,
-    /// Shards, and the placement group, in which this node cannot vote until it has from others what it has lost.
+    /// Number of groups, including the placement group, in which this node cannot vote until its
+    /// log is repaired.
     pub shards_in_repair: usize,
-    /// Shards that have moved to other nodes, and whose keys are still here.
+    /// Number of shards that have moved to other nodes but still have data here.
     pub shards_left_over: usize,
-    /// How many slots this node knows chosen but has not applied, and a leader's followers lack, at most.
+    /// The most entries that any follower lacks, over the shards that this node leads.
     pub lag_max: u64,
-    /// Elections won or lost by this node.
+    /// Leaderships that this node gained or lost.
     pub leader_changes: u64,
-    /// Per keyspace, by number.
+    /// The status of each keyspace, indexed by keyspace number.
     pub keyspaces: Vec<KeyspaceStatus>,
     /// Bytes in the log.
     pub log_bytes: u64,
     /// Segments in the log.
     pub log_segments: u64,
-    /// Of these, files that wait to be written again.
+    /// Segments that are free for reuse, included in `log_segments`.
     pub log_segments_free: u64,
     /// Bytes of the log that the index refers to.
     pub log_live_bytes: u64,
-    /// Bytes that can still be written to the log; `u64::MAX` if nothing is known to limit them.
+    /// Bytes that can still be written to the log; `u64::MAX` if no limit is known.
     pub log_room_bytes: u64,
-    /// Bytes that compaction has copied since the start.
+    /// Bytes copied by compaction.
     pub compaction_bytes: u64,
-    /// Checkpoints that took effect since the start.
+    /// Completed checkpoints.
     pub checkpoints: u64,
-    /// Bytes that they have written of the index.
+    /// Bytes of index pages written by checkpoints.
     pub checkpoint_bytes: u64,
-    /// Writes refused since the start because the disk is full.
+    /// Writes rejected because the disk was full.
     pub full_refusals: u64,
-    /// How often a write had to wait a moment for it instead: compaction was behind.
+    /// Write attempts that waited for compaction to free space.
     pub room_waits: u64,
-    /// Writes refused since the start because the keys of `default` take more than its memory.
+    /// Writes rejected because the keys of `default` exceeded its memory budget.
     pub memory_refusals: u64,
-    /// Keys of `default` whose names have left memory.
+    /// The status of spilled keys in `default`.
     pub shelving: KeySpillStatus,
-    /// Flushes since the start.
+    /// Disk flushes.
     pub flushes: u64,
-    /// Reads from the device since the start, recovery excepted.
+    /// Disk reads, excluding recovery.
     pub device_reads: u64,
-    /// How long the disk took until what was appended was durable: the median, the 99th percentile, the highest.
+    /// Microseconds from an append until it is durable: median, 99th percentile and maximum.
     pub commit_us: [u64; 3],
-    /// The same of reads.
+    /// Microseconds per disk read: median, 99th percentile and maximum.
     pub device_read_us: [u64; 3],
-    /// Bytes of payloads appended to the log since the start, as they were given.
+    /// Payload bytes appended to the log, before compression.
     pub log_payload_bytes: u64,
-    /// The same as they are stored: less, if some are compressed.
+    /// Payload bytes appended to the log, after compression.
     pub log_stored_bytes: u64,
     /// Payloads that are stored compressed.
     pub log_compressed: u64,
-    /// Payloads that were compressed in vain.
+    /// Payloads that were found to be incompressible.
     pub log_compressed_in_vain: u64,
-    /// The root key that opens the data directory; empty if it is not encrypted.
+    /// The id of the root key; empty if the data directory is not encrypted.
     pub log_encryption_key: String,
-    /// Which I/O backend serves the disk.
+    /// The name of the disk I/O backend.
     pub disk_backend: String,
-    /// Writes proposed by this node since the start.
+    /// Writes proposed by this node.
     pub proposals: u64,
-    /// Requests this node sent on to another.
+    /// Requests forwarded to another node.
     pub forwarded: u64,
-    /// Of these and of its own questions, those that it waits for now.
+    /// Requests to other nodes that are in flight, both forwarded and internal.
     pub forwards_awaited: usize,
-    /// Reads that this node answered as a replica, since the start.
+    /// Reads that this node answered as a follower.
     pub replica_reads: u64,
-    /// Of these, those for which it had nobody to ask: it was known to be up to date enough.
+    /// Replica reads answered within the staleness bound, without contacting the leader.
     pub replica_reads_at_once: u64,
-    /// Questions that it asked leaders for the others; one serves all reads that wait.
+    /// ReadIndex requests sent to leaders. One request serves all waiting reads.
     pub replica_questions: u64,
-    /// How often another node's clock turned out to run faster or slower than leases allow for.
+    /// Times that a peer's clock rate differed from this node's by more than leases allow.
     pub clock_alarms: u64,
-    /// Writes of this node's clients that are numbered and not answered yet.
+    /// Writes from this node's clients that have a request id and are in flight.
     pub writes_awaited: usize,
-    /// Snapshots for backups that are fetched from this node now, and hold segments of the log.
+    /// Backup snapshots that this node holds. Each pins segments of the log.
     pub snapshots_held: usize,
-    /// Snapshots for replicas that lag, since the start: those that this node has begun to send,
+    /// Snapshot transfers to lagging followers that this node started.
     pub snapshots_sent: u64,
-    /// and those that it has installed.
+    /// Snapshots that this node received and installed.
     pub snapshots_installed: u64,
-    /// Those that are arriving now,
+    /// Snapshots that this node is receiving.
     pub snapshots_arriving: usize,
-    /// and what has arrived of them, in bytes of the log.
+    /// Log bytes taken so far by the snapshots that this node is receiving.
     pub snapshots_arrived_bytes: u64,
-    /// What the keyspace `cache` has on SSD; `None`: it is in memory only.
+    /// The status of the disk tier of `cache`; `None` if there is no disk tier.
     pub cache_disk: Option<evenkeel_engine::flash::Status>,
-    /// Reads of values whose bytes are damaged, since the start.
+    /// Reads that found a corrupt value.
     pub damaged_reads: u64,
-    /// What scrubbing has done and found.
+    /// Scrub progress and results.
     pub scrub: ScrubStatus,
 }
 
-/// What scrubbing has done and found, since the node started.
+/// Scrub progress and results since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubStatus {
-    /// A pass is under way.
+    /// Whether a pass is in progress.
     pub is_running: bool,
-    /// Bytes that it has read, or the last one did.
+    /// Bytes read by the current or last pass.
     pub bytes_read: u64,
-    /// Of so many, about.
+    /// The approximate number of bytes that this pass reads in total.
     pub bytes: u64,
-    /// Passes that came to their end.
+    /// Completed passes.
     pub passes: u64,
-    /// When the last one did: Unix milliseconds, 0 for never.
+    /// When the last pass ended, in Unix milliseconds; 0 if none has.
     pub ended_ms: u64,
-    /// Passes that somebody has asked for.
+    /// Passes requested by an operator.
     pub asked: u64,
-    /// Of these, so many are over.
+    /// Requested passes that have completed.
     pub answered: u64,
-    /// Values whose bytes were damaged.
+    /// Corrupt values found.
     pub damaged: u64,
-    /// Of these, so many came from memory or from other nodes and have a new place.
+    /// Corrupt values that were rewritten from memory or from another replica.
     pub mended: u64,
-    /// Values that nobody could give back so far, now.
+    /// Corrupt values for which no intact copy has been found yet.
     pub left: u64,
-    /// Checkpoints taken to pass damage that a restart would have met.
+    /// Checkpoints taken so that recovery skips a corrupt range.
     pub detours: u64,
 }
 
-/// One keyspace.
+/// The status of one keyspace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KeyspaceStatus {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// Keys on this node, replicas included.
+    /// Keys on this node, including those of shards that it follows.
     pub keys: u64,
-    /// Those among them that will expire.
+    /// Keys that have an expiry.
     pub volatile_keys: u64,
-    /// Memory in use.
+    /// Memory in use, in bytes.
     pub bytes_used: u64,
-    /// The budget.
+    /// The memory budget, in bytes.
     pub bytes_max: u64,
-    /// Who has to go when it is full, as the configuration names it.
+    /// The configured eviction policy.
     pub eviction: &'static str,
-    /// The same, or what `auto` has chosen for now.
+    /// The eviction policy in effect, which differs from `eviction` only with `auto`.
     pub eviction_now: &'static str,
     /// Lookups that found their key.
     pub hits: u64,
-    /// Lookups that did not.
+    /// Lookups that did not find their key.
     pub misses: u64,
-    /// Keys (or, where the log has them, values) that made room for others.
+    /// Keys evicted from `cache`, or values evicted from the memory of `default`.
     pub evicted: u64,
-    /// Keys removed because their time was over.
+    /// Keys removed because they expired.
     pub expired: u64,
-    /// How long after their deadlines: half of them at most so late, 99 of 100, all; milliseconds. In
-    /// `default` it is the time until the removal was proposed.
+    /// Milliseconds from a key's expiry to its removal: median, 99th percentile and maximum. In
+    /// `default`, the time ends when the removal is proposed.
     pub expiry_lag_ms: [u64; 3],
 }
 
-/// Keys of `default` whose names have left memory, and what that has cost since the start.
+/// The spilled keys of `default`, and the cost of reloading them since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeySpillStatus {
-    /// How many there are.
+    /// Number of spilled keys.
     pub keys: u64,
-    /// What the index of all keys takes of memory, in bytes: of these nothing else is there.
+    /// Memory used by the index of all keys, in bytes. A spilled key has only its index entry in
+    /// memory.
     pub index_bytes: u64,
-    /// See `Store::shelves_left`.
+    /// Spill groups that can still be created. See `Store::spill_groups_left`.
     pub shelves_left: u64,
-    /// Records that were read for names.
+    /// Records read to reload individual keys.
     pub record_reads: u64,
-    /// Names that came so, and were not of the keys that were asked for.
+    /// False positives: reloaded keys that were not the requested key.
     pub strangers: u64,
-    /// How often all names of a part of the index were read.
+    /// Reloads of all spilled keys in a bucket of the index.
     pub bucket_reads: u64,
-    /// How often a write that was chosen had to wait for a name.
+    /// Times that a committed write had to wait for a spilled key.
     pub stalls: u64,
 }

@@ -1,35 +1,39 @@
-//! Which founding of a cluster a node belongs to.
+//! Bootstrap tokens, which distinguish two clusters that were bootstrapped from the same
+//! configuration.
 //!
-//! Founders have identities that follow from the configuration (see `bootstrap_map`). If all of them start on empty folders
-//! once more, because volumes were not mounted, say, there are two clusters whose replicas look the same; each would
-//! take the other's slots for its own. So a founder draws a number when it is born. Whoever meets it remembers that
-//! beside its life, and hands it on with the lives that it has met; nobody listens to a node that knows another one.
+//! The replica ids of initial members follow from the configuration (see `initial.rs`). If all of
+//! them start with empty data directories again, for example because their volumes were not
+//! mounted, there are two clusters with the same replica ids, which would accept each other's
+//! entries. So each initial member draws a random token at bootstrap. Its peers store the token
+//! with their known members and pass it on to joining nodes. A node rejects any peer that knows a
+//! different token for the same member.
 //!
-//! **Invariant.** Who knows a founder's birthmark has met its life, durably: so that founder is not born a second time
-//! within the same cluster, and has no second birthmark there.
+//! **Invariant.** A node that knows an initial member's token has also durably recorded that
+//! member. So the member cannot bootstrap again within the same cluster, and has only one token
+//! there.
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::KnownMember;
 
-/// A birthmark is kept as a life of the founder's name behind this, which no name begins with: releases that know
-/// nothing of birthmarks keep them too, and hand them on.
+/// A token is stored as a known member whose name has this prefix, which no node name can have.
+/// This way, releases without bootstrap tokens also store them and pass them on.
 pub(super) const PREFIX: char = '\0';
 
-/// A new one, as it is kept among the lives.
-pub(crate) fn draw(name: &str) -> (String, ReplicaId) {
+/// Generates a token for the member `name`, in the form of a known member.
+pub(crate) fn generate(name: &str) -> (String, ReplicaId) {
     (format!("{PREFIX}{name}"), ReplicaId(runtime::random_u64()))
 }
 
-/// Whether what is kept as a life of this name is one.
-pub(crate) fn is_one(name: &str) -> bool {
+/// Returns whether the known member with this name is a token.
+pub(crate) fn is_token(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Those among these lives, as a greeting has them.
-pub(crate) fn among(met: &[(String, ReplicaId)]) -> Vec<KnownMember> {
-    let mark = |(name, mark): &(String, ReplicaId)| {
-        Some(KnownMember { name: name.strip_prefix(PREFIX)?.to_owned(), replica: mark.0 })
+/// Extracts the tokens from a list of known members, in the form that `Hello` carries.
+pub(crate) fn extract(known_members: &[(String, ReplicaId)]) -> Vec<KnownMember> {
+    let to_token = |(name, token): &(String, ReplicaId)| {
+        Some(KnownMember { name: name.strip_prefix(PREFIX)?.to_owned(), replica: token.0 })
     };
-    met.iter().filter_map(mark).collect()
+    known_members.iter().filter_map(to_token).collect()
 }

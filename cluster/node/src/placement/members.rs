@@ -1,4 +1,7 @@
-//! HEADER
+//! The durable record of which incarnations of other members this node has seen.
+//!
+//! **Invariant.** An incarnation is recorded durably before its messages are processed. So a node
+//! that has voted and then lost its disk cannot pass as an initial member again.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,10 +22,10 @@ pub(crate) struct KnownMembers {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     peers: Rc<Peers>,
-    /// Names and replica ids that are on disk, and the bootstrap tokens.
-    met: RefCell<Vec<(String, ReplicaId)>>,
-    /// Those whose record is not durable yet.
-    meeting: RefCell<Vec<(String, ReplicaId)>>,
+    /// Durably recorded names and replica ids, and the bootstrap tokens.
+    recorded: RefCell<Vec<(String, ReplicaId)>>,
+    /// Members whose record is not durable yet.
+    pending: RefCell<Vec<(String, ReplicaId)>>,
 }
 
 impl KnownMembers {
@@ -30,84 +33,90 @@ impl KnownMembers {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         peers: &Rc<Peers>,
-        met: Vec<(String, ReplicaId)>,
+        recorded: Vec<(String, ReplicaId)>,
     ) -> Rc<KnownMembers> {
-        peers.set_bootstrap_tokens(bootstrap_token::among(&met));
+        peers.set_bootstrap_tokens(bootstrap_token::extract(&recorded));
         Rc::new(KnownMembers {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             peers: Rc::clone(peers),
-            met: RefCell::new(met),
-            meeting: RefCell::default(),
+            recorded: RefCell::new(recorded),
+            pending: RefCell::default(),
         })
     }
 
-    /// Whether the speaker knows another birthmark of some founder than this node does.
+    /// Returns whether the peer knows a different bootstrap token for some initial member.
     pub(crate) fn is_from_another_bootstrap(&self, hello: &Hello) -> bool {
         let differ = |ours: &KnownMember, theirs: &KnownMember| {
             ours.name == theirs.name && ours.replica != theirs.replica
         };
-        let known = bootstrap_token::among(&self.met.borrow());
+        let known = bootstrap_token::extract(&self.recorded.borrow());
         known.iter().any(|ours| hello.birthmarks.iter().any(|theirs| differ(ours, theirs)))
     }
 
-    /// Remembers the speaker's own, if it is a founder. Its life has been met. Nobody waits for the disk: what a crash
-    /// takes is said again.
+    /// Records the peer's own bootstrap token if it is an initial member. The peer must already be
+    /// recorded. Does not wait for a flush: if a crash loses the token, the peer's next `Hello`
+    /// repeats it.
     pub(crate) fn record_bootstrap_token(&self, hello: &Hello) {
-        let is_its = |mark: &&KnownMember| mark.name == hello.name;
-        let Some(mark) = hello.birthmarks.iter().find(is_its) else { return };
-        let is_known = bootstrap_token::among(&self.met.borrow()).iter().any(|mark| is_its(&mark));
+        let is_own = |token: &&KnownMember| token.name == hello.name;
+        let Some(token) = hello.birthmarks.iter().find(is_own) else { return };
+        let is_known =
+            bootstrap_token::extract(&self.recorded.borrow()).iter().any(|token| is_own(&token));
         if is_known
             || hello.node != initial_replica_id(hello.cluster, &hello.name).0
             || self.context.is_closing()
         {
             return;
         }
-        let (name, replica) = (format!("{PREFIX}{}", mark.name), ReplicaId(mark.replica));
+        let (name, replica) = (format!("{PREFIX}{}", token.name), ReplicaId(token.replica));
         MetaRecord::Met { name: name.clone(), replica }.append(&self.storage, PLACEMENT_GROUP);
-        self.met.borrow_mut().push((name, replica));
-        self.peers.set_bootstrap_tokens(bootstrap_token::among(&self.met.borrow()));
+        self.recorded.borrow_mut().push((name, replica));
+        self.peers.set_bootstrap_tokens(bootstrap_token::extract(&self.recorded.borrow()));
     }
 
+    /// Returns all known members and tokens, including those that are not durable yet.
     pub(crate) fn all_known(&self) -> Vec<(String, ReplicaId)> {
-        let (met, meeting) = (self.met.borrow(), self.meeting.borrow());
-        met.iter().chain(meeting.iter()).cloned().collect()
+        let (recorded, pending) = (self.recorded.borrow(), self.pending.borrow());
+        recorded.iter().chain(pending.iter()).cloned().collect()
     }
 
-    /// Remembers, durably, that this life of a member exists: from now on it may have voted.
+    /// Durably records an incarnation of a member. From now on it may have voted.
     pub(crate) async fn record_member(&self, name: &str, replica: ReplicaId) {
         if replica == ReplicaId(0) {
-            return; // It only asks; it has no life yet.
+            return; // The peer is still bootstrapping and has no replica id.
         }
         if self.context.is_closing() {
-            return; // Nothing that it says is heard any more.
+            return; // Its messages will not be processed.
         }
-        let known = |(met, life): &(String, ReplicaId)| met == name && *life == replica;
-        if self.met.borrow().iter().any(known) {
+        let is_same = |(known_name, known_replica): &(String, ReplicaId)| {
+            known_name == name && *known_replica == replica
+        };
+        if self.recorded.borrow().iter().any(is_same) {
             return;
         }
-        let state = MetaRecord::Met { name: name.to_string(), replica };
-        let sequence = state.append(&self.storage, PLACEMENT_GROUP);
-        self.meeting.borrow_mut().push((name.to_string(), replica));
+        let record = MetaRecord::Met { name: name.to_string(), replica };
+        let sequence = record.append(&self.storage, PLACEMENT_GROUP);
+        self.pending.borrow_mut().push((name.to_string(), replica));
         self.storage.flushed(sequence).await;
-        self.meeting.borrow_mut().retain(|meeting| !known(meeting));
-        if !self.met.borrow().iter().any(known) {
-            self.met.borrow_mut().push((name.to_string(), replica));
+        self.pending.borrow_mut().retain(|pending| !is_same(pending));
+        if !self.recorded.borrow().iter().any(is_same) {
+            self.recorded.borrow_mut().push((name.to_string(), replica));
             observe(self.context.replica(), PLACEMENT_GROUP, || Fact::Met(replica));
         }
     }
 
+    /// Returns the known members for a `JoinReply`. This node is the last element.
     pub(crate) fn to_join_reply(&self) -> Vec<KnownMember> {
         let me = (self.context.config().name.clone(), self.context.replica());
-        let met = self.met.borrow();
-        let lives = met.iter().chain([&me]);
-        lives
+        let recorded = self.recorded.borrow();
+        let members = recorded.iter().chain([&me]);
+        members
             .map(|(name, replica)| KnownMember { name: name.clone(), replica: replica.0 })
             .collect()
     }
 
-    /// Whether this node has seen any replica under this name.
+    /// Returns whether this node has seen any incarnation of the named member.
     pub(crate) fn has_seen(&self, name: &str) -> bool {
-        self.met.borrow().iter().any(|(met, _)| met == name)
+        self.recorded.borrow().iter().any(|(known_name, _)| known_name == name)
     }
 }

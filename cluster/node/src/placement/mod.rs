@@ -1,13 +1,15 @@
-//! The placement map on this node: what the placement group decides, and what follows from it.
+//! This node's copy of the placement map, and the record of known members.
+//!
+//! **Invariant.** The map changes only by applying a committed command of the placement group or by
+//! adopting a newer map, so its epoch never decreases.
 
-use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::error::RequestError;
 use std::cell::{Ref, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{MapReply, MapRequest};
 use evenkeel_wire::reply::Reply;
@@ -29,7 +31,7 @@ pub(crate) struct Placement {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,
     map: RefCell<PlacementMap>,
-    /// The map with which this node began.
+    /// The map with which this node was bootstrapped.
     bootstrap_map: PlacementMap,
     /// Whether this node is an initial member of the cluster.
     is_initial_member: bool,
@@ -52,13 +54,14 @@ impl Placement {
         })
     }
 
+    /// Returns whether `replica` is this node or a connected member.
     pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
         let map = self.map();
         let name = map.node(replica).map(|node| &node.name);
         self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
     }
 
-    /// Applies a decided placement command; says what came of it.
+    /// Applies a committed placement command. Replies with the new epoch or an error.
     pub(crate) fn apply_command(&self, command: &[u8]) -> Reply {
         let mut map = self.map.borrow_mut();
         match apply(&mut map, command) {
@@ -66,12 +69,12 @@ impl Placement {
                 self.peers.update(&map);
                 Reply::Integer(map.epoch() as i64)
             }
-            Err(MapError::StaleEpoch { now, .. }) => stale(now),
+            Err(MapError::StaleEpoch { now, .. }) => stale_epoch_reply(now),
             Err(refusal) => ErrorKind::FailedPrecondition.reply(refusal),
         }
     }
 
-    /// A newer map, decided elsewhere.
+    /// Replaces the map if `newer` has a higher epoch.
     pub(crate) fn adopt_map(&self, newer: PlacementMap) {
         let mut map = self.map.borrow_mut();
         if map.epoch() < newer.epoch() || newer.epoch() < map.epoch() && planted(Bug::OldMapAdopted)
@@ -89,16 +92,19 @@ impl Placement {
         }
     }
 
-    /// Another node has a map of this epoch.
-    pub(crate) fn compare_maps(&self, from: ReplicaId, name: &str, theirs: u64) {
+    /// Handles the map epoch that a peer reported: requests its map if that is newer, and sends
+    /// this node's map if the peer was removed.
+    pub(crate) fn compare_maps(&self, from: ReplicaId, name: &str, peer_epoch: u64) {
         let epoch = self.peers.map_epoch();
-        if epoch < theirs {
-            // By name: a life that began while this node was away is in the newer map only.
+        if epoch < peer_epoch {
+            // Address the peer by name: an incarnation that joined while this node was down is only
+            // in the newer map.
             self.peers.ask(name, &Frame::MapRequest(MapRequest { epoch }));
         }
-        self.notify_if_removed(from, name, theirs);
+        self.notify_if_removed(from, name, peer_epoch);
     }
 
+    /// Sends the map to the peer if the peer's map is older.
     pub(crate) fn on_map_request(&self, from: ReplicaId, request: MapRequest) {
         let map = self.map();
         if request.epoch < map.epoch() {
@@ -107,13 +113,13 @@ impl Placement {
         }
     }
 
-    /// Whether the map, as far as this node knows it, has this replica no more.
+    /// Returns whether this node is missing from its own copy of the map.
     pub(crate) fn is_removed(&self) -> bool {
         self.map().node(self.context.replica()).is_none()
     }
 
-    /// A replica that is in the map no more learns it from whomever it talks to.
-    pub(crate) fn notify_if_removed(&self, from: ReplicaId, name: &str, epoch: u64) {
+    /// Sends the map to a peer that is no longer in it, so that the peer learns of its removal.
+    fn notify_if_removed(&self, from: ReplicaId, name: &str, epoch: u64) {
         let map = self.map();
         if epoch < map.epoch() && map.node(from).is_none() {
             let reply = MapReply { epoch: map.epoch(), placement: map.encode().into() };
@@ -121,6 +127,7 @@ impl Placement {
         }
     }
 
+    /// Returns the group number of a shard. Fails if the shard does not exist.
     pub(crate) fn group_of_shard(&self, shard: u16) -> Result<u32, RequestError> {
         let count = self.map().shards().len();
         if usize::from(shard) < count {
@@ -133,6 +140,7 @@ impl Placement {
         }
     }
 
+    /// Returns the replica id of the named member. Fails if there is no such member.
     pub(crate) fn replica_named(&self, name: &str) -> Result<ReplicaId, RequestError> {
         let map = self.map();
         map.node_named(name).map(|node| node.replica).ok_or_else(|| {
@@ -144,6 +152,7 @@ impl Placement {
         })
     }
 
+    /// Returns the sorted names of these replicas.
     pub(crate) fn names(&self, replicas: &[ReplicaId]) -> Vec<String> {
         let mut names: Vec<String> =
             replicas.iter().map(|replica| self.name_of(*replica)).collect();
@@ -151,61 +160,66 @@ impl Placement {
         names
     }
 
-    /// What people call a replica; one that is in the map no more goes by its number.
+    /// Returns a replica's node name, or its id in hexadecimal if it is no longer in the map.
     pub(crate) fn name_of(&self, replica: ReplicaId) -> String {
         let map = self.map();
         map.node(replica).map_or_else(|| format!("{:016x}", replica.0), |node| node.name.clone())
     }
 
-    /// Where clients reach a member, once it has said so.
+    /// Returns a member's client address, once the member has advertised one.
     pub(crate) fn client_address(&self, replica: ReplicaId) -> Option<SocketAddr> {
         let address = self.map().node(replica)?.client_address;
         (!address.ip().is_unspecified()).then_some(address)
     }
 
-    /// Whether this node has a vote in a group.
+    /// Returns whether the map lists this node as a voter of a group.
     pub(crate) fn is_voter(&self, number: u32) -> bool {
         let map = self.map();
         let shard = map.shards().get((number as usize).wrapping_sub(1));
         shard.is_none_or(|shard| shard.voters.voters.contains(&self.context.replica()))
     }
 
-    /// Somebody who may know a group's leader, another one each time: its voters by the map, and between two
-    /// rounds of them one of the other members. Who is to vote may have to learn first, and know nobody.
+    /// Returns a responsive peer that may know a group's leader, a different one for each value of
+    /// `tries`.
+    ///
+    /// Cycles through the group's voters in the map, with one other member after each round,
+    /// because a voter in the map may still be waiting to become a learner and know no leader.
     pub(crate) fn node_to_ask(&self, number: u32, tries: usize) -> Option<ReplicaId> {
         let map = self.map();
         let shard = (number as usize).checked_sub(1).and_then(|shard| map.shards().get(shard));
-        let votes = |replica: &ReplicaId| shard.is_none_or(|shard| shard.voters.contains(*replica));
-        let everybody = map.nodes().iter().map(|node| node.replica);
-        let there = everybody.filter(|replica| {
+        let is_voter =
+            |replica: &ReplicaId| shard.is_none_or(|shard| shard.voters.contains(*replica));
+        let members = map.nodes().iter().map(|node| node.replica);
+        let responsive = members.filter(|replica| {
             !self.context.is_self(*replica) && self.peers.is_responsive(*replica)
         });
-        let (voters, others): (Vec<_>, Vec<_>) = there.partition(votes);
-        let (round, place) = (tries / (voters.len() + 1), tries % (voters.len() + 1));
-        voters.get(place).or_else(|| others.get(round % others.len().max(1))).copied()
+        let (voters, others): (Vec<_>, Vec<_>) = responsive.partition(is_voter);
+        let (round, position) = (tries / (voters.len() + 1), tries % (voters.len() + 1));
+        voters.get(position).or_else(|| others.get(round % others.len().max(1))).copied()
     }
 
     pub(crate) fn map(&self) -> Ref<'_, PlacementMap> {
         self.map.borrow()
     }
 
-    /// The map with which this node began.
+    /// Returns the map with which this node was bootstrapped.
     pub(crate) fn initial_map(&self) -> &PlacementMap {
         &self.bootstrap_map
     }
 
-    /// Whether this node is an initial member of the cluster.
+    /// Returns whether this node is an initial member of the cluster.
     pub(crate) fn is_initial_member(&self) -> bool {
         self.is_initial_member
     }
 
-    /// The voters of a group until its log names others.
+    /// Returns the voters of a group until its replication log names others.
     pub(crate) fn first_voters(&self, number: u32) -> Configuration {
         first_voters(&self.bootstrap_map, self.is_initial_member, self.context.replica(), number)
     }
 }
 
-/// Applies a decided command. A refused one changes nothing: every replica refuses it alike.
+/// Applies a committed command to `map`. An invalid command changes nothing, and every replica
+/// rejects it in the same way.
 pub(crate) fn apply(map: &mut PlacementMap, command: &[u8]) -> Result<(), MapError> {
     let applied = MapCommand::decode(command).and_then(|command| map.apply(&command));
     match &applied {
@@ -215,7 +229,7 @@ pub(crate) fn apply(map: &mut PlacementMap, command: &[u8]) -> Result<(), MapErr
     applied
 }
 
-/// The refusal of a change that was made for an older map.
-pub(crate) fn stale(epoch: u64) -> Reply {
+/// Returns the error reply for a command that was built for an older map.
+fn stale_epoch_reply(epoch: u64) -> Reply {
     ErrorKind::StaleEpoch.reply(epoch)
 }

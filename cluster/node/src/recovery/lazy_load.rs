@@ -1,11 +1,13 @@
-//! Shards on their way back into memory.
+//! Lazy loading of shards after a restart.
 //!
-//! After a restart the log has been read, and all of it that an index is made of is checked, and in memory unless there
-//! is too much of it: see `recovery`. A shard needs no more than its own part to serve. So the node serves at once, and its shards
-//! wake one after the other; one that somebody waits for goes before all others, also before one that is half awake.
+//! Replay has verified all index pages and kept as many in memory as fit (see `replay.rs`). A shard
+//! needs only its own pages and entries to serve. So the node starts serving immediately and loads
+//! its shards one at a time. A shard that a request is waiting for goes first, even before a partly
+//! loaded one.
 //!
-//! **Invariant.** A shard that sleeps hears nothing, as if the network had lost it. And as long as one does, the
-//! index does not say what of the log is needed: nothing is given back, emptied, or held against the index.
+//! **Invariant.** An unloaded shard drops all messages, as if the network had lost them. While any
+//! shard is unloaded, the index does not show which parts of the log are live, so no segment is
+//! released, compacted or scrubbed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +26,7 @@ use crate::recovery::restore::restore_group;
 use crate::replication::{Groups, UNKNOWN_LOSS};
 use crate::storage::{KeySpill, Quota, RETRY_COUNT_MAX, RETRY_PAUSE, Storage, payload};
 
-/// So many pages that were not kept are read side by side.
+/// Maximum number of index pages that are read concurrently.
 const READ_COUNT_MAX: usize = 32;
 
 /// Loads the shards' keys into the store after a restart.
@@ -38,14 +40,14 @@ pub(crate) struct Loader {
     pending_shards: PendingShards,
 }
 
-/// See the module's text.
-
+/// The recovered state of the shards that are not loaded yet.
 pub(crate) struct PendingShards {
     groups: RefCell<BTreeMap<u32, RecoveredGroup>>,
 
-    /// Until all shards are awake, the segments with the checkpoint's pages, and with the values of each shard as it
-    /// woke: the next restart comes to the same, whatever makes them superfluous meanwhile.
-    needed: RefCell<Option<BTreeSet<u32>>>,
+    /// Segments that must be kept until all shards are loaded: those with the checkpoint's pages,
+    /// and those with each shard's values at the time it was loaded. The next restart needs them
+    /// even if later writes supersede them. `None` once loading has finished.
+    needed_segments: RefCell<Option<BTreeSet<u32>>>,
 }
 
 impl Loader {
@@ -69,47 +71,54 @@ impl Loader {
         })
     }
 
-    /// Wakes all shards, in small steps, with requests in between. Then it is known what of the log is needed.
+    /// Loads all shards in small steps, so that requests can run in between. Then releases the
+    /// segments that are no longer needed.
     pub(crate) async fn load_all(&self) {
-        self.wake_each(false).await;
+        self.load_shards(false).await;
     }
 
-    /// The same before the node runs.
+    /// Like `load_all`, for use before the node's background tasks run.
     pub(crate) async fn load_all_before_start(&self) {
-        self.wake_each(true).await;
+        self.load_shards(true).await;
     }
 
-    async fn wake_each(&self, is_alone: bool) {
-        let (count, begun_us) = (self.storage.loading().count(), runtime::clock::monotonic_us());
+    /// Returns the unloaded groups that have lost an unknown amount of state.
+    pub(super) fn groups_with_unknown_loss(&self) -> Vec<u32> {
+        self.pending_shards.groups_with_unknown_loss()
+    }
+
+    /// If `drives_engine` is set, the engine's task is not running yet, so reads must poll it.
+    async fn load_shards(&self, drives_engine: bool) {
+        let (count, started_us) = (self.storage.loading().count(), runtime::clock::monotonic_us());
         while let Some(number) = self.storage.loading().next() {
             if !self.pending_shards.pages_to_read(number).is_empty() {
-                match is_alone {
+                match drives_engine {
                     true => drop(
                         runtime::either(
-                            self.read_again(number),
+                            self.reread_pages(number),
                             Rc::clone(&self.groups).run_engine(),
                         )
                         .await,
                     ),
-                    false => self.read_again(number).await,
+                    false => self.reread_pages(number).await,
                 }
                 if self.context.is_closing() {
                     return;
                 }
                 continue;
             }
-            let awake = self.pending_shards.step(
+            let loaded = self.pending_shards.step(
                 number,
                 &mut self.storage.store_mut(),
                 self.context.history_max(),
             );
-            match awake {
-                Some(awake) => {
+            match loaded {
+                Some(loaded) => {
                     self.storage.loading().finish(number);
-                    self.take_part(number, awake);
-                    let lens =
+                    self.activate_group(number, loaded);
+                    let key_counts =
                         self.context.slots_of(number).map(|slot| self.storage.store().len_in(slot));
-                    self.spill.shelve(2 * lens.sum::<usize>()).await;
+                    self.spill.shelve(2 * key_counts.sum::<usize>()).await;
                 }
                 None => runtime::yield_now().await,
             }
@@ -117,40 +126,45 @@ impl Loader {
                 return;
             }
         }
-        let Some(needed) = self.pending_shards.needed.take() else { return };
+        let Some(needed_segments) = self.pending_shards.needed_segments.take() else { return };
         let store = self.storage.store();
         self.storage.engine_mut().release_unneeded(|segment| {
-            needed.contains(&segment) || store.live().contains_key(&segment)
+            needed_segments.contains(&segment) || store.live().contains_key(&segment)
         });
         if 0 < count {
-            let ms = (runtime::clock::monotonic_us() - begun_us) / 1_000;
+            let ms = (runtime::clock::monotonic_us() - started_us) / 1_000;
             tracing::info!(keys = store.len(), ms, "all keys are in the index");
         }
         drop(store);
         self.quota.grant_room();
     }
 
-    /// Reads the next pages of a group, which were not kept. They were sound a moment ago; if they are no more, the next
-    /// start knows what to do.
-    async fn read_again(&self, number: u32) {
+    /// Reads a group's next pages that replay did not keep in memory. They were intact during
+    /// replay. If they stay unreadable, the process exits and the next start handles the
+    /// corruption.
+    async fn reread_pages(&self, number: u32) {
         for _ in 0..RETRY_COUNT_MAX {
-            let wanted = self.pending_shards.pages_to_read(number);
-            let reads: Vec<_> = wanted.iter().map(|page| self.storage.begin_read(*page)).collect();
+            let locations = self.pending_shards.pages_to_read(number);
+            let reads: Vec<_> =
+                locations.iter().map(|page| self.storage.begin_read(*page)).collect();
             let mut pages = Vec::new();
             for read in reads {
                 let Some(page) = payload(read).await else { break };
                 pages.push(page);
             }
-            // Two tasks may wake shards.
+            // Another task may have loaded these pages meanwhile.
             if self.context.is_closing()
-                || wanted.is_empty()
-                || wanted != self.pending_shards.pages_to_read(number)
+                || locations.is_empty()
+                || locations != self.pending_shards.pages_to_read(number)
             {
                 return;
             }
             if !pages.is_empty() {
                 let mut groups = self.pending_shards.groups.borrow_mut();
-                return groups.get_mut(&number).expect("it has pages").take_pages(pages);
+                return groups
+                    .get_mut(&number)
+                    .expect("a group with pages to read is pending")
+                    .set_page_contents(pages);
             }
             runtime::sleep(RETRY_PAUSE).await;
         }
@@ -160,29 +174,25 @@ impl Loader {
         ));
     }
 
-    /// All that the log says of this group is in the index.
-    fn take_part(&self, number: u32, awake: RecoveredGroup) {
+    /// Replaces the placeholder of a fully loaded group.
+    fn activate_group(&self, number: u32, loaded: RecoveredGroup) {
         let voters = self.placement.first_voters(number);
-        let total = self.storage.unapplied_counter();
+        let unapplied_bytes = self.storage.unapplied_counter();
         let group = restore_group(
             number,
             self.context.replica(),
             voters,
             self.context.config(),
-            Some(awake),
-            total,
+            Some(loaded),
+            unapplied_bytes,
         );
         *self.groups.get_mut(number) = group;
-        // Whoever is alone leads at once, and writes that down. Where room is short, there may be none before it is
-        // known what of the log is needed; nobody is served until then.
+        // A single voter becomes leader on this tick and appends to the log. If disk space is
+        // limited, there may be none until all shards are loaded, and no request is served before
+        // then anyway.
         if self.storage.engine().free_space() == u64::MAX {
             self.groups.step(number, Input::Tick);
         }
-    }
-
-    /// The unloaded groups that do not know what they have lost.
-    pub(crate) fn groups_with_unknown_loss(&self) -> Vec<u32> {
-        self.pending_shards.groups_with_unknown_loss()
     }
 }
 
@@ -191,16 +201,16 @@ impl PendingShards {
         groups: BTreeMap<u32, RecoveredGroup>,
         page_segments: BTreeSet<u32>,
     ) -> PendingShards {
-        let needed = RefCell::new(Some(page_segments));
-        PendingShards { groups: RefCell::new(groups), needed }
+        let needed_segments = RefCell::new(Some(page_segments));
+        PendingShards { groups: RefCell::new(groups), needed_segments }
     }
 
-    /// Those of them that do not know what they have lost.
-    pub(crate) fn groups_with_unknown_loss(&self) -> Vec<u32> {
+    /// Returns the groups that have lost an unknown amount of state.
+    pub(super) fn groups_with_unknown_loss(&self) -> Vec<u32> {
         let groups = self.groups.borrow();
-        let forgetful =
+        let affected =
             groups.iter().filter(|(_, group)| group.machine.discarded_upto == UNKNOWN_LOSS);
-        forgetful.map(|(number, _)| *number).collect()
+        affected.map(|(number, _)| *number).collect()
     }
 
     fn pages_to_read(&self, number: u32) -> Vec<Location> {
@@ -208,20 +218,28 @@ impl PendingShards {
         groups.get(&number).map_or(Vec::new(), |group| group.pages_to_read(READ_COUNT_MAX))
     }
 
-    /// Brings a group a step closer to being awake; with the last one it leaves.
-    fn step(&self, number: u32, store: &mut Store, history_count: usize) -> Option<RecoveredGroup> {
+    /// Performs one loading step for a group. After the last step, removes the group and returns
+    /// it.
+    fn step(
+        &self,
+        number: u32,
+        store: &mut Store,
+        cached_locations_max: usize,
+    ) -> Option<RecoveredGroup> {
         let mut groups = self.groups.borrow_mut();
-        let has_more =
-            groups.get_mut(&number)?.wake(store, history_count).unwrap_or_else(|place| {
-                let (segment, offset) = (place.segment, place.offset);
+        let has_more = groups
+            .get_mut(&number)?
+            .load_step(store, cached_locations_max)
+            .unwrap_or_else(|location| {
+                let (segment, offset) = (location.segment, location.offset);
                 runtime::process::give_up(NodeError::Foreign { segment, offset }.to_string())
             });
         if has_more {
             return None;
         }
 
-        if let Some(needed) = &mut *self.needed.borrow_mut() {
-            needed.extend(store.live().keys());
+        if let Some(needed_segments) = &mut *self.needed_segments.borrow_mut() {
+            needed_segments.extend(store.live().keys());
         }
         groups.remove(&number)
     }

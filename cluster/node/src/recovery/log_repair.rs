@@ -1,18 +1,22 @@
-//! A replica whose log is damaged has what it lost from its peers, under its own name, and keeps the rest: protocol-aware
-//! recovery (Alagappan et al., FAST 2018; [0057](../../../docs/decisions/0057-a-damaged-log-is-repaired.md)).
+//! Repairs a corrupt log from other replicas. The replica keeps its id and its intact data. This is
+//! protocol-aware recovery (Alagappan et al., FAST 2018).
 //!
-//! It does not know what was in a hole: any promise, any entry, of any group. So it goes back to the first hole, and
+//! A corrupt range may have held any promise or entry of any group. So the replica falls back to
+//! its state before the first corrupt range, and each group goes through these stages:
 //!
-//! ```text
-//! deaf ──a leader names its ballot──▶ fenced ──one behind the fence names its slot──▶ short ──has that──▶ whole
-//! takes nothing                       takes entries of ballots behind the fence only   see `leftovers`
-//! ```
+//! | stage | the replica | ends when |
+//! | --- | --- | --- |
+//! | unfenced | ignores all messages | a leader reports its ballot, from which the fence is derived |
+//! | fenced | accepts only entries with ballots above the fence | a leader above the fence reports its commit index |
+//! | catching up | is restricted like a replica that discarded its data (`cluster/replica_gc.rs`) | it has applied that index |
 //!
-//! The first answer has been confirmed by a quorum since, so no ballot is far above it, and the fence is above all that
-//! was promised. Whoever leads behind the fence was elected without this replica, and has all that was ever chosen.
+//! A quorum confirmed the first leader's ballot after the restart, so no ballot is far above it,
+//! and the fence is above every promise that was lost. A leader above the fence was elected without
+//! this replica, so it has every committed entry.
 //!
-//! **Invariant.** Until it is short, it promises nobody and does not stand: it never says that it has not accepted what it
-//! may have. And nothing on its disk is given up before each of its groups has had a leader that can do without it.
+//! **Invariant.** Before the catch-up stage, the replica makes no promises and starts no elections,
+//! so it never denies an entry that it may have accepted. No data on its disk is released until
+//! each of its groups has had a leader that was elected without it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,10 +36,10 @@ use crate::storage::{Quota, Storage};
 
 pub(crate) mod salvage;
 
-/// Between two questions about one group.
-const ASK_PAUSE: Duration = Duration::from_millis(100);
+/// Pause between two queries for one group, and between two checks of the repair's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// So often it is said what a repair waits for.
+/// How often to log that a repair is blocked.
 const REPORT_INTERVAL_US: u64 = 10_000_000;
 
 /// Restores from other replicas what a corrupt log has lost.
@@ -74,25 +78,17 @@ impl LogRepair {
         })
     }
 
-    /// How many groups lack this replica's vote until it has from others what it has lost.
+    /// Returns the number of groups in which this node cannot vote until its log is repaired.
     pub(crate) fn repair_count(&self) -> usize {
-        let placeholder = self
+        let unloaded = self
             .loader
             .groups_with_unknown_loss()
             .into_iter()
             .filter(|number| self.placement.is_voter(*number));
-        self.count_votes(Group::is_missing_accepted_entries) + placeholder.count()
+        self.count_groups_as_voter(Group::is_missing_accepted_entries) + unloaded.count()
     }
 
-    /// Those groups in which this replica has a vote, and of which something is true.
-    fn count_votes(&self, is_so: fn(&Group) -> bool) -> usize {
-        self.groups
-            .iter()
-            .filter(|group| self.placement.is_voter(group.number()) && is_so(group))
-            .count()
-    }
-
-    /// Asks leaders, where that can bring a group a step further.
+    /// Queries the leader of each group whose repair can advance to the next stage.
     pub(crate) fn query_leaders(self: &Rc<Self>) {
         for number in 0..self.context.group_count() {
             if !self.groups.get_mut(number).begin_repair_query() {
@@ -102,44 +98,53 @@ impl LogRepair {
             drop(runtime::spawn(async move {
                 let answer = this.client.ask(number, Task::Progress).await;
                 match answer.ok().and_then(|reply| ReadIndex::read(&reply)) {
-                    Some(told) => this.groups.advance_repair(number, told),
-                    None => runtime::sleep(ASK_PAUSE).await,
+                    Some(read_index) => this.groups.advance_repair(number, read_index),
+                    None => runtime::sleep(POLL_INTERVAL).await,
                 }
                 this.groups.get_mut(number).end_repair_query();
             }));
         }
     }
 
-    /// Ends when what lies behind the holes is needed no more: all of it has come again, or it needs the room for that, or the memory.
+    /// Waits until the records after the corrupt ranges may be released: the repair is complete, or
+    /// all groups are fenced and the node needs the disk space or memory.
     pub(crate) async fn wait_for_repair(&self) {
-        let mut told_us = runtime::clock::monotonic_us();
+        let mut reported_us = runtime::clock::monotonic_us();
         while !self.context.is_closing() {
-            let count = self.count_votes(Group::awaits_fence);
-            let needs_room = self.quota.is_low_on_space()
+            let count = self.count_groups_as_voter(Group::awaits_fence);
+            let needs_resources = self.quota.is_low_on_space()
                 || self.snapshot_receiver.needs_space()
                 || self.storage.store().wants_pages();
             if self.repair_count() == 0 {
                 return tracing::info!("the log is repaired: this node votes again");
-            } else if count == 0 && needs_room {
+            } else if count == 0 && needs_resources {
                 return;
             }
-            if count != 0 && told_us + REPORT_INTERVAL_US < runtime::clock::monotonic_us() {
-                told_us = runtime::clock::monotonic_us();
+            if count != 0 && reported_us + REPORT_INTERVAL_US < runtime::clock::monotonic_us() {
+                reported_us = runtime::clock::monotonic_us();
                 tracing::error!(
                     groups = count,
                     "the repair of this node's log waits for leaders that are elected without it: bring the other \
                      nodes back; if they are lost or damaged too, see \"Losing a node\" in docs/operations.md"
                 );
             }
-            runtime::sleep(ASK_PAUSE).await;
+            runtime::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Counts the groups that satisfy `predicate` and have this node as a voter.
+    fn count_groups_as_voter(&self, predicate: fn(&Group) -> bool) -> usize {
+        self.groups
+            .iter()
+            .filter(|group| self.placement.is_voter(group.number()) && predicate(group))
+            .count()
     }
 }
 
-/// Says what is damaged, and has every group begin as one that may have forgotten.
+/// Logs the corrupt ranges and marks every group as having lost an unknown amount of state.
 pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
     for range in damaged {
         tracing::warn!("the log is damaged, and will be repaired from other nodes: {range}");
     }
-    recovery.forget(damaged);
+    recovery.mark_unknown_loss(damaged);
 }

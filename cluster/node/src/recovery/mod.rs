@@ -1,4 +1,9 @@
-//! HEADER
+//! Recovery after a restart.
+//!
+//! 1. `replay` reads the log into a `RecoveredGroup` for each group.
+//! 2. `restore` builds the consensus groups, with placeholders for shards that are not loaded yet.
+//! 3. `lazy_load` loads each shard's keys while the node is already serving.
+//! 4. `log_repair` restores from other replicas what a corrupt log has lost.
 
 pub(crate) use self::lazy_load::{Loader, PendingShards};
 pub(crate) use self::log_repair::LogRepair;

@@ -1,8 +1,11 @@
-//! Turns the log back into groups: what the engine replays, in order, becomes state.
+//! Log replay: rebuilds the state of each group from the records that the engine reads in log
+//! order.
 //!
-//! A shard's keys are not put into the index here: of each shard there are the checkpoint's pages, and the
-//! entries behind them, and `waking` makes keys of them when the shard's turn has come. What no record says
-//! was chosen may or may not be, and goes to the core.
+//! Replay normally does not insert a shard's keys into the index. It collects the checkpoint's
+//! pages and the entries after them, and `lazy_load.rs` applies both when it loads the shard.
+//!
+//! **Invariant.** An entry is applied only if a record shows that it is committed. All other
+//! entries go to the consensus core. The one exception is `RecoveredGroup::skip_corrupt_ranges`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,149 +27,160 @@ use crate::state_machine::{
     CheckpointState, MetaRecord, Outcome, Parts, SnapshotItems, StateMachine,
 };
 
-/// How many applied entries a group keeps at hand, so that a peer a little behind needs no snapshot; they have
-/// `RETAINED_BYTES_MAX` bytes at most.
+/// Maximum number of applied entries that a group keeps in memory, so that a slightly lagging
+/// follower needs no snapshot. `RETAINED_BYTES_MAX` limits their size.
 const APPLIED_KEPT_MAX: usize = 256;
 
-/// Entries that wait to be applied, of all groups, in bytes: from there on they are applied as they come, for which all
-/// of the index has to be there.
+/// Maximum size of the unapplied entries of all groups. Above it, entries are applied as they are
+/// read, which requires loading the group's index pages first.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// For each byte of the checkpoint's pages so many more may wait: see `compaction::is_replay_long`.
+/// Each byte of checkpoint pages raises that limit by this many bytes. See `is_replay_long` in
+/// `maintenance/compaction.rs`.
 const WAITING_BYTES_PER_PAGE_BYTE: usize = 2;
 
-/// Pages are kept for their shard's turn up to one part in so many of the budget, or so many bytes; others are read again.
-const KEPT_PARTS: u64 = 4;
+/// Pages stay in memory until their shard is loaded, up to the memory budget divided by this
+/// number, but at least `PAGE_BUDGET_BYTES_MIN`. Other pages are read again.
+const PAGE_BUDGET_DIVISOR: u64 = 4;
 
-const KEPT_BYTES_MIN: u64 = 16 * 1024 * 1024;
+const PAGE_BUDGET_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
-/// How many entries are applied in one step.
+/// Number of entries applied in one loading step.
 const ENTRIES_PER_STEP: usize = 64;
 
-/// With fewer, no quorum can do without one of them.
-const VOTERS_TO_SPARE_ONE: usize = 3;
+/// The smallest group that has a quorum without one of its voters.
+const REPAIR_VOTERS_MIN: usize = 3;
 
-/// Everything the log says, while it is being read.
+/// The state of the node while its log is being replayed.
 pub(crate) struct Recovery<'a> {
     pub(crate) groups: BTreeMap<u32, RecoveredGroup>,
-    /// Whether this node is a founder, and the map it began with.
+    /// Whether this node is an initial member, and the map with which it was bootstrapped.
     pub(crate) bootstrap_map: Option<(bool, PlacementMap)>,
     pub(crate) map: Option<PlacementMap>,
-    /// Lives of members that this node has met: (name, replica).
-    pub(crate) met: Vec<(String, ReplicaId)>,
+    /// The names and replica ids of the incarnations that this node has seen.
+    pub(crate) known_members: Vec<(String, ReplicaId)>,
     pub(crate) store: &'a mut Store,
     shard_count: u32,
-    /// Of so many entries each group remembers where they are.
-    history_count: usize,
-    /// Replay began at a checkpoint: what there is of a group counts from its part of it on.
+    /// Number of entries per group whose disk locations are cached.
+    cached_locations_max: usize,
+    /// Whether replay began at a checkpoint. If so, a group's records before its checkpoint state
+    /// are skipped.
     from_checkpoint: bool,
-    /// Pages to be fetched, by group: together, as soon as all are known or one is needed.
-    wanted: BTreeMap<u32, Vec<Location>>,
-    are_needed: bool,
-    /// Groups whose part of the checkpoint has been read.
-    begun_count: usize,
+    /// Pages to fetch, by group. They are fetched in one batch, once all are known or one is
+    /// needed.
+    pages_to_fetch: BTreeMap<u32, Vec<Location>>,
+    is_fetch_due: bool,
+    /// Number of groups whose checkpoint state has been read.
+    checkpointed_count: usize,
     /// The sum of `RecoveredGroup::waiting_bytes`.
     waiting_bytes: usize,
     waiting_bytes_max: usize,
-    /// So many bytes of pages more may be kept.
-    page_room: u64,
-    /// Where the checkpoint's pages are: until another one is in effect, every replay fetches them first,
-    /// whatever makes them superfluous later in the log.
+    /// Remaining memory for pages, in bytes.
+    page_budget: u64,
+    /// The segments with the checkpoint's pages. Until the next checkpoint, every replay fetches
+    /// those pages, even if later records supersede them.
     pub(crate) page_segments: BTreeSet<u32>,
-    /// The first record that nobody could have written, if any.
-    pub(crate) foreign: Option<Location>,
-    /// What is damaged is had from other nodes, if there are enough: see `amnesia`. Else see `salvage`.
-    pub(crate) repairs: bool,
-    /// Of some it is not known where their values lie. Tomorrow that may be read again.
-    pub(crate) lacks_shards: bool,
-    /// Of what comes now, it is not known what it builds on.
-    is_behind_hole: bool,
+    /// The first record that this release cannot have written, if any.
+    pub(crate) unreadable_record: Option<Location>,
+    /// Whether to repair corruption from other replicas, if there are enough (`log_repair.rs`).
+    /// Otherwise see `log_repair/salvage.rs`.
+    pub(crate) repair_from_peers: bool,
+    /// Whether the value locations of some shard are unknown. All segments must then be kept,
+    /// because a later start may be able to read the corrupt range.
+    pub(crate) has_incomplete_index: bool,
+    /// Whether replay has passed a corrupt range, so that further records may depend on lost ones.
+    is_after_corruption: bool,
 }
 
-/// One group, as far as the log has been read.
+/// The state of one group, as far as the log has been replayed.
 #[derive(Default)]
 pub(crate) struct RecoveredGroup {
     pub(crate) machine: StateMachine,
     pub(crate) entry_locations: EntryLocations,
-    /// Its part of the checkpoint has been read.
-    begun: bool,
-    /// The checkpoint's bytes so far.
+    /// Whether the group's checkpoint state has been read.
+    has_checkpoint: bool,
+    /// The parts of the checkpoint state that have been read so far.
     checkpoint: Parts,
-    /// The checkpoint's pages, as long as nothing has taken their place.
-    listed: BTreeSet<Location>,
-    /// Pages that are not in the index yet, in their order: where they lie, and the bytes of those that were kept.
+    /// The locations of the checkpoint's pages, until a snapshot supersedes them.
+    checkpoint_pages: BTreeSet<Location>,
+    /// Pages that are not in the index yet, in order, with their contents if those were kept in
+    /// memory.
     pages: VecDeque<(Location, Option<StoredPayload>)>,
-    /// What entries have come to since the last ones were applied.
+    /// Size of the entries read since entries were last applied.
     waiting_bytes: usize,
-    /// Those of a state that is too large for one record.
+    /// The parts read so far of a `MetaRecord` that is too large for one log record.
     parts: Parts,
     promised: Ballot,
-    /// The voters, by the slot that named them.
+    /// Voter configurations, by the log index at which they took effect.
     configurations: BTreeMap<LogIndex, Configuration>,
     entries: BTreeMap<LogIndex, (Ballot, Bytes, Location)>,
-    /// Those that were read since `sort_in`, in the log's order: to put them in order can wait for the shard's turn.
+    /// Entries read since the last `sort_entries`, in on-disk order. Sorting is deferred until the
+    /// shard is loaded.
     unsorted: Vec<(LogIndex, (Ballot, Bytes, Location))>,
-    /// Those of the entries that are applied.
+    /// Size of the applied entries in `entries`.
     applied_bytes: usize,
     commit: LogIndex,
-    /// Items of a snapshot that is still arriving.
+    /// The items of an incomplete snapshot, whose id is `snapshot_id`.
     items: SnapshotItems,
-    items_of: u64,
+    snapshot_id: u64,
     /// See `skip_corrupt_ranges`.
-    passes_holes: bool,
+    skips_gaps: bool,
 }
 
 impl<'a> Recovery<'a> {
     pub(crate) fn new(store: &'a mut Store, shard_count: u32, history_max: usize) -> Recovery<'a> {
-        // Whoever comes back may have granted a lease in any group, before anything was written of it.
+        // Create every group: a restarted replica may have granted a lease before it wrote any
+        // record for the group.
         let groups = (0..=shard_count).map(|number| (number, RecoveredGroup::default()));
-        let page_room = KEPT_BYTES_MIN.max(store.memory_bytes_max() / KEPT_PARTS);
+        let page_budget = PAGE_BUDGET_BYTES_MIN.max(store.memory_bytes_max() / PAGE_BUDGET_DIVISOR);
         Recovery {
             groups: groups.collect(),
-            page_room: if buggify(BuggifyPoint::SpillAll) { 0 } else { page_room },
+            page_budget: if buggify(BuggifyPoint::SpillAll) { 0 } else { page_budget },
             bootstrap_map: None,
             map: None,
-            met: Vec::new(),
+            known_members: Vec::new(),
             store,
             shard_count,
-            history_count: history_max / (shard_count as usize + 1),
+            cached_locations_max: history_max / (shard_count as usize + 1),
             from_checkpoint: false,
-            wanted: BTreeMap::new(),
-            are_needed: false,
-            begun_count: 0,
+            pages_to_fetch: BTreeMap::new(),
+            is_fetch_due: false,
+            checkpointed_count: 0,
             waiting_bytes: 0,
             waiting_bytes_max: WAITING_BYTES_MAX,
             page_segments: BTreeSet::new(),
-            foreign: None,
-            repairs: false,
-            lacks_shards: false,
-            is_behind_hole: false,
+            unreadable_record: None,
+            repair_from_peers: false,
+            has_incomplete_index: false,
+            is_after_corruption: false,
         }
     }
 
-    /// How many shards the log says that there are, if that is not what was configured.
-    pub(crate) fn other_shard_count(&self) -> Option<usize> {
+    /// Returns the shard count in the log if it differs from the configured one.
+    pub(crate) fn mismatched_shard_count(&self) -> Option<usize> {
         let count = self.map.as_ref()?.shards().len();
         (count != self.shard_count as usize).then_some(count)
     }
 
-    /// Those of which a checkpoint should have said something, and did not.
+    /// Returns the shards whose state is missing from the checkpoint.
     pub(crate) fn shards_without_checkpoint(&self) -> impl Iterator<Item = u32> {
-        let missing = self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.begun);
+        let missing =
+            self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.has_checkpoint);
         missing.filter_map(|(number, _)| number.checked_sub(1))
     }
 
-    /// Every group may have lost anything; one with a damaged page has nothing left.
-    pub(crate) fn forget(&mut self, damaged: &[DamagedRange]) {
-        self.lacks_shards = self.shards_without_checkpoint().count() != 0;
+    /// Marks every group as having lost an unknown amount of state. A group with a corrupt index
+    /// page keeps only its promise.
+    pub(crate) fn mark_unknown_loss(&mut self, damaged: &[DamagedRange]) {
+        self.has_incomplete_index = self.shards_without_checkpoint().count() != 0;
         let is_damaged = |page: &Location| {
-            let place = (page.segment, u64::from(page.offset));
-            damaged.iter().any(|range| (range.segment, range.offset) == place)
+            let location = (page.segment, u64::from(page.offset));
+            damaged.iter().any(|range| (range.segment, range.offset) == location)
         };
         for (&number, group) in &mut self.groups {
-            if group.listed.iter().any(is_damaged) {
+            if group.checkpoint_pages.iter().any(is_damaged) {
                 self.store.clear_slots(slots_of(number, self.shard_count));
-                self.lacks_shards = true;
+                self.has_incomplete_index = true;
                 *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
             }
             if !planted(Bug::LeaderDespiteHoles) {
@@ -175,17 +189,19 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Takes what stands by itself. An entry does not: a lost one that took its place may have been chosen. Nor does a part
-    /// of a checkpoint, which may be of one that never came into effect.
-    fn record_behind_hole(&mut self, record: &Record<'_>) {
+    /// Handles a record after a corrupt range. Only known members are kept, because they depend on
+    /// no other record. An entry may have been replaced by a lost entry that was committed, and a
+    /// checkpoint part may belong to a checkpoint that never completed.
+    fn replay_after_corruption(&mut self, record: &Record<'_>) {
         if record.kind == RecordKind::State
             && let Some(MetaRecord::Met { name, replica }) = MetaRecord::decode(record.payload)
         {
-            self.met.push((name, replica));
+            self.known_members.push((name, replica));
         }
     }
 
-    fn entry(&mut self, record: &Record<'_>, location: Location) -> Option<()> {
+    /// Queues an entry. Returns `None` if it cannot be decoded.
+    fn replay_entry(&mut self, record: &Record<'_>, location: Location) -> Option<()> {
         if !entry::is_known(record.payload) {
             return None;
         }
@@ -193,60 +209,62 @@ impl<'a> Recovery<'a> {
         let ballot = Ballot { round: record.stamp[0], replica: ReplicaId(record.stamp[1]) };
         let group = self.groups.entry(record.stream).or_default();
         group.promised = group.promised.max(ballot);
-        let slot = LogIndex(record.position);
-        if slot <= group.machine.applied && !group.entries.contains_key(&slot) {
-            return Some(()); // A checkpoint that never came into effect appended it again.
+        let index = LogIndex(record.position);
+        if index <= group.machine.applied && !group.entries.contains_key(&index) {
+            return Some(()); // An incomplete checkpoint appended this entry again.
         }
         group.waiting_bytes += payload.len();
         self.waiting_bytes += payload.len();
-        group.unsorted.push((slot, (ballot, payload, location)));
+        group.unsorted.push((index, (ballot, payload, location)));
         Some(())
     }
 
-    fn state(&mut self, stream: u32, payload: &[u8]) -> Option<()> {
+    /// Replays a `MetaRecord`. Returns `None` if it is invalid.
+    fn replay_meta_record(&mut self, stream: u32, payload: &[u8]) -> Option<()> {
         let group = self.groups.entry(stream).or_default();
         match MetaRecord::decode(payload)? {
             MetaRecord::Promised(ballot) => group.promised = group.promised.max(ballot),
             MetaRecord::Checkpoint { index, count, bytes } => {
-                if self.from_checkpoint && !group.begun {
-                    return self.checkpoint_part(stream, index, count, &bytes);
+                if self.from_checkpoint && !group.has_checkpoint {
+                    return self.replay_checkpoint_part(stream, index, count, &bytes);
                 }
             }
             MetaRecord::Part { index, count, bytes } => {
-                if let Some(whole) = group.parts.add(index, count, &bytes)? {
-                    // A part of a part would be one too many.
-                    let nested = whole.first() == payload.first();
-                    return if nested { None } else { self.state(stream, &whole) };
+                if let Some(assembled) = group.parts.add(index, count, &bytes)? {
+                    // Parts must not be nested.
+                    let nested = assembled.first() == payload.first();
+                    return if nested { None } else { self.replay_meta_record(stream, &assembled) };
                 }
             }
-            MetaRecord::Met { name, replica } => self.met.push((name, replica)),
+            MetaRecord::Met { name, replica } => self.known_members.push((name, replica)),
             MetaRecord::Bootstrap { is_initial_member, map } => {
                 let map = PlacementMap::decode(&map).ok()?;
                 self.bootstrap_map = Some((is_initial_member, map.clone()));
                 self.map = Some(map);
             }
-            // What the checkpoint says of the group comes later, and counts. If that is damaged, the group has nothing:
-            // of this snapshot, what came before the checkpoint is not here.
+            // The group's checkpoint state follows and supersedes this snapshot. If that state is
+            // corrupt, the group stays empty, because the snapshot's items before the checkpoint
+            // were not replayed.
             MetaRecord::Snapshot { promised, machine, .. }
-                if self.from_checkpoint && !group.begun =>
+                if self.from_checkpoint && !group.has_checkpoint =>
             {
                 group.promised = group.promised.max(promised);
                 group.machine.discarded_upto =
                     group.machine.discarded_upto.max(machine.discarded_upto);
             }
             MetaRecord::Snapshot { id, configuration, machine, map, promised } => {
-                group.sort_in();
+                group.sort_entries();
                 let mut items = std::mem::take(&mut group.items);
-                (group.listed, group.pages) = Default::default(); // It takes the place of all that was before.
-                self.wanted.remove(&stream);
+                (group.checkpoint_pages, group.pages) = Default::default(); // The snapshot replaces them.
+                self.pages_to_fetch.remove(&stream);
                 if stream != PLACEMENT_GROUP {
                     self.store.clear_slots(slots_of(stream, self.shard_count));
                 }
-                if group.items_of == id {
+                if group.snapshot_id == id {
                     while items.install_piece(self.store) {}
                 }
                 if machine.applied == LogIndex(0) {
-                    // This replica gave up what it had: see `leftovers`.
+                    // This replica discarded its data. See `cluster/replica_gc.rs`.
                     (group.entries, group.commit) = (BTreeMap::new(), LogIndex(0));
                 }
                 group.promised = group.promised.max(promised);
@@ -263,14 +281,20 @@ impl<'a> Recovery<'a> {
         Some(())
     }
 
-    /// One part of what the checkpoint says of a group; the last one takes effect.
-    fn checkpoint_part(&mut self, stream: u32, index: u32, count: u32, part: &[u8]) -> Option<()> {
+    /// Adds one part of a group's checkpoint state. The state takes effect with its last part.
+    fn replay_checkpoint_part(
+        &mut self,
+        stream: u32,
+        index: u32,
+        count: u32,
+        part: &[u8],
+    ) -> Option<()> {
         let group = self.groups.entry(stream).or_default();
-        let Some(whole) = group.checkpoint.add(index, count, part)? else { return Some(()) };
-        let state = CheckpointState::decode(&whole)?;
-        let (begun, promised, machine) = (true, state.promised, state.machine);
+        let Some(assembled) = group.checkpoint.add(index, count, part)? else { return Some(()) };
+        let state = CheckpointState::decode(&assembled)?;
+        let (has_checkpoint, promised, machine) = (true, state.promised, state.machine);
         self.waiting_bytes -= group.waiting_bytes;
-        *group = RecoveredGroup { machine, begun, promised, ..RecoveredGroup::default() };
+        *group = RecoveredGroup { machine, has_checkpoint, promised, ..RecoveredGroup::default() };
         let applied = group.machine.applied;
         group.configurations.insert(applied, state.configuration);
         group.commit = applied;
@@ -278,50 +302,51 @@ impl<'a> Recovery<'a> {
             let bootstrap_map = PlacementMap::decode(&state.bootstrap_map).ok()?;
             self.bootstrap_map = Some((state.is_initial_member, bootstrap_map));
             self.map = Some(PlacementMap::decode(&state.map).ok()?);
-            self.met = state.met;
+            self.known_members = state.met;
         } else {
             let slots = slots_of(stream, self.shard_count);
             let pages = self.store.adopt_pages(&slots, &state.pages)?;
             self.page_segments.extend(pages.iter().map(|page| page.segment));
             let size: usize = pages.iter().map(|page| page.size as usize).sum();
             self.waiting_bytes_max += WAITING_BYTES_PER_PAGE_BYTE * size;
-            group.listed = pages.iter().copied().collect();
-            self.wanted.insert(stream, pages);
+            group.checkpoint_pages = pages.iter().copied().collect();
+            self.pages_to_fetch.insert(stream, pages);
         }
-        self.begun_count += 1;
-        self.are_needed |= self.begun_count == self.groups.len();
+        self.checkpointed_count += 1;
+        self.is_fetch_due |= self.checkpointed_count == self.groups.len();
         Some(())
     }
 
-    /// So much of a group is known to be chosen. The map is needed at once; keys can wait, as long as there is
-    /// memory for what they wait in.
-    fn advance(&mut self, stream: u32, commit: LogIndex) {
+    /// Raises a group's commit index. Entries of the placement group are applied immediately,
+    /// because startup needs the map. Entries of shards are deferred while they fit in memory.
+    fn advance_commit(&mut self, stream: u32, commit: LogIndex) {
         let Some(group) = self.groups.get_mut(&stream) else { return };
         group.commit = group.commit.max(commit);
         if stream != PLACEMENT_GROUP && self.waiting_bytes <= self.waiting_bytes_max {
             return;
         }
         if stream != PLACEMENT_GROUP {
-            self.page_room = u64::MAX;
+            self.page_budget = u64::MAX;
         }
         if group.pages.iter().any(|(_, page)| page.is_none()) {
-            self.wanted.insert(stream, group.pages.drain(..).map(|(place, _)| place).collect());
+            self.pages_to_fetch
+                .insert(stream, group.pages.drain(..).map(|(location, _)| location).collect());
         }
-        if self.wanted.contains_key(&stream) {
-            self.are_needed = true; // What is behind the next record finds them here.
+        if self.pages_to_fetch.contains_key(&stream) {
+            self.is_fetch_due = true; // The pages arrive before the next record.
             return;
         }
         self.waiting_bytes -= std::mem::take(&mut group.waiting_bytes);
         while let Some((location, page)) = group.pages.pop_front() {
-            if page.and_then(|page| restore(self.store, page)).is_none() {
-                self.foreign.get_or_insert(location);
+            if page.and_then(|page| restore_page(self.store, page)).is_none() {
+                self.unreadable_record.get_or_insert(location);
             }
         }
-        while let Some(outcome) = group.apply_next(self.store, self.history_count) {
+        while let Some(outcome) = group.apply_next(self.store, self.cached_locations_max) {
             if let Outcome::Placement(command) = outcome
                 && let Some(map) = &mut self.map
             {
-                let _refused_alike_everywhere = placement::apply(map, &command);
+                let _rejected_on_all_replicas = placement::apply(map, &command);
             }
         }
     }
@@ -333,22 +358,23 @@ impl Replay for Recovery<'_> {
     }
 
     fn hole(&mut self) {
-        self.is_behind_hole = self.repairs;
+        self.is_after_corruption = self.repair_from_peers;
     }
 
     fn has_copies(&self) -> bool {
-        let can_spare_one = |map: &PlacementMap| {
-            map.shards().iter().all(|shard| VOTERS_TO_SPARE_ONE <= shard.voters.voters.len())
+        let has_enough_voters = |map: &PlacementMap| {
+            map.shards().iter().all(|shard| REPAIR_VOTERS_MIN <= shard.voters.voters.len())
         };
-        let is_understood = self.foreign.is_none() && self.other_shard_count().is_none();
-        self.repairs && is_understood && self.map.as_ref().is_some_and(can_spare_one)
+        let is_readable =
+            self.unreadable_record.is_none() && self.mismatched_shard_count().is_none();
+        self.repair_from_peers && is_readable && self.map.as_ref().is_some_and(has_enough_voters)
     }
 
     fn wanted(&mut self, last: bool) -> Vec<Location> {
-        if !std::mem::take(&mut self.are_needed) && !last {
+        if !std::mem::take(&mut self.is_fetch_due) && !last {
             return Vec::new();
         }
-        std::mem::take(&mut self.wanted).into_values().flatten().collect()
+        std::mem::take(&mut self.pages_to_fetch).into_values().flatten().collect()
     }
 
     fn fetched(
@@ -360,124 +386,157 @@ impl Replay for Recovery<'_> {
     ) {
         match self.groups.get_mut(&stream) {
             Some(group) if kind == RecordKind::Page => {
-                self.page_room = self.page_room.saturating_sub(location.size.into());
-                group.pages.push_back((location, (self.page_room != 0).then_some(payload)));
+                self.page_budget = self.page_budget.saturating_sub(location.size.into());
+                group.pages.push_back((location, (self.page_budget != 0).then_some(payload)));
             }
             Some(_) | None => {
-                self.foreign.get_or_insert(location);
+                self.unreadable_record.get_or_insert(location);
             }
         }
     }
 
-    fn needs(&self, wanted: Location) -> bool {
-        self.groups.values().any(|group| group.listed.contains(&wanted))
+    fn needs(&self, location: Location) -> bool {
+        self.groups.values().any(|group| group.checkpoint_pages.contains(&location))
     }
 
     fn record(&mut self, record: &Record<'_>, location: Location) {
-        if record.stream != PLACEMENT_GROUP && self.other_shard_count().is_some() {
-            return; // Its hash slots are not those that its number would say.
+        if record.stream != PLACEMENT_GROUP && self.mismatched_shard_count().is_some() {
+            return; // The group number maps to other hash slots.
         }
-        if self.is_behind_hole {
-            return self.record_behind_hole(record);
+        if self.is_after_corruption {
+            return self.replay_after_corruption(record);
         }
-        let begun = self.groups.get(&record.stream).is_some_and(|group| group.begun);
-        if self.from_checkpoint && !begun && record.kind != RecordKind::State {
+        let has_checkpoint =
+            self.groups.get(&record.stream).is_some_and(|group| group.has_checkpoint);
+        if self.from_checkpoint && !has_checkpoint && record.kind != RecordKind::State {
             return;
         }
-        let understood = match record.kind {
-            RecordKind::Moved | RecordKind::Page => None, // They are not in the log's order.
-            RecordKind::Entry => self.entry(record, location),
-            RecordKind::State => self.state(record.stream, record.payload),
+        let replayed = match record.kind {
+            RecordKind::Moved | RecordKind::Page => None, // These are never replayed in log order.
+            RecordKind::Entry => self.replay_entry(record, location),
+            RecordKind::State => self.replay_meta_record(record.stream, record.payload),
             RecordKind::Item => {
                 let group = self.groups.entry(record.stream).or_default();
-                if group.items_of != record.stamp[0] {
-                    group.items = SnapshotItems::default(); // An older stream broke off; this one starts over.
-                    group.items_of = record.stamp[0];
+                if group.snapshot_id != record.stamp[0] {
+                    group.items = SnapshotItems::default(); // An earlier transfer was interrupted.
+                    group.snapshot_id = record.stamp[0];
                 }
                 group.items.add(record.payload, LogIndex(record.position), location)
             }
         };
-        if understood.is_none() {
-            self.foreign.get_or_insert(location);
+        if replayed.is_none() {
+            self.unreadable_record.get_or_insert(location);
         }
-        self.advance(record.stream, LogIndex(record.commit));
+        self.advance_commit(record.stream, LogIndex(record.commit));
     }
 }
 
-fn restore(store: &mut Store, page: StoredPayload) -> Option<()> {
+fn restore_page(store: &mut Store, page: StoredPayload) -> Option<()> {
     store.restore_page(&page.open()?)
 }
 
 impl RecoveredGroup {
-    /// Up to so many of the pages that come next, if they were not kept.
+    /// Returns up to `count_max` of the next pages, stopping at the first that is in memory.
     pub(crate) fn pages_to_read(&self, count_max: usize) -> Vec<Location> {
         let next = self.pages.iter().take(count_max).take_while(|(_, page)| page.is_none());
         next.map(|(location, _)| *location).collect()
     }
 
-    /// The first so many of those have been read again.
-    pub(crate) fn take_pages(&mut self, read: Vec<Bytes>) {
+    /// Stores the contents of a prefix of the pages that `pages_to_read` returned.
+    pub(crate) fn set_page_contents(&mut self, read: Vec<Bytes>) {
         for ((_, page), bytes) in self.pages.iter_mut().zip(read) {
             *page = Some(StoredPayload::from(bytes));
         }
     }
 
-    /// Brings the index a step closer to what the log says of this group. `false`: all of it is there.
+    /// Loads one page or a few entries into the index. Returns `false` once the group is fully
+    /// loaded.
     ///
     /// # Errors
-    /// At this place is a page that this release cannot read.
-    pub(crate) fn wake(
+    /// Returns the location of a page that this release cannot read.
+    pub(crate) fn load_step(
         &mut self,
         store: &mut Store,
-        history_count: usize,
+        cached_locations_max: usize,
     ) -> Result<bool, Location> {
         if let Some((location, page)) = self.pages.pop_front() {
-            let page = page.expect("what was not kept is read first");
-            return restore(store, page).map(|()| true).ok_or(location);
+            let page = page.expect("the caller reads missing pages first");
+            return restore_page(store, page).map(|()| true).ok_or(location);
         }
-        let mut applied = (0..ENTRIES_PER_STEP).map(|_| self.apply_next(store, history_count));
+        let mut applied =
+            (0..ENTRIES_PER_STEP).map(|_| self.apply_next(store, cached_locations_max));
         Ok(applied.all(|outcome| outcome.is_some()))
     }
 
-    /// Whether the last entry that names voters names several.
+    /// Returns whether the last configuration entry has more than one voter.
     pub(crate) fn has_other_voters(&mut self) -> bool {
-        self.sort_in();
+        self.sort_entries();
         let mut named =
             self.entries.values().filter_map(|(_, payload, _)| entry::voters_in(payload));
         named.next_back().is_some_and(|named| 1 < named.voters.len())
     }
 
-    /// The log has holes, and this replica is the only one: all that it has is chosen, and what it lacks nobody has.
+    /// Makes the group treat all of its entries as committed and skip missing ones. Valid only for
+    /// a single replica, where no other copy of a lost entry exists.
     pub(crate) fn skip_corrupt_ranges(&mut self) {
-        self.sort_in();
+        self.sort_entries();
         self.commit = self.entries.keys().copied().fold(self.commit, LogIndex::max);
-        self.passes_holes = true;
+        self.skips_gaps = true;
     }
 
-    /// Of two entries of one slot, the later one counts.
-    fn sort_in(&mut self) {
+    /// Returns the consensus core's recovered state, the state machine and the disk locations of
+    /// the unapplied entries.
+    ///
+    /// `initial_voters` is used if the log contains no configuration.
+    pub(crate) fn into_core(
+        mut self,
+        initial_voters: &Configuration,
+    ) -> (Recovered, StateMachine, BTreeMap<LogIndex, Location>) {
+        self.sort_entries();
+        let applied = self.machine.applied;
+        let first = self.entries.keys().next().map_or(applied.0, |index| index.0 - 1);
+        let mark = LogIndex(first.min(applied.0));
+        let voters = self.configurations.range(..=mark).next_back().map(|(_, voters)| voters);
+        let configuration = voters.unwrap_or(initial_voters).clone();
+        let mut locations = BTreeMap::new();
+        let mut entries = Vec::new();
+        for (index, (ballot, payload, location)) in self.entries {
+            if applied < index || planted(Bug::AppliedHoldsSegments) {
+                locations.insert(index, location); // Only unapplied entries pin their segments.
+            }
+            let payload = entry::decode(payload).expect("validated during replay");
+            entries.push(Entry { slot: index, ballot, payload });
+        }
+        let snapshot = SnapshotMark { slot: mark, configuration };
+        let hard_state = HardState { promised: self.promised };
+        let recovered = Recovered { hard_state, snapshot, entries, commit: applied };
+        (recovered, StateMachine { lost: LogIndex(0), ..self.machine }, locations)
+    }
+
+    /// Moves `unsorted` into `entries`. Of two entries with the same log index, the later one wins.
+    fn sort_entries(&mut self) {
         self.entries.extend(std::mem::take(&mut self.unsorted));
     }
 
-    /// Applies the next entry, if it is there and known to be chosen.
-    fn apply_next(&mut self, store: &mut Store, history_count: usize) -> Option<Outcome> {
-        self.sort_in();
-        if self.passes_holes
+    /// Applies the next entry if it is present and known to be committed.
+    fn apply_next(&mut self, store: &mut Store, cached_locations_max: usize) -> Option<Outcome> {
+        self.sort_entries();
+        if self.skips_gaps
             && let Some((&next, _)) = self.entries.range(self.machine.applied.next()..).next()
             && next != self.machine.applied.next()
         {
             (self.machine.applied, self.machine.lost) = (next.previous(), next.previous());
             (self.entries, self.applied_bytes) = (self.entries.split_off(&next), 0);
         }
-        let slot = self.machine.applied.next();
-        let (_, payload, location) = self.entries.get(&slot).filter(|_| slot <= self.commit)?;
-        self.entry_locations.push(slot, *location, history_count, None);
-        let outcome = self.machine.apply(slot, payload, *location, store);
+        let index = self.machine.applied.next();
+        let (_, payload, location) = self.entries.get(&index).filter(|_| index <= self.commit)?;
+        self.entry_locations.push(index, *location, cached_locations_max, None);
+        let outcome = self.machine.apply(index, payload, *location, store);
         if let Some(voters) = entry::voters_in(payload) {
-            self.configurations.insert(slot, voters);
+            self.configurations.insert(index, voters);
         }
         let kept_max = if buggify(BuggifyPoint::NothingKept) { 0 } else { APPLIED_KEPT_MAX as u64 };
-        let kept = slot.0.saturating_sub(kept_max);
+        let kept = index.0.saturating_sub(kept_max);
         self.applied_bytes += payload.len();
         while let Some(first) = self.entries.first_entry()
             && (first.key().0 <= kept || RETAINED_BYTES_MAX < self.applied_bytes as u64)
@@ -485,34 +544,6 @@ impl RecoveredGroup {
             self.applied_bytes -= first.remove().1.len();
         }
         Some(outcome)
-    }
-
-    /// What the core takes over, and where those of its entries lie in the log that are not applied yet.
-    ///
-    /// `bootstrap_map` are the voters if the log never named any.
-    pub(crate) fn into_core(
-        mut self,
-        bootstrap_map: &Configuration,
-    ) -> (Recovered, StateMachine, BTreeMap<LogIndex, Location>) {
-        self.sort_in();
-        let applied = self.machine.applied;
-        let first = self.entries.keys().next().map_or(applied.0, |slot| slot.0 - 1);
-        let mark = LogIndex(first.min(applied.0));
-        let voters = self.configurations.range(..=mark).next_back().map(|(_, voters)| voters);
-        let configuration = voters.unwrap_or(bootstrap_map).clone();
-        let mut locations = BTreeMap::new();
-        let mut entries = Vec::new();
-        for (slot, (ballot, payload, location)) in self.entries {
-            if applied < slot || planted(Bug::AppliedHoldsSegments) {
-                locations.insert(slot, location); // Of one that is applied, nobody asks where it is.
-            }
-            let payload = entry::decode(payload).expect("checked when it was replayed");
-            entries.push(Entry { slot, ballot, payload });
-        }
-        let snapshot = SnapshotMark { slot: mark, configuration };
-        let hard_state = HardState { promised: self.promised };
-        let recovered = Recovered { hard_state, snapshot, entries, commit: applied };
-        (recovered, StateMachine { lost: LogIndex(0), ..self.machine }, locations)
     }
 }
 

@@ -1,4 +1,4 @@
-//! HEADER
+//! Builds consensus groups from the state that log replay recovered.
 
 use std::collections::BTreeMap;
 
@@ -15,45 +15,6 @@ use crate::replication::{EntryLocations, Group, Unapplied, build_core, fencing};
 use crate::state_machine::StateMachine;
 use crate::storage::{Storage, UnappliedBytes};
 
-/// A group as the log has it, or one that never was.
-pub(crate) fn restore_group(
-    number: u32,
-    replica: ReplicaId,
-    voters: Configuration,
-    config: &NodeConfig,
-    recovered: Option<RecoveredGroup>,
-    unapplied_bytes: UnappliedBytes,
-) -> Group {
-    let seed = replica.0 ^ (u64::from(number) << 32) ^ runtime::random_u64();
-    let mut entry_locations = EntryLocations::default();
-    let (recovered, machine, places) = match recovered {
-        Some(mut group) => {
-            entry_locations = std::mem::take(&mut group.entry_locations);
-            let (recovered, machine, places) = group.into_core(&voters);
-            (Some(recovered), machine, places)
-        }
-        None => (None, StateMachine::default(), BTreeMap::new()),
-    };
-    let mut core = build_core(replica, voters, config, seed, recovered);
-    let applied = machine.applied;
-    let mut effects = Vec::new();
-    core.step(now(), Input::Applied(applied), &mut effects);
-    assert!(effects.is_empty(), "a replica does nothing before it is asked to");
-    let promised = core.status().promised;
-    if machine.discarded_upto == fencing::UNKNOWN_LOSS {
-        observe(replica, number, || Fact::Forgot);
-    }
-    observe(replica, number, || Fact::Restarted { applied, state: machine.digest, promised });
-    observe(replica, number, || {
-        let slots = applied.next().0..=core.status().last.0;
-        let entries = slots.filter_map(|slot| core.entry(LogIndex(slot)));
-        let digest = |entry: &Entry| digest(0, &entry::encode(&entry.payload));
-        Fact::Recovered(entries.map(|entry| (entry.slot, entry.ballot, digest(entry))).collect())
-    });
-    let unapplied = Unapplied::new(places, unapplied_bytes);
-    Group::new(number, core, machine, unapplied).with_entry_locations(entry_locations)
-}
-
 /// Builds all groups at startup. The placement group is restored at once. A shard that has state in
 /// `recovered` stays there until the loader gets to it, and has a placeholder until then.
 pub(crate) fn restore_groups(
@@ -64,12 +25,56 @@ pub(crate) fn restore_groups(
 ) -> Vec<Group> {
     let (replica, config) = (context.replica(), context.config());
     let restore = |number| {
-        let (voters, total) = (placement.first_voters(number), storage.unapplied_counter());
+        let (voters, unapplied_bytes) =
+            (placement.first_voters(number), storage.unapplied_counter());
         let state = if number == PLACEMENT_GROUP { recovered.remove(&number) } else { None };
         match recovered.contains_key(&number) {
-            true => Group::placeholder(number, build_core(replica, voters, config, 0, None), total),
-            false => restore_group(number, replica, voters, config, state, total),
+            true => Group::placeholder(
+                number,
+                build_core(replica, voters, config, 0, None),
+                unapplied_bytes,
+            ),
+            false => restore_group(number, replica, voters, config, state, unapplied_bytes),
         }
     };
     (0..context.group_count()).map(restore).collect()
+}
+
+/// Builds one group from its recovered state, or a new group if `recovered` is `None`.
+pub(super) fn restore_group(
+    number: u32,
+    replica: ReplicaId,
+    voters: Configuration,
+    config: &NodeConfig,
+    recovered: Option<RecoveredGroup>,
+    unapplied_bytes: UnappliedBytes,
+) -> Group {
+    let seed = replica.0 ^ (u64::from(number) << 32) ^ runtime::random_u64();
+    let mut entry_locations = EntryLocations::default();
+    let (recovered, machine, locations) = match recovered {
+        Some(mut group) => {
+            entry_locations = std::mem::take(&mut group.entry_locations);
+            let (recovered, machine, locations) = group.into_core(&voters);
+            (Some(recovered), machine, locations)
+        }
+        None => (None, StateMachine::default(), BTreeMap::new()),
+    };
+    let mut core = build_core(replica, voters, config, seed, recovered);
+    let applied = machine.applied;
+    let mut effects = Vec::new();
+    core.step(now(), Input::Applied(applied), &mut effects);
+    assert!(effects.is_empty(), "restoring the applied index has no effects");
+    let promised = core.status().promised;
+    if machine.discarded_upto == fencing::UNKNOWN_LOSS {
+        observe(replica, number, || Fact::Forgot);
+    }
+    observe(replica, number, || Fact::Restarted { applied, state: machine.digest, promised });
+    observe(replica, number, || {
+        let indexes = applied.next().0..=core.status().last.0;
+        let entries = indexes.filter_map(|index| core.entry(LogIndex(index)));
+        let digest = |entry: &Entry| digest(0, &entry::encode(&entry.payload));
+        Fact::Recovered(entries.map(|entry| (entry.slot, entry.ballot, digest(entry))).collect())
+    });
+    let unapplied = Unapplied::new(locations, unapplied_bytes);
+    Group::new(number, core, machine, unapplied).with_entry_locations(entry_locations)
 }

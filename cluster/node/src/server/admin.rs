@@ -1,8 +1,8 @@
-//! HEADER
+//! The node's interface for admin commands. Each method delegates to the responsible module.
 
-use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 
+use evenkeel_wire::error::RequestError;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Decided, NodeState, Operated, Operation, ShardState};
@@ -53,55 +53,58 @@ impl Node {
         }
     }
 
-    /// [`Node::run_admin_command`], with the error as the text of a RESP error reply.
+    /// Like [`Node::run_admin_command`], but returns the error as the text of a RESP error reply.
     ///
     /// # Errors
-    /// As `run_admin_command`.
+    /// The text says whether the command was not applied or its outcome is unknown.
     pub async fn operate(self: Rc<Node>, operation: Operation) -> Result<Operated, String> {
         Ok(self.run_admin_command(operation).await?)
     }
 
-    /// How many groups lack this replica's vote until it has from others what it has lost.
+    /// Returns the number of groups in which this node cannot vote until its log is repaired.
     pub fn repair_count(&self) -> usize {
         self.log_repair.repair_count()
     }
 
-    /// Whether the map, as far as this node knows it, has this replica no more.
+    /// Returns whether this node is missing from its own copy of the placement map.
     pub fn is_removed(&self) -> bool {
         self.placement.is_removed()
     }
 
-    /// Lets a node of this name join. Returns the epoch at which it is expected or there.
+    /// Allows a node with this name to join. Returns the epoch of a map in which it is a member or
+    /// pending member.
     ///
     /// # Errors
-    /// As `operate`.
+    /// See [`Node::operate`].
     pub async fn expect_node(self: &Rc<Node>, name: &str) -> Result<u64, String> {
         Ok(self.admin.expect_node(name).await?)
     }
 
-    /// Removes a node that votes on no shard, or a name that is expected. Returns the epoch at which it
-    /// is gone.
+    /// Removes a pending member, or a node that has no replicas. Returns the epoch of a map without
+    /// it.
     ///
     /// # Errors
-    /// As `operate`.
+    /// See [`Node::operate`].
     pub async fn remove_node(self: &Rc<Node>, name: &str) -> Result<u64, String> {
         Ok(self.admin.remove_node(name).await?)
     }
 
-    /// Every node of the map, and every name that is expected, by name.
+    /// Returns all members and pending members, sorted by name.
     pub fn node_states(&self) -> Vec<NodeState> {
         self.admin.node_states()
     }
 
-    /// Has a pass begun at once. It is over when `ScrubStatus::answered` is what `asked` is now.
+    /// Requests an immediate scrub pass. It has completed when `ScrubStatus::answered` reaches the
+    /// current value of `ScrubStatus::asked`.
     pub fn ask_for_scrub(&self) {
         self.scrubber.ask_for_scrub();
     }
 
-    /// Has a node lead a shard, or, without a name, whoever can best. Returns once it does.
+    /// Transfers a shard's leadership to the named node, or to the best voter. Returns once the new
+    /// leader is in place.
     ///
     /// # Errors
-    /// As `operate`.
+    /// See [`Node::operate`].
     pub async fn transfer_leader(
         self: &Rc<Node>,
         shard: u16,
@@ -110,10 +113,10 @@ impl Node {
         Ok(self.admin.transfer_leader(shard, to).await?)
     }
 
-    /// Gives a shard these voters. Returns once that is decided.
+    /// Sets the voters of a shard. Returns once the new map is committed.
     ///
     /// # Errors
-    /// As `operate`.
+    /// See [`Node::operate`].
     pub async fn move_shard(
         self: &Rc<Node>,
         shard: u16,
@@ -122,25 +125,26 @@ impl Node {
         Ok(self.admin.move_shard(shard, voters).await?)
     }
 
-    /// Takes every vote from a node, and leadership before that: afterwards it may go for good. What
-    /// could not be moved is in `Decided::stuck`. Returns once it is decided.
+    /// Moves all replicas and leaderships off a node, so that it can be removed. Returns once the
+    /// new map is committed. `Decided::stuck` lists the shards that cannot be moved.
     ///
     /// # Errors
-    /// As `operate`.
+    /// See [`Node::operate`].
     pub async fn drain_node(self: &Rc<Node>, name: &str) -> Result<Decided, String> {
         Ok(self.admin.drain_node(name).await?)
     }
 
-    /// Spreads votes evenly over all nodes but some, and returns once that is decided. If they are, it spreads leaders,
-    /// and returns once those lead.
+    /// Spreads replicas evenly over all nodes except `without`, and returns once the new map is
+    /// committed. If they are already balanced, spreads leaders instead and waits for the
+    /// transfers.
     ///
     /// # Errors
-    /// As `operate`.
+    /// See [`Node::operate`].
     pub async fn balance(self: &Rc<Node>, without: &[String]) -> Result<Decided, String> {
         Ok(self.admin.balance(without).await?)
     }
 
-    /// Every shard as its leader sees it.
+    /// Returns the state of every shard, as reported by its leader.
     pub async fn shard_states(self: &Rc<Node>) -> Vec<ShardState> {
         self.admin.shard_states().await
     }

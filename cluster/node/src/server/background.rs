@@ -1,4 +1,7 @@
-//! HEADER
+//! Starts the node's background tasks and runs the periodic ones.
+//!
+//! **Invariant.** Compaction and scrubbing start only after all shards are loaded, because the
+//! index does not show which parts of the log are live until then.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,20 +12,32 @@ use evenkeel_runtime as runtime;
 use crate::replication::{ExpiryCursor, HELD_COUNT_MAX};
 use crate::server::Node;
 
+/// The period of `run_periodic_tasks`.
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Between two turns while there is more to do.
-const PAUSE: Duration = Duration::from_millis(2);
+/// The pause between two expiry batches.
+const EXPIRY_PAUSE: Duration = Duration::from_millis(2);
 
-/// After so many, other chores have their turn.
-const TURNS_MAX: usize = 16;
+/// Maximum number of consecutive expiry batches before the other periodic tasks run.
+const EXPIRY_BATCH_COUNT_MAX: usize = 16;
 
 impl Node {
-    /// Runs for as long as the node.
-    pub(crate) async fn run_periodic_tasks(self: Rc<Node>) {
-        let (mut walk, mut is_more) = (ExpiryCursor::default(), false);
+    /// Spawns all background tasks. `to_repair` lists the corrupt ranges that log repair must
+    /// cover.
+    pub(super) fn spawn_background_tasks(self: &Rc<Node>, to_repair: Vec<DamagedRange>) {
+        self.peers.start();
+        self.peers.start_resolvers(self.context.config());
+        drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
+        drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
+        drop(runtime::spawn(Rc::clone(self).run_periodic_tasks()));
+        drop(runtime::spawn(Rc::clone(self).run_maintenance(to_repair)));
+    }
+
+    /// Runs the periodic tasks until the log is closed.
+    async fn run_periodic_tasks(self: Rc<Node>) {
+        let (mut cursor, mut has_more) = (ExpiryCursor::default(), false);
         loop {
-            if !is_more {
+            if !has_more {
                 runtime::next_tick(TASK_INTERVAL).await;
             }
             if self.context.is_closing() {
@@ -30,7 +45,7 @@ impl Node {
             }
             self.storage.engine_mut().tick();
             self.cache.tick();
-            is_more = self.expire(&mut walk).await;
+            has_more = self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
                 (0..self.context.group_count()).for_each(|group| self.membership.reconcile(group));
                 self.groups.transfer_if_reads_stall();
@@ -44,33 +59,25 @@ impl Node {
         }
     }
 
-    /// Many keys may be over at once: they go in small steps, with requests in between. Whether more are left.
-    pub(crate) async fn expire(&self, walk: &mut ExpiryCursor) -> bool {
-        for _ in 0..TURNS_MAX {
+    /// Removes expired keys in small batches, so that requests can run in between. Returns whether
+    /// expired keys remain.
+    pub(crate) async fn expire(&self, cursor: &mut ExpiryCursor) -> bool {
+        for _ in 0..EXPIRY_BATCH_COUNT_MAX {
             if self.context.is_closing() {
                 return false; // Nothing may be appended to a log that is being closed.
             }
             let more_in_cache = self.cache.expire_keys();
-            let more_in_default = self.expiry.expire_keys(walk);
+            let more_in_default = self.expiry.expire_keys(cursor);
             if !more_in_cache && !more_in_default {
                 return false;
             }
-            runtime::sleep(PAUSE).await;
+            runtime::sleep(EXPIRY_PAUSE).await;
         }
         true
     }
 
-    pub(super) fn run(self: &Rc<Node>, to_repair: Vec<DamagedRange>) {
-        self.peers.start();
-        self.peers.start_resolvers(self.context.config());
-        drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
-        drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
-        drop(runtime::spawn(Rc::clone(self).run_periodic_tasks()));
-        drop(runtime::spawn(Rc::clone(self).run_upkeep(to_repair)));
-    }
-
-    /// What looks after the log begins when it is known what of it is needed.
-    async fn run_upkeep(self: Rc<Node>, to_repair: Vec<DamagedRange>) {
+    /// Loads all shards, waits for log repair if necessary, then starts compaction and scrubbing.
+    async fn run_maintenance(self: Rc<Node>, to_repair: Vec<DamagedRange>) {
         self.loader.load_all().await;
         if !to_repair.is_empty() {
             self.log_repair.wait_for_repair().await;

@@ -12,9 +12,9 @@ use crate::pipeline::PipelineOrder;
 use crate::server::Node;
 
 impl Node {
-    /// Starts a data command. The reply is there at once if nothing has to be waited for.
+    /// Starts a data command. Returns `Execution::Done` if the command does not have to wait.
     ///
-    /// `order` belongs to the connection. What is not a data command gets a clear error.
+    /// `order` is the connection's pipeline order. Any other kind of command gets an error reply.
     pub fn execute(
         self: &Rc<Node>,
         keyspace: u8,
@@ -25,8 +25,9 @@ impl Node {
         self.router.execute(keyspace, arguments, command, order)
     }
 
-    /// Starts a transaction: all of the commands or none. The reply is an array, or the null array if
-    /// a watched key has changed. In the `default` keyspace all keys must be of one hash slot.
+    /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
+    /// the null array if a watched key has changed. In the `default` keyspace, all keys must be in
+    /// one hash slot.
     pub fn transaction(
         self: &Rc<Node>,
         keyspace: u8,
@@ -37,7 +38,7 @@ impl Node {
         self.router.transaction(keyspace, commands, watches, order)
     }
 
-    /// The versions of keys, for `WATCH`: one entry a key, or the error to answer with.
+    /// Returns the version of each key for `WATCH`, or the error reply.
     pub async fn watch(
         self: Rc<Node>,
         keyspace: u8,
@@ -47,15 +48,17 @@ impl Node {
         Rc::clone(&self.router).watch(keyspace, keys, order).await
     }
 
-    /// Bytes that the reply to a command may have, as far as this node can tell: of a value of which it has no
-    /// replica, the most that is possible. What has to come back from the cache's SSD counts too, returned or not. Cost:
-    /// a look at each key of a command that returns values.
+    /// Estimates an upper bound on the size of a command's reply, in bytes.
+    ///
+    /// A value of which this node has no replica counts as the maximum value size. Values that must
+    /// be read from the disk tier count even if they are not returned. Costs one lookup per key for
+    /// commands that return values.
     pub fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
         self.reply_sizes.reply_size(keyspace, command)
     }
 
-    /// An `MGET` in `default` whose parts together may be too large: they are not all had at once. `None`: it is
-    /// no such command.
+    /// Starts an `MGET` in `default` whose values may be too large to fetch at once, and fetches
+    /// them in batches. Returns `None` for any other command.
     pub fn mget_in_pieces(
         self: &Rc<Node>,
         command: &Command<'_>,
@@ -64,8 +67,8 @@ impl Node {
         self.router.mget_in_pieces(command, order)
     }
 
-    /// The common case without a `Reply` in between: hands the value of a key in `cache` to `take`.
-    /// `None`: nothing was done, go the long way.
+    /// Fast path for `GET` in `cache`: passes the value to `take` without building a `Reply`.
+    /// Returns `None` if nothing was done and the caller must use `execute`.
     pub fn cache_get<T>(
         &self,
         key: &[u8],
@@ -75,7 +78,8 @@ impl Node {
         self.cache.cache_get(key, order, take)
     }
 
-    /// The common `SET` without a `Reply` in between. False: nothing was done, go the long way.
+    /// Fast path for `SET` in `cache`, which builds no `Reply`. Returns `false` if nothing was done
+    /// and the caller must use `execute`.
     pub fn cache_set(
         &self,
         key: &[u8],
@@ -86,8 +90,8 @@ impl Node {
         self.cache.cache_set(key, value, options, order)
     }
 
-    /// `GET` without a `Reply` in between: hands the value of a key in `default` to `take`, if this node
-    /// may answer at once and has the bytes in memory. `None`: go the long way.
+    /// Fast path for `GET` in `default`: passes the value to `take` if this node may answer
+    /// immediately and has the value in memory. Returns `None` if the caller must use `execute`.
     pub fn get_now<T>(
         &self,
         key: &[u8],
@@ -97,13 +101,13 @@ impl Node {
         self.router.get_now(key, order, take)
     }
 
-    /// What `warm` needs to know of a key; `None` if its commands will not be carried out here.
+    /// Returns the prefetch hint for a key, or `None` if its commands will not run on this node.
     #[inline]
     pub fn hint(&self, keyspace: u8, key: &[u8]) -> Option<Hint> {
         self.router.hint(keyspace, key)
     }
 
-    /// Fetches what commands about these keys will read. Changes nothing.
+    /// Prefetches the data of these keys into the CPU caches. Changes no state.
     pub fn warm(&self, hints: &[Hint]) {
         self.router.warm(hints);
     }

@@ -1,4 +1,4 @@
-//! HEADER
+//! Dispatches frames from peers to the modules that handle them.
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::peer::Message as Frame;
@@ -7,24 +7,6 @@ use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
 
 use crate::server::Node;
 use crate::transport::{PeerHandler, Peers, codec};
-
-impl Node {
-    fn receive_batch(&self, from: ReplicaId, name: &str, batch: ConsensusBatch) {
-        self.placement.compare_maps(from, name, batch.map_epoch);
-        if batch.sent_us != 0 {
-            self.peers.compare_clocks(name, batch.sent_us, self.context.config().timing.drift_ppm);
-        }
-        for envelope in batch.messages {
-            // A life that was replaced has no say any more, and nobody speaks for another.
-            let genuine = envelope.from == from.0 && envelope.to == self.context.replica().0;
-            let known = envelope.shard < self.context.group_count();
-            let Some(message) = envelope.message.filter(|_| genuine && known) else { continue };
-            if let Some(message) = codec::from_wire(message) {
-                self.groups.receive(envelope.shard, from, message);
-            }
-        }
-    }
-}
 
 impl PeerHandler for Node {
     fn peers(&self) -> &Peers {
@@ -66,6 +48,31 @@ impl PeerHandler for Node {
             | Frame::JoinReply(_)
             | Frame::StatusRequest(_)
             | Frame::StatusReply(_) => tracing::debug!("a frame out of place was ignored"),
+        }
+    }
+}
+
+impl Node {
+    /// Delivers a batch of consensus messages to their groups. Drops invalid messages.
+    fn receive_batch(&self, from: ReplicaId, name: &str, batch: ConsensusBatch) {
+        self.placement.compare_maps(from, name, batch.map_epoch);
+        if batch.sent_us != 0 {
+            self.peers.compare_clocks(name, batch.sent_us, self.context.config().timing.drift_ppm);
+        }
+        for envelope in batch.messages {
+            // Drop messages for an earlier incarnation of this node, and messages whose sender is
+            // not the connected peer.
+            let is_addressed_correctly =
+                envelope.from == from.0 && envelope.to == self.context.replica().0;
+            let is_known_group = envelope.shard < self.context.group_count();
+            let Some(message) =
+                envelope.message.filter(|_| is_addressed_correctly && is_known_group)
+            else {
+                continue;
+            };
+            if let Some(message) = codec::from_wire(message) {
+                self.groups.receive(envelope.shard, from, message);
+            }
         }
     }
 }

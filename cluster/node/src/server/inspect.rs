@@ -1,4 +1,4 @@
-//! HEADER
+//! Read-only access to a node's internal state, for tests and the simulator's oracles.
 
 use std::collections::BTreeMap;
 
@@ -8,59 +8,62 @@ use evenkeel_core::paxos::timing::Limits;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::{Found, Rank, UnspilledKey};
 
-use crate::diagnostics::observe::{Alike, KeyState, Memory, Queue};
+use crate::diagnostics::observe::{KeyState, KeysAtRank, Memory, Queue};
 use crate::router::SERVED_COUNT_MAX;
 use crate::server::Node;
 use crate::transport::SendQueue;
 
 impl Node {
-    /// How often it has found that a peer's clock and its own differ by more than leases allow for.
+    /// Returns how often a peer's clock rate differed from this node's by more than leases allow.
     pub fn clock_alarms(&self) -> u64 {
         self.peers.clock_alarms()
     }
 
-    /// Whether it leads a group with a lease, and nothing has waited for its disk for so long. `now` is by its own clock.
+    /// Returns whether this node leads a group with a valid lease, and no disk operation has been
+    /// pending for longer than `wait_max`. `now` is on this node's clock.
     pub fn leads_well(&self, group: u32, now: Micros, wait_max: Micros) -> bool {
-        let written = self.groups.oldest_unflushed();
-        let read = self.storage.oldest_read();
-        let is_prompt = written.into_iter().chain(read).all(|since| now.since(since) <= wait_max);
-        is_prompt && self.groups.get(group).lease_holds(now)
+        let oldest_write = self.groups.oldest_unflushed();
+        let oldest_read = self.storage.oldest_read();
+        let is_disk_responsive =
+            oldest_write.into_iter().chain(oldest_read).all(|since| now.since(since) <= wait_max);
+        is_disk_responsive && self.groups.get(group).lease_holds(now)
     }
 
-    /// Of the placement map, as this node knows it.
+    /// Returns the epoch of this node's placement map.
     pub fn map_epoch(&self) -> u64 {
         self.placement.map().epoch()
     }
 
-    /// All keys of a shard's group as this replica has them, and the last slot that it has applied. Replicas that
-    /// have applied the same slots have the same keys. Costs a walk over all of them.
-    pub fn keys_of(&self, group: u32) -> (LogIndex, BTreeMap<(u16, Rank), Alike>) {
+    /// Returns the applied index and all keys of a shard's group. Replicas with the same applied
+    /// index have the same keys. Takes time linear in the number of keys.
+    pub fn keys_of(&self, group: u32) -> (LogIndex, BTreeMap<(u16, Rank), KeysAtRank>) {
         let (applied, store) = (self.groups.get(group).machine().applied, self.storage.store());
-        let mut keys: BTreeMap<(u16, Rank), Alike> = BTreeMap::new();
+        let mut keys: BTreeMap<(u16, Rank), KeysAtRank> = BTreeMap::new();
         for slot in self.context.slots_of(group) {
-            for (rank, known) in store.all_from(slot, Rank::default()) {
-                let alike = keys.entry((slot, rank)).or_default();
-                alike.count += 1;
+            for (rank, unspilled) in store.all_from(slot, Rank::default()) {
+                let at_rank = keys.entry((slot, rank)).or_default();
+                at_rank.count += 1;
                 if let Ok(UnspilledKey {
                     key,
                     found: Found { version, expires_at_ms, size, .. },
                     ..
-                }) = known
+                }) = unspilled
                 {
                     let state = KeyState { version, expires_at_ms, size };
-                    alike.named.insert(Bytes::copy_from_slice(key), state);
+                    at_rank.named.insert(Bytes::copy_from_slice(key), state);
                 }
             }
         }
         (applied, keys)
     }
 
-    /// The sequence up to which the engine says that all records of the log are durable.
+    /// Returns the sequence number up to which the engine reports the log as durable.
     pub fn log_durable(&self) -> u64 {
         self.storage.engine().durable().0
     }
 
-    /// What grows while a peer or the disk is slow; not answers that wait for a peer, nor requests that are held back.
+    /// Returns the queues that grow while a peer or the disk is slow. Excludes replies that wait
+    /// for a peer and requests that are held back.
     pub fn queues(&self) -> Vec<Queue> {
         let queue = |what, length: usize, max: usize| Queue {
             what,
@@ -83,7 +86,7 @@ impl Node {
             let max = self.context.config().retained_max;
             queues.push(Queue { what: "applied entries of a group in memory", length, max });
             if role == Role::Leader {
-                // What it found when it was elected, it could not refuse.
+                // The limit does not apply to entries that the leader inherited at its election.
                 let length = last.0.saturating_sub(commit.0.max(group.term().opening));
                 let max = Limits::default().window_count_max;
                 queues.push(Queue { what: "proposals of a group open", length, max });
@@ -92,7 +95,7 @@ impl Node {
         queues
     }
 
-    /// Of each keyspace, by their numbers.
+    /// Returns the memory usage of each keyspace, indexed by keyspace number.
     pub fn memory(&self) -> [Memory; 2] {
         [self.storage.store(), self.cache.store()].map(|store| {
             let max = if store.has_keys_only() { u64::MAX } else { store.memory_bytes_max() };

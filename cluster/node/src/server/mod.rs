@@ -1,4 +1,7 @@
-//! HEADER
+//! `Node`, the public interface of this crate: startup, request entry points, background tasks,
+//! status and shutdown.
+//!
+//! This is the top layer. It connects the other modules and delegates to them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -71,7 +74,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Hands leadership over, as far as there is somebody to take it. Ends within `limit`.
+    /// Begins shutdown and transfers this node's leaderships to other voters. Returns when it leads
+    /// no group, or after `limit`.
     pub async fn drain(self: &Rc<Node>, limit: Duration) {
         self.context.begin_stop();
         if self.placement.map().nodes().len() == 1 {
@@ -95,8 +99,10 @@ impl Node {
         }
     }
 
-    /// Waits until everything appended is durable and the log says that it ends there. The process ends
-    /// after this. `false`: the disk did not answer in time, and whoever waits for it may wait for ever.
+    /// Flushes the log and marks it as cleanly closed. The process must exit afterwards.
+    ///
+    /// Returns `false` if the disk did not respond in time. Waiting for the disk may then block
+    /// forever.
     pub async fn stop(self: &Rc<Node>) -> bool {
         self.context.begin_stop();
         self.peers.stop();

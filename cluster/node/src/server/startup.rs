@@ -1,7 +1,7 @@
-//! The node: one engine, one replica of each group, links to the other members.
+//! Node startup: validates the configuration, then bootstraps an empty data directory or recovers
+//! an existing one.
 //!
-//! Everything runs on one thread. `RefCell`s are borrowed between awaits only, and always in this order:
-//! a group, then the store or the engine.
+//! **Invariant.** A node runs only after its bootstrap record is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,42 +30,42 @@ use crate::state_machine::{MetaRecord, meta_record};
 use crate::storage::to_log_record;
 use crate::transport::{ListenerState, NodeIdentity, Phase, run_listener};
 
-/// What a node has before it runs: an engine, and what the engine remembered.
+/// The opened engine and the state from which a node is built.
 pub(super) struct StartupState {
     pub(super) engine: Engine,
     pub(super) replica: ReplicaId,
     pub(super) is_initial_member: bool,
-    /// The map the node began with, and the one it has now.
+    /// The placement map with which this node was bootstrapped. `map` is the current one.
     pub(super) bootstrap_map: PlacementMap,
     pub(super) map: PlacementMap,
-    pub(super) met: Vec<(String, ReplicaId)>,
+    pub(super) known_members: Vec<(String, ReplicaId)>,
     pub(super) recovered: BTreeMap<u32, RecoveredGroup>,
     pub(super) page_segments: BTreeSet<u32>,
-    /// Where the log has holes.
+    /// The corrupt ranges of the log.
     damaged: Vec<DamagedRange>,
 }
 
 impl Node {
-    /// Recovers what the disk holds (or finds out who this node is, if it holds nothing), and runs.
+    /// Starts a node: recovers its state from the disk, or bootstraps if the disk is empty.
     ///
-    /// Returns when peers can connect; the cluster may need longer until it serves.
+    /// Returns once peers can connect. The cluster may need longer before it serves requests.
     ///
     /// # Errors
-    /// See `NodeError`.
+    /// See [`NodeError`].
     pub async fn start(config: NodeConfig, disk: Box<dyn Disk>) -> Result<Rc<Node>, NodeError> {
         Node::start_with(config, disk, None).await
     }
 
-    /// As `start`; the keyspace `cache` overflows to a disk, if one is given.
+    /// Like [`Node::start`], with an optional disk tier for the `cache` keyspace.
     ///
     /// # Errors
-    /// See `NodeError`.
+    /// See [`NodeError`].
     pub async fn start_with(
         config: NodeConfig,
         mut disk: Box<dyn Disk>,
         cache_disk: Option<CacheDisk>,
     ) -> Result<Rc<Node>, NodeError> {
-        check(&config)?;
+        validate_config(&config)?;
         let listener = TcpListener::bind(config.listen_peer)
             .await
             .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
@@ -81,23 +81,23 @@ impl Node {
             slot_of: slots::slot,
         });
         if config.default_ordered {
-            store.enable_ordered_index(); // Before recovery brings the first keys.
+            store.enable_ordered_index(); // Must precede recovery, which inserts keys.
         }
         track_changes(&mut store, config.cluster.shard_count);
         let areas = disk.areas().map_err(|source| NodeError::Config {
             problem: format!("the data directory cannot be listed: {source}"),
         })?;
         let mut startup_state = if areas.is_empty() {
-            let founding = initial_map(&config.cluster)?.encode().into();
-            listener_state.set_phase(Phase::Forming(founding));
-            found(&config, disk, bootstrap_node(&config).await?).await?
+            let encoded_map = initial_map(&config.cluster)?.encode().into();
+            listener_state.set_phase(Phase::Forming(encoded_map));
+            initialize(&config, disk, bootstrap_node(&config).await?).await?
         } else {
             recover(&config, disk, &mut store).await?
         };
         let damaged = std::mem::take(&mut startup_state.damaged);
         let node = assemble(config, startup_state, store);
         if node.storage.engine().free_space() != u64::MAX {
-            // Before all keys are there, nobody knows what may still be written.
+            // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;
         }
         if let Some(cache_disk) = cache_disk {
@@ -105,31 +105,32 @@ impl Node {
         }
         listener_state.set_phase(Phase::Running(Rc::clone(&node)));
         if node.context.config().engine.serve_with_holes {
-            node.run(Vec::new());
+            node.spawn_background_tasks(Vec::new());
             node.log_repair.accept_data_loss(&damaged).await;
         } else {
-            node.run(damaged);
+            node.spawn_background_tasks(damaged);
         }
         Ok(node)
     }
 }
 
-/// Begins a life on an empty disk.
-async fn found(
+/// Initializes an empty disk, and waits until the bootstrap record is durable.
+async fn initialize(
     config: &NodeConfig,
     disk: Box<dyn Disk>,
-    birth: Bootstrap,
+    bootstrap: Bootstrap,
 ) -> Result<StartupState, NodeError> {
-    let Bootstrap { replica, is_initial_member, map, met } = birth;
+    let Bootstrap { replica, is_initial_member, map, known_members } = bootstrap;
     let identity =
         Identity { cluster: config.cluster.id, node: replica.0, name: config.name.clone() };
     let mut engine = Engine::create(disk, config.engine.clone(), identity).await?;
-    let known = met.iter().cloned().map(|(name, replica)| MetaRecord::Met { name, replica });
-    // The map comes last: without it the node was never born, and asks again.
-    let states = known.chain([MetaRecord::Bootstrap { is_initial_member, map: map.encode() }]);
+    let known =
+        known_members.iter().cloned().map(|(name, replica)| MetaRecord::Met { name, replica });
+    // The bootstrap record comes last, so that its presence shows that initialization completed.
+    let records = known.chain([MetaRecord::Bootstrap { is_initial_member, map: map.encode() }]);
     let part_size = meta_record::part_size(engine.segment_size());
     let mut sequence = engine.durable();
-    for payload in states.flat_map(|state| state.payloads(part_size)) {
+    for payload in records.flat_map(|record| record.payloads(part_size)) {
         sequence = engine.append(&to_log_record(PLACEMENT_GROUP, LogIndex(0), &payload))?.0;
     }
     let mut events = Vec::new();
@@ -144,35 +145,35 @@ async fn found(
         is_initial_member,
         bootstrap_map,
         map,
-        met,
+        known_members,
         recovered,
         page_segments,
         damaged,
     })
 }
 
-/// Takes up a life where the disk left it.
+/// Opens an existing data directory and replays its log.
 async fn recover(
     config: &NodeConfig,
     disk: Box<dyn Disk>,
     store: &mut Store,
 ) -> Result<StartupState, NodeError> {
     let mut recovery = Recovery::new(store, config.cluster.shard_count, config.history_max);
-    recovery.repairs = !config.engine.serve_with_holes;
-    let begun_us = runtime::clock::monotonic_us();
+    recovery.repair_from_peers = !config.engine.serve_with_holes;
+    let started_us = runtime::clock::monotonic_us();
     let owner = Some((config.cluster.id, config.name.clone()));
     let owner = owner.filter(|_| !planted(Bug::StrangersFolderOpened));
     let options = evenkeel_engine::Options { owner, ..config.engine.clone() };
     let opened = Engine::open(disk, options, &mut recovery).await;
-    let (engine, opened) = opened.map_err(|error| refused(config, error))?;
-    if let Some(count) = recovery.other_shard_count() {
+    let (engine, opened) = opened.map_err(|error| open_error(config, error))?;
+    if let Some(count) = recovery.mismatched_shard_count() {
         let configured = config.cluster.shard_count;
         let problem = format!(
             "the cluster has {count} shards, the configuration says {configured} (`cluster.shards`): the number is fixed"
         );
         return Err(NodeError::Config { problem });
     }
-    if let Some(location) = recovery.foreign {
+    if let Some(location) = recovery.unreadable_record {
         let (segment, offset) = (location.segment, location.offset);
         return Err(NodeError::Foreign { segment, offset });
     }
@@ -180,27 +181,38 @@ async fn recover(
         records = opened.records,
         clean = opened.clean,
         torn = opened.torn,
-        ms = (runtime::clock::monotonic_us() - begun_us) / 1_000,
+        ms = (runtime::clock::monotonic_us() - started_us) / 1_000,
         "the log has been read"
     );
     let replica = ReplicaId(opened.identity.node);
     let damaged = opened.damaged;
     if !damaged.is_empty() {
         observe(replica, PLACEMENT_GROUP, || Fact::LogDamaged);
-        let assess_damage =
-            if recovery.repairs { log_repair::assess_damage } else { salvage::assess_damage };
+        let assess_damage = if recovery.repair_from_peers {
+            log_repair::assess_damage
+        } else {
+            salvage::assess_damage
+        };
         assess_damage(&mut recovery, &damaged);
     }
     let Recovery {
-        groups: recovered, bootstrap_map, map, met, page_segments, lacks_shards, ..
+        groups: recovered,
+        bootstrap_map,
+        map,
+        known_members,
+        page_segments,
+        has_incomplete_index,
+        ..
     } = recovery;
-    let page_segments = match lacks_shards {
+    let page_segments = match has_incomplete_index {
         true => engine.segments().map(|(segment, _)| segment).chain(page_segments).collect(),
         false => page_segments,
     };
-    // It comes with the first records of every log; without it the node died before it was born.
-    let unborn = || if damaged.is_empty() { abandoned() } else { NodeError::MapLost };
-    let (is_initial_member, bootstrap_map) = bootstrap_map.ok_or_else(unborn)?;
+    // The bootstrap record is among the first records of every log. If it is missing from an intact
+    // log, the node crashed during initialization.
+    let missing_bootstrap =
+        || if damaged.is_empty() { abandoned_error() } else { NodeError::MapLost };
+    let (is_initial_member, bootstrap_map) = bootstrap_map.ok_or_else(missing_bootstrap)?;
     let map = map.unwrap_or_else(|| bootstrap_map.clone());
     Ok(StartupState {
         engine,
@@ -208,34 +220,36 @@ async fn recover(
         is_initial_member,
         bootstrap_map,
         map,
-        met,
+        known_members,
         recovered,
         page_segments,
         damaged,
     })
 }
 
-fn abandoned() -> NodeError {
+/// Returns the error for a data directory whose initialization was interrupted.
+fn abandoned_error() -> NodeError {
     let problem = "the data directory (`node.dir`) was abandoned while it was being set up, and nothing is in it \
                    yet: empty it";
     NodeError::Config { problem: problem.to_owned() }
 }
 
-/// Whose folder it is means little without whose it should be.
-fn refused(config: &NodeConfig, error: EngineError) -> NodeError {
+/// Converts an error from opening the engine. An ownership error names both the actual and the
+/// configured owner.
+fn open_error(config: &NodeConfig, error: EngineError) -> NodeError {
     let found = match error {
         EngineError::Strange { found } => found,
-        EngineError::Empty => return abandoned(),
+        EngineError::Empty => return abandoned_error(),
         error => return NodeError::Engine(error),
     };
-    let words = |name: &str, cluster: u64| format!("node `{name}` of cluster {cluster}");
+    let describe = |name: &str, cluster: u64| format!("node `{name}` of cluster {cluster}");
     NodeError::Identity {
-        found: words(&found.name, found.cluster),
-        wanted: words(&config.name, config.cluster.id),
+        found: describe(&found.name, found.cluster),
+        wanted: describe(&config.name, config.cluster.id),
     }
 }
 
-fn check(config: &NodeConfig) -> Result<(), NodeError> {
+fn validate_config(config: &NodeConfig) -> Result<(), NodeError> {
     let problem = if config.cluster.member(&config.name).is_none() {
         Some(format!("the node's name `{}` is not among the cluster's members", config.name))
     } else if crate::config::NODE_COUNT_MAX < config.cluster.members.len() {

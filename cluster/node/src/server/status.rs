@@ -1,12 +1,12 @@
-//! What there is to tell about this node and its cluster.
+//! Reports the status of this node and the topology of its cluster.
 
-use evenkeel_wire::error::ErrorKind;
 use std::cell::Ref;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
@@ -19,7 +19,8 @@ use crate::server::Node;
 use crate::storage::Hold;
 
 impl Node {
-    /// Who serves what, as far as this node knows. Costs a walk over all shards.
+    /// Returns the cluster topology as known to this node. Takes time linear in the number of
+    /// shards.
     pub fn topology(&self) -> Topology {
         let map = self.placement.map();
         let members: Vec<TopologyMember> = map
@@ -34,43 +35,45 @@ impl Node {
                     || self.peers.is_connected(&node.name),
             })
             .collect();
-        let place =
+        let index_of =
             |replica: ReplicaId| map.nodes().iter().position(|node| node.replica == replica);
         let shards = map.shards().iter().enumerate().map(|(shard, placement)| TopologyShard {
             slots: self.context.slots_of(shard as u32 + 1),
-            leader: self.groups.leader_of(shard as u32 + 1).and_then(place),
-            voters: placement.voters.voters.iter().filter_map(|voter| place(*voter)).collect(),
+            leader: self.groups.leader_of(shard as u32 + 1).and_then(index_of),
+            voters: placement.voters.voters.iter().filter_map(|voter| index_of(*voter)).collect(),
         });
         Topology {
             epoch: map.epoch(),
             generation: self.topology_generation(),
-            me: place(self.context.replica()).unwrap_or(0),
+            me: index_of(self.context.replica()).unwrap_or(0),
             shards: shards.collect(),
             members,
             redirect: self.context.config().mode == ClusterMode::Redirect,
         }
     }
 
-    /// The map's epoch, and who should vote on each group: the placement group first, then the shards.
+    /// Returns the map's epoch and each group's voters according to the map, indexed by group
+    /// number.
     pub fn placement(&self) -> (u64, Vec<Configuration>) {
         let map = self.placement.map();
         let shards = map.shards().iter().map(|shard| shard.voters.clone());
         (map.epoch(), std::iter::once(placement_voters(&map)).chain(shards).collect())
     }
 
-    /// Changes whenever `topology` would.
+    /// Returns a value that changes whenever the result of `topology` does.
     pub fn topology_generation(&self) -> u64 {
         let changes = self.peers.presence().rotate_left(16) ^ self.groups.role_changes() as u32;
         self.peers.map_epoch() << 32 | u64::from(changes)
     }
 
-    /// Everything that a person or a metric may ask for.
+    /// Returns this node's counters and gauges.
     pub fn status(&self) -> NodeStatus {
         let name = &self.context.config().name;
         let mut status = NodeStatus {
             name: name.clone(),
             id: self.member_id(name),
-            // The simulator's checkers ask by a clock of their own, which may be behind this node's.
+            // The simulator's checkers call this with their own clock, which may be behind this
+            // node's.
             uptime_us: runtime::clock::monotonic_us().saturating_sub(self.started_us),
             keyspaces: vec![
                 keyspace_status(0, &self.storage.store()),
@@ -100,13 +103,13 @@ impl Node {
         status
     }
 
-    /// Whether every shard has a leader that this node knows of.
+    /// Returns whether this node knows a leader for every group.
     pub fn is_serving(&self) -> bool {
-        let led = |number| self.groups.leader_of(number).is_some();
-        (0..self.context.group_count()).all(led)
+        let has_leader = |number| self.groups.leader_of(number).is_some();
+        (0..self.context.group_count()).all(has_leader)
     }
 
-    /// Keys on this node in one hash slot, at most `limit` of them: an array.
+    /// Replies with an array of up to `limit` keys that this node has in a hash slot.
     pub fn keys_in_slot(self: &Rc<Node>, keyspace: u8, slot: u16, limit: usize) -> Execution {
         let list = move |store: &Store| {
             Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
@@ -124,29 +127,29 @@ impl Node {
         }))
     }
 
-    /// How many there are.
+    /// Returns the number of keys that this node has in a hash slot.
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
         self.store_of(keyspace).len_in(slot)
     }
 
-    fn store_of(&self, keyspace: u8) -> Ref<'_, Store> {
-        if keyspace == 0 { self.storage.store() } else { self.cache.store() }
-    }
-
-    /// Changes the memory budget of a keyspace, in bytes; takes effect with the next write.
+    /// Sets the memory budget of a keyspace, in bytes. Takes effect with the next write.
     pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
         let mut store =
             if keyspace == 0 { self.storage.store_mut() } else { self.cache.store_mut() };
         store.set_memory_bytes_max(bytes);
     }
 
-    /// A member's forty digits: of its name, so that they stay when it comes back without its disk. By the last
-    /// eight, clients tell its cluster from another.
+    /// Returns a member's 40-digit id. It is derived from the name, so it survives the loss of a
+    /// disk. The last eight digits identify the cluster.
     fn member_id(&self, name: &str) -> String {
         let cluster = self.context.config().cluster.id;
         let id = initial_replica_id(cluster, name).0;
-        let more = initial_replica_id(id, name).0;
-        format!("{id:016x}{more:016x}{:08x}", cluster as u32)
+        let second_id = initial_replica_id(id, name).0;
+        format!("{id:016x}{second_id:016x}{:08x}", cluster as u32)
+    }
+
+    fn store_of(&self, keyspace: u8) -> Ref<'_, Store> {
+        if keyspace == 0 { self.storage.store() } else { self.cache.store() }
     }
 }
 

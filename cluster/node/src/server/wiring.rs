@@ -31,7 +31,7 @@ pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: S
         is_initial_member,
         bootstrap_map,
         map,
-        met,
+        known_members,
         mut recovered,
         page_segments,
         ..
@@ -45,7 +45,7 @@ pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: S
     let peers = peers(context.config(), replica, &map);
     peers.set_durable(storage.engine().durable().0);
     let placement = Placement::new(&context, &peers, map, bootstrap_map, is_initial_member);
-    let members = KnownMembers::new(&context, &storage, &peers, met);
+    let members = KnownMembers::new(&context, &storage, &peers, known_members);
     let cache = LocalCache::new(&context);
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers);

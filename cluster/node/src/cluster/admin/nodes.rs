@@ -1,31 +1,31 @@
-//! HEADER
+//! Admin commands that add, remove and list nodes.
+//!
+//! **Invariant.** A node is removed only if it has no replica of any shard and a majority of the
+//! remaining nodes is reachable.
 
-use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::error::RequestError;
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Consensus, ReplicaId};
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use crate::api::{NodePlace, NodeState};
-use crate::cluster::admin::{Admin, PATIENCE, Placed};
+use crate::cluster::admin::{Admin, COMMAND_TIMEOUT, MapChange};
 use crate::config::NODE_COUNT_MAX;
 use crate::context::PLACEMENT_GROUP;
 
-/// How often it is looked whether a removed node still votes.
-const VOTE_PAUSE: Duration = Duration::from_millis(5);
+/// How often to check whether a removed node is still a voter.
+const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Admin {
-    /// Lets a node of this name join. Returns the epoch at which it is expected or there.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Allows a node with this name to join. Returns the epoch of a map in which it is a member or
+    /// pending member. Fails if the cluster would exceed `NODE_COUNT_MAX`.
     pub(crate) async fn expect_node(&self, name: &str) -> Result<u64, RequestError> {
         let command = |map: &PlacementMap| {
-            let is_there = map.node_named(name).is_some();
-            if is_there || map.expects(name) {
+            let is_member = map.node_named(name).is_some();
+            if is_member || map.expects(name) {
                 return Ok(None);
             }
             let count = map.nodes().len() + map.expected().len() + 1;
@@ -39,69 +39,104 @@ impl Admin {
         self.change_map(command).await
     }
 
-    /// Removes a node that votes on no shard, or a name that is expected. Returns the epoch at which it
-    /// is gone.
-    ///
-    /// # Errors
-    /// As `operate`.
+    /// Removes a pending member, or a node that has no replicas. Returns the epoch of a map without
+    /// it.
     pub(crate) async fn remove_node(self: &Rc<Self>, name: &str) -> Result<u64, RequestError> {
         if !self.placement.map().expects(name) {
             self.placement.replica_named(name)?;
         }
-        let gone = self.placement.map().node_named(name).map(|node| node.replica);
-        let end = runtime::clock::monotonic_us() + PATIENCE.as_micros() as u64;
+        let removed = self.placement.map().node_named(name).map(|node| node.replica);
+        let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
         loop {
-            // For the map of before the looking: what changes meanwhile makes it stale.
+            // Read the epoch before the check, so that any change of the map in between makes the
+            // command stale.
             let at_epoch = self.placement.map().epoch();
             if !self.placement.map().expects(name) {
                 self.check_removal(name).await?;
             }
             let command = MapCommand::Remove { at_epoch, name: name.to_owned() };
-            let placed = self.place(&command, end).await?;
-            let is_gone = {
+            let change = self.commit_map_command(&command, deadline_us).await?;
+            let is_removed = {
                 let map = self.placement.map();
                 map.node_named(name).is_none() && !map.expects(name)
             };
-            // If it was done before, the answer was lost.
-            if matches!(placed, Placed::At(_)) || is_gone {
-                if let Some(gone) = gone {
-                    self.outvote(gone, name, end).await?;
+            // If the node is already gone, an earlier attempt succeeded and its reply was lost.
+            if matches!(change, MapChange::Applied(_)) || is_removed {
+                if let Some(removed) = removed {
+                    self.wait_until_not_voter(removed, name, deadline_us).await?;
                 }
-                let here = self.placement.map().epoch();
-                return Ok(if let Placed::At(epoch) = placed { epoch } else { here });
+                let local_epoch = self.placement.map().epoch();
+                return Ok(if let MapChange::Applied(epoch) = change {
+                    epoch
+                } else {
+                    local_epoch
+                });
             }
         }
     }
 
-    /// Waits until a node that the map has no more has no vote on it either: whoever asked for its removal may switch
-    /// it off next, and without its vote nobody could be chosen in its place.
-    async fn outvote(&self, gone: ReplicaId, name: &str, end: u64) -> Result<(), RequestError> {
-        if self.context.is_self(gone) {
-            return Ok(()); // Nobody tells it any more.
+    /// Returns all members and pending members, sorted by name.
+    pub(crate) fn node_states(&self) -> Vec<NodeState> {
+        let map = self.placement.map();
+        let replica_count = |replica: ReplicaId| {
+            map.shards().iter().filter(|shard| shard.voters.contains(replica)).count()
+        };
+        let nodes = map.nodes().iter().map(|node| NodeState {
+            name: node.name.clone(),
+            place: Some(NodePlace {
+                replica: node.replica.0,
+                peer_address: node.peer_address,
+                client_address: node.client_address,
+            }),
+            is_connected: node.replica == self.context.replica()
+                || self.peers.is_connected(&node.name),
+            votes: replica_count(node.replica),
+        });
+        let expected = map.expected().iter().map(|name| NodeState {
+            name: name.clone(),
+            place: None,
+            is_connected: false,
+            votes: 0,
+        });
+        let mut states: Vec<NodeState> = nodes.chain(expected).collect();
+        states.sort_by(|left, right| left.name.cmp(&right.name));
+        states
+    }
+
+    /// Waits until a removed node is no longer a voter of the placement group. The operator may
+    /// shut it down next, and the change of voters may still need its vote.
+    async fn wait_until_not_voter(
+        &self,
+        removed: ReplicaId,
+        name: &str,
+        deadline_us: u64,
+    ) -> Result<(), RequestError> {
+        if self.context.is_self(removed) {
+            return Ok(()); // A removed node no longer receives entries.
         }
-        let votes = || {
+        let is_voter = || {
             let group = self.groups.get(PLACEMENT_GROUP);
             let commit = group.core().status().commit;
-            let chosen = group.core().configuration_at(commit);
-            chosen.is_some_and(|voters| voters.contains(gone))
+            let committed_voters = group.core().configuration_at(commit);
+            committed_voters.is_some_and(|voters| voters.contains(removed))
         };
-        while votes() {
-            if end <= runtime::clock::monotonic_us() {
+        while is_voter() {
+            if deadline_us <= runtime::clock::monotonic_us() {
                 return Err(ErrorKind::Incomplete.error(format_args!("`{name}` is removed, but too few of the others are up to take its vote on the map \
                      from it: leave it running until they are"
                 )));
             }
-            runtime::sleep(VOTE_PAUSE).await;
+            runtime::sleep(VOTER_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Whether a node can be spared.
+    /// Checks that a node can be removed safely.
     async fn check_removal(self: &Rc<Self>, name: &str) -> Result<(), RequestError> {
         self.check_majority_without(name)?;
         for state in self.shard_states().await {
-            let is_on_the_way = state.learner.as_deref() == Some(name);
-            if state.voters.iter().any(|voter| voter == name) || is_on_the_way {
+            let is_learner = state.learner.as_deref() == Some(name);
+            if state.voters.iter().any(|voter| voter == name) || is_learner {
                 let shard = state.shard;
                 return Err(ErrorKind::FailedPrecondition.error(format_args!("`{name}` still votes on shard {shard}: drain it, and wait until it has no votes"
                 )));
@@ -116,52 +151,24 @@ impl Admin {
         Ok(())
     }
 
-    /// The map itself is kept by a majority of all nodes: of those that stay, so many must be there.
+    /// Checks that a majority of the remaining nodes is reachable, which the placement group needs.
     fn check_majority_without(&self, name: &str) -> Result<(), RequestError> {
         let map = self.placement.map();
         let others = map.nodes().iter().filter(|node| node.name != name);
-        let there = others.clone().filter(|node| {
+        let reachable = others.clone().filter(|node| {
             node.replica == self.context.replica() || self.peers.is_connected(&node.name)
         });
-        let (count, there) = (others.count(), there.count());
+        let (count, reachable) = (others.count(), reachable.count());
         if count == 0 {
             return Err(ErrorKind::FailedPrecondition
                 .error(format_args!("`{name}` is the cluster's last node")));
         }
-        if there <= count / 2 {
+        if reachable <= count / 2 {
             return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "of the {count} nodes that would stay, {there} can be reached from here: bring one \
+                "of the {count} nodes that would stay, {reachable} can be reached from here: bring one \
                  back first, without a majority of them nothing could be changed any more"
             )));
         }
         Ok(())
-    }
-
-    /// Every node of the map, and every name that is expected, by name.
-    pub(crate) fn node_states(&self) -> Vec<NodeState> {
-        let map = self.placement.map();
-        let votes = |replica: ReplicaId| {
-            map.shards().iter().filter(|shard| shard.voters.contains(replica)).count()
-        };
-        let nodes = map.nodes().iter().map(|node| NodeState {
-            name: node.name.clone(),
-            place: Some(NodePlace {
-                replica: node.replica.0,
-                peer_address: node.peer_address,
-                client_address: node.client_address,
-            }),
-            is_connected: node.replica == self.context.replica()
-                || self.peers.is_connected(&node.name),
-            votes: votes(node.replica),
-        });
-        let expected = map.expected().iter().map(|name| NodeState {
-            name: name.clone(),
-            place: None,
-            is_connected: false,
-            votes: 0,
-        });
-        let mut states: Vec<NodeState> = nodes.chain(expected).collect();
-        states.sort_by(|left, right| left.name.cmp(&right.name));
-        states
     }
 }

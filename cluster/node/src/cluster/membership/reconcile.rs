@@ -1,4 +1,6 @@
-//! What a node does now and then: expiry, watermarks, and bringing the voters in line with the map.
+//! Brings each group's voters in line with the placement map.
+//!
+//! **Invariant.** Each step adds or removes exactly one voter, and at least one voter remains.
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
 
@@ -6,18 +8,18 @@ use crate::cluster::membership::Membership;
 use crate::context::PLACEMENT_GROUP;
 use crate::placement::placement_voters;
 
-/// Whether a replica can be counted on.
+/// The availability of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Presence {
-    There,
-    /// It may come back.
-    Away,
-    /// The map has it no more: it will not.
-    Lost,
+enum Availability {
+    Connected,
+    /// Not connected, but still in the map.
+    Disconnected,
+    /// No longer in the map, so it will not return.
+    Removed,
 }
 
 impl Membership {
-    /// Moves a led group's voters one step towards what the map says.
+    /// If this node leads the group, moves its voters one step towards those in the map.
     pub(crate) fn reconcile(&self, number: u32) {
         let mut group = self.groups.get_mut(number);
         if !group.is_leader() || group.is_installing() {
@@ -32,40 +34,45 @@ impl Membership {
             if current == wanted {
                 return;
             }
-            let state = |voter| match map.node(voter) {
-                None => Presence::Lost,
-                Some(_) if voter == self.context.replica() => Presence::There,
-                Some(node) if self.peers.is_connected(&node.name) => Presence::There,
-                Some(_) => Presence::Away,
+            let availability = |voter| match map.node(voter) {
+                None => Availability::Removed,
+                Some(_) if voter == self.context.replica() => Availability::Connected,
+                Some(node) if self.peers.is_connected(&node.name) => Availability::Connected,
+                Some(_) => Availability::Disconnected,
             };
-            next_voters(current, wanted, self.context.replica(), state)
+            next_voters(current, wanted, self.context.replica(), availability)
         };
         if let Some(next) = next {
-            self.groups.reconfigure(&mut group, next); // If it is refused, the next round tries again.
+            // If this is rejected, the next round retries.
+            self.groups.reconfigure(&mut group, next);
         }
     }
 }
 
-/// One voter out or in, on the way from `current` to `wanted`. Who is lost for good leaves before
-/// anybody arrives: it cannot help with anything. Else a newcomer arrives before the voter leaves whose
-/// place it takes, so that there are never fewer than there should be; one that is there, since it has
-/// to learn everything first. The leader leaves last.
+/// Returns the next configuration on the way from `current` to `wanted`, or `None` if no step is
+/// possible now.
+///
+/// A removed node leaves first, because it cannot contribute to a quorum. Otherwise a new voter is
+/// added before the one that it replaces leaves, so that the replica count never drops below the
+/// target. Only a connected node is added, because it must catch up first. The leader leaves last.
 fn next_voters(
     current: &Configuration,
     wanted: &Configuration,
     leader: ReplicaId,
-    presence: impl Fn(ReplicaId) -> Presence,
+    availability: impl Fn(ReplicaId) -> Availability,
 ) -> Option<Configuration> {
-    let is_lost = |voter: ReplicaId| presence(voter) == Presence::Lost;
+    let is_removed = |voter: ReplicaId| availability(voter) == Availability::Removed;
     let unwanted = |voter: &ReplicaId| !wanted.contains(*voter);
     let mut leaving: Vec<ReplicaId> = current.voters.iter().copied().filter(unwanted).collect();
-    leaving.sort_by_key(|voter| (*voter == leader, !is_lost(*voter)));
-    let mut arriving = wanted.voters.iter().copied().filter(|voter| !current.contains(*voter));
-    let new = arriving.find(|voter| presence(*voter) == Presence::There);
-    let to_spare = wanted.voters.len() < current.voters.len();
+    leaving.sort_by_key(|voter| (*voter == leader, !is_removed(*voter)));
+    let mut joining = wanted.voters.iter().copied().filter(|voter| !current.contains(*voter));
+    let new = joining.find(|voter| availability(*voter) == Availability::Connected);
+    let has_surplus = wanted.voters.len() < current.voters.len();
     let mut voters = current.voters.clone();
     match (leaving.first(), new) {
-        (Some(gone), _) if to_spare || is_lost(*gone) => voters.retain(|voter| voter != gone),
+        (Some(leaver), _) if has_surplus || is_removed(*leaver) => {
+            voters.retain(|voter| voter != leaver)
+        }
         (_, Some(new)) => voters.push(new),
         (_, None) => return None,
     }
@@ -81,51 +88,51 @@ mod tests {
         Configuration { voters: ids.iter().map(|id| ReplicaId(*id)).collect() }
     }
 
-    /// The steps from one to the other, while this replica leads.
-    fn steps(from: &[u64], to: &[u64], leader: u64, lost: &[u64]) -> Vec<Vec<u64>> {
+    /// Returns the configurations on the way from `from` to `to` under the given leader.
+    fn steps(from: &[u64], to: &[u64], leader: u64, removed: &[u64]) -> Vec<Vec<u64>> {
         let (mut current, wanted) = (voters(from), voters(to));
         let mut steps = Vec::new();
-        let presence = |voter: ReplicaId| match lost.contains(&voter.0) {
-            true => Presence::Lost,
-            false => Presence::There,
+        let availability = |voter: ReplicaId| match removed.contains(&voter.0) {
+            true => Availability::Removed,
+            false => Availability::Connected,
         };
-        while let Some(next) = next_voters(&current, &wanted, ReplicaId(leader), presence) {
+        while let Some(next) = next_voters(&current, &wanted, ReplicaId(leader), availability) {
             let (before, after) = (current.voters.len(), next.voters.len());
             assert_eq!(before.abs_diff(after), 1, "one voter at a time");
             steps.push(next.voters.iter().map(|voter| voter.0).collect());
             current = next;
-            assert!(steps.len() < 20, "it never ends: {steps:?}");
+            assert!(steps.len() < 20, "does not converge: {steps:?}");
         }
         assert_eq!(current, wanted);
         steps
     }
 
     #[test]
-    fn a_voter_that_is_lost_leaves_before_its_next_life_arrives() {
+    fn removed_voter_leaves_before_its_replacement_is_added() {
         let expected = vec![vec![1, 3], vec![1, 3, 9]];
         assert_eq!(steps(&[1, 2, 3], &[1, 3, 9], 1, &[2]), expected);
     }
 
     #[test]
-    fn of_two_that_leave_the_lost_one_goes_first() {
+    fn removed_voter_leaves_before_other_voters() {
         let expected = vec![vec![2, 4], vec![1, 2, 4], vec![1, 4]];
         assert_eq!(steps(&[2, 3, 4], &[1, 4], 4, &[3]), expected);
     }
 
     #[test]
-    fn somebody_always_votes() {
-        let lost = |_| Presence::Lost;
-        assert_eq!(next_voters(&voters(&[1]), &voters(&[2]), ReplicaId(1), lost), None);
+    fn last_voter_is_never_removed() {
+        let removed = |_| Availability::Removed;
+        assert_eq!(next_voters(&voters(&[1]), &voters(&[2]), ReplicaId(1), removed), None);
     }
 
     #[test]
-    fn a_newcomer_arrives_before_the_voter_leaves_whose_place_it_takes() {
+    fn new_voter_is_added_before_the_old_one_leaves() {
         let expected = vec![vec![1, 2, 3, 4], vec![1, 3, 4]];
         assert_eq!(steps(&[1, 2, 3], &[1, 3, 4], 1, &[]), expected);
     }
 
     #[test]
-    fn a_leader_that_must_go_goes_last_and_there_are_never_too_few() {
+    fn leader_leaves_last_and_voter_count_never_drops_below_target() {
         let steps = steps(&[1, 2, 3], &[4, 5, 6], 2, &[]);
         assert_eq!(steps.last(), Some(&vec![4, 5, 6]));
         assert!(steps.iter().all(|step| (3..=4).contains(&step.len())), "{steps:?}");
@@ -134,20 +141,28 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_newcomer_that_is_away_while_another_is_there() {
-        let away = |gone: u64| {
-            move |voter: ReplicaId| match voter.0 == gone {
-                true => Presence::Away,
-                false => Presence::There,
+    fn disconnected_new_voter_does_not_block_a_connected_one() {
+        let disconnected = |down: u64| {
+            move |voter: ReplicaId| match voter.0 == down {
+                true => Availability::Disconnected,
+                false => Availability::Connected,
             }
         };
-        let next = |from: &[u64], to: &[u64], gone| {
-            let next = next_voters(&voters(from), &voters(to), ReplicaId(1), away(gone));
+        let next = |from: &[u64], to: &[u64], down| {
+            let next = next_voters(&voters(from), &voters(to), ReplicaId(1), disconnected(down));
             next.map(|next| next.voters.iter().map(|voter| voter.0).collect::<Vec<_>>())
         };
         assert_eq!(next(&[1, 2, 3], &[1, 2, 3, 4, 5], 4), Some(vec![1, 2, 3, 5]));
-        assert_eq!(next(&[1, 2, 3], &[1, 2, 3, 4], 4), None, "it comes back, or is removed");
-        assert_eq!(next(&[1, 2, 3], &[1, 2, 4], 4), None, "three copies until there are others");
+        assert_eq!(
+            next(&[1, 2, 3], &[1, 2, 3, 4], 4),
+            None,
+            "waits until the node returns or is removed"
+        );
+        assert_eq!(
+            next(&[1, 2, 3], &[1, 2, 4], 4),
+            None,
+            "keeps three replicas until a replacement is connected"
+        );
         assert_eq!(next(&[1, 2, 3], &[1, 2], 3), Some(vec![1, 2]));
     }
 

@@ -32,21 +32,22 @@ async fn checkpoint(node: &Rc<Node>) {
     runtime::timeout(Duration::from_secs(20), taken).await.expect("a checkpoint is taken");
 }
 
-/// One command about many keys, each with this value if there is one.
+/// Runs one command on a range of keys, each followed by `value` if it is given.
 async fn run_all(node: &Rc<Node>, name: &str, keys: Range<u32>, value: Option<&str>) -> Reply {
     let keys: Vec<String> = keys.map(|key| key.to_string()).collect();
-    let words = keys.iter().flat_map(|key| [Some(&key[..]), value].into_iter().flatten());
-    common::run(node, &[name].into_iter().chain(words).collect::<Vec<_>>()).await
+    let arguments = keys.iter().flat_map(|key| [Some(&key[..]), value].into_iter().flatten());
+    common::run(node, &[name].into_iter().chain(arguments).collect::<Vec<_>>()).await
 }
 
-/// Writes what a log can say of keys: some in a checkpoint's pages, some behind it, some both.
+/// Writes keys so that some are only in a checkpoint, some only in the log after it, and some in
+/// both.
 async fn fill(node: &Rc<Node>) {
     assert_eq!(run_all(node, "MSET", 0..60, Some("old")).await, Reply::OK);
     checkpoint(node).await;
     assert_eq!(run_all(node, "MSET", 0..20, Some("new")).await, Reply::OK);
     assert_eq!(run_all(node, "DEL", 20..40, None).await, Reply::Integer(20));
-    let far = ["SET", "expiring", "later", "PXAT", "4102444800000"]; // 2100.
-    assert_eq!(common::run(node, &far).await, Reply::OK);
+    let set_with_expiry = ["SET", "expiring", "later", "PXAT", "4102444800000"]; // The year 2100.
+    assert_eq!(common::run(node, &set_with_expiry).await, Reply::OK);
 }
 
 async fn check(node: &Rc<Node>) {
@@ -63,16 +64,17 @@ async fn check(node: &Rc<Node>) {
     assert_eq!(common::run(node, &["DBSIZE"]).await, Reply::Integer(41));
 }
 
-/// Goal: a node that comes back serves any key at once, and in the end its index is what it was, and so is what
-/// it says of the log. Method: a process that dies; a key of the last shard is asked for while all sleep.
+/// After a crash, the node serves a key of the last shard while no shard is loaded yet. Once
+/// loading has finished, its keys and live byte count are as before.
 #[test]
-fn shards_wake_with_all_that_they_had() {
+fn lazy_loading_restores_all_keys() {
     let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
     let live = runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;
         fill(&node).await;
-        node.storage.store().live_total() // The last entry of a shard gets another place from its next leader.
+        // Compare totals, because the next leader relocates each shard's last entry.
+        node.storage.store().live_total()
     });
     let disk = disk.process_killed();
     runtime::block_on(async {
@@ -80,7 +82,10 @@ fn shards_wake_with_all_that_they_had() {
         assert_eq!(node.status().shards_loading, SHARD_COUNT as usize);
         let is_last =
             |key: &String| node.context.group_of(slots::slot(key.as_bytes())) == SHARD_COUNT;
-        let key = (40..60).map(|index| format!("{index}")).find(is_last).expect("one of twenty");
+        let key = (40..60)
+            .map(|index| format!("{index}"))
+            .find(is_last)
+            .expect("one of the 20 keys is in the last shard");
         assert_eq!(common::run(&node, &["GET", &key]).await, Reply::bulk("old"));
         common::serving(&[&node]).await;
         assert_eq!(node.status().shards_loading, 0);
@@ -89,10 +94,10 @@ fn shards_wake_with_all_that_they_had() {
     });
 }
 
-/// Goal: no segment goes that the next restart would refer to. Method: a value with a segment of its own leaves the
-/// index when its shard is awake, and the last one, which has many keys, is not.
+/// A value with its own segment is removed after its shard is loaded, while the large last shard is
+/// still loading. The segment must stay, because the next restart refers to it.
 #[test]
-fn what_changes_while_shards_wake_gives_no_segment_back() {
+fn changes_during_loading_release_no_segment() {
     let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
     let (key, segment) = runtime::block_on(async {
         let node = start(&cluster, &disk).await;
@@ -105,13 +110,13 @@ fn what_changes_while_shards_wake_gives_no_segment_back() {
             assert_eq!(common::run(&node, &["SET", key, &value]).await, Reply::OK);
         }
         checkpoint(&node).await;
-        node.context.begin_stop(); // So nothing is compacted.
+        node.context.begin_stop(); // Prevents compaction.
         for key in keys(SHARD_COUNT).take(2_000) {
             assert_eq!(common::run(&node, &["SET", &key, "v"]).await, Reply::OK);
         }
         let key = large[1].clone().into_bytes();
-        let (home, _) = node.storage.store().value_pointer(slots::slot(&key), &key).unwrap();
-        (key, home.segment)
+        let (pointer, _) = node.storage.store().value_pointer(slots::slot(&key), &key).unwrap();
+        (key, pointer.segment)
     });
     let disk = disk.process_killed();
     runtime::block_on(async {
@@ -119,25 +124,28 @@ fn what_changes_while_shards_wake_gives_no_segment_back() {
         while node.groups.get(1).is_installing() {
             runtime::yield_now().await;
         }
-        assert!(node.loader.pending_shards.needed.borrow().is_some(), "all are awake");
+        assert!(
+            node.loader.pending_shards.needed_segments.borrow().is_some(),
+            "loading finished too early"
+        );
         node.storage.store_mut().remove(slots::slot(&key), &key);
         assert!(!node.storage.store().live().contains_key(&segment));
-        while node.loader.pending_shards.needed.borrow().is_some() {
+        while node.loader.pending_shards.needed_segments.borrow().is_some() {
             runtime::yield_now().await;
         }
         assert!(node.storage.engine().has_segment(segment));
     });
 }
 
-/// Goal: a request waits neither for a shard that is half awake, nor for the end of its pause. Method: the first shard
-/// has many steps to go when the last one is asked for.
+/// A request for the last shard arrives while the first shard is partly loaded. It waits neither
+/// for that shard nor for its retry pause to end.
 #[test]
-fn who_is_waited_for_overtakes_and_is_told() {
+fn requested_shard_loads_first_and_wakes_the_request() {
     let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
     runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;
-        node.context.begin_stop(); // So there is no checkpoint.
+        node.context.begin_stop(); // Prevents checkpoints.
         let keys = (0..).map(|key| format!("{key}"));
         for key in
             keys.filter(|key| node.context.group_of(slots::slot(key.as_bytes())) == 1).take(2_000)
@@ -153,19 +161,21 @@ fn who_is_waited_for_overtakes_and_is_told() {
         }
         assert!(node.storage.loading().prioritize(SHARD_COUNT));
         let paused = pin!(node.groups.wait_for_election(Duration::from_secs(3_600)));
-        runtime::timeout(Duration::from_secs(20), paused).await.expect("an election ends it");
+        runtime::timeout(Duration::from_secs(20), paused)
+            .await
+            .expect("an election ends the pause");
         assert!(node.groups.get(SHARD_COUNT).is_leader());
-        assert!(node.groups.get(1).is_installing(), "it has waited for the first one");
+        assert!(node.groups.get(1).is_installing(), "the last shard waited for the first");
     });
 }
 
-/// A whole folder as a release with format 3 left it: what `fill` writes, then a kill. Each line is an area and
-/// its size, or an offset in it and 32 bytes that are not all zero.
-fn folder() -> PathBuf {
+/// Returns the path of a data directory dump in format 3, taken after `fill` and a kill. Each line
+/// is either an area and its size, or an offset and 32 bytes that are not all zero.
+fn dump_path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/folder-3.txt")
 }
 
-fn write_down(disk: &MemoryDisk) -> String {
+fn dump_disk(disk: &MemoryDisk) -> String {
     let mut text = String::new();
     for (area, size) in disk.sizes() {
         let name = match area {
@@ -183,7 +193,7 @@ fn write_down(disk: &MemoryDisk) -> String {
     text
 }
 
-fn set_up(text: &str) -> MemoryDisk {
+fn load_dump(text: &str) -> MemoryDisk {
     let (disk, mut area) = (MemoryDisk::new(), Area::Super);
     for line in text.lines() {
         let (first, second) = line.split_once(' ').unwrap();
@@ -200,10 +210,12 @@ fn set_up(text: &str) -> MemoryDisk {
     disk
 }
 
-/// Goal: what an earlier release left behind is taken up, pages, sessions, map and all. Method: its folder, kept.
-/// `REWRITE=1` makes one of this release; a new format has a new name, and the old ones stay.
+/// Opens a data directory of an earlier release, including its pages, sessions and map.
+///
+/// `REWRITE=1` regenerates the dump with this release. For a new format, add a file and keep the
+/// old ones.
 #[test]
-fn a_folder_of_an_earlier_release_opens() {
+fn data_directory_of_an_earlier_release_opens() {
     let cluster = common::cluster(1, 2);
     if std::env::var_os("REWRITE").is_some() {
         let disk = MemoryDisk::new();
@@ -212,9 +224,9 @@ fn a_folder_of_an_earlier_release_opens() {
             common::serving(&[&node]).await;
             fill(&node).await;
         });
-        std::fs::write(folder(), write_down(&disk.process_killed())).unwrap();
+        std::fs::write(dump_path(), dump_disk(&disk.process_killed())).unwrap();
     }
-    let disk = set_up(&std::fs::read_to_string(folder()).unwrap());
+    let disk = load_dump(&std::fs::read_to_string(dump_path()).unwrap());
     runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;

@@ -1,7 +1,7 @@
-//! A start with what is left of a damaged log, where the operator has allowed it (`serve_with_holes`).
+//! Starts a node with the intact part of a corrupt log, if the operator has set `serve_with_holes`.
 //!
-//! **Invariant.** A node that is alone loses what was in the damaged places, and nothing that came behind them; and
-//! before it serves, a checkpoint has left those places behind, so that the next start is an ordinary one.
+//! **Invariant.** A single node loses the records in the corrupt ranges but none that follow them.
+//! Before it serves, a checkpoint has passed those ranges, so that the next start is a normal one.
 
 use evenkeel_engine::DamagedRange;
 
@@ -9,7 +9,8 @@ use crate::recovery::log_repair::LogRepair;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
 
 impl LogRepair {
-    /// The operator says that no other node has what is `lost`, nor what a repair still waits for.
+    /// Accepts the loss of the ranges in `lost`, and abandons any repair in progress. The operator
+    /// has declared that no other node has the data.
     pub(crate) async fn accept_data_loss(&self, lost: &[DamagedRange]) {
         self.loader.load_all().await;
         let mut count = 0;
@@ -31,7 +32,7 @@ impl LogRepair {
         }
     }
 
-    /// Ends when a restart would not come to the damage any more.
+    /// Takes a checkpoint and returns once replay no longer reads the corrupt ranges.
     pub(crate) async fn checkpoint_past_damage(&self, damaged: &[DamagedRange]) {
         damaged
             .iter()
@@ -41,12 +42,12 @@ impl LogRepair {
     }
 }
 
-/// Says what is lost, and sees to it that no more is.
+/// Logs what is lost and prepares recovery to keep everything else.
 pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
     for range in damaged {
         tracing::error!("acknowledged data is lost (`serve_with_holes`): {range}");
-        let is_sound = |offset: u32| u64::from(offset) != range.offset;
-        recovery.store.replace_pages(range.segment, |page| is_sound(page.offset));
+        let is_intact = |offset: u32| u64::from(offset) != range.offset;
+        recovery.store.replace_pages(range.segment, |page| is_intact(page.offset));
     }
     for shard in recovery.shards_without_checkpoint() {
         tracing::error!(
@@ -54,9 +55,9 @@ pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange
             "what said where this shard's keys are is lost, and all of them with it"
         );
     }
-    // The map is as it was before the first hole: what lies behind that may know of others.
-    let was_alone = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);
-    if was_alone && !recovery.groups.values_mut().any(RecoveredGroup::has_other_voters) {
+    // The map is as of the first corrupt range, so later entries may name other voters.
+    let was_single_node = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);
+    if was_single_node && !recovery.groups.values_mut().any(RecoveredGroup::has_other_voters) {
         recovery.groups.values_mut().for_each(RecoveredGroup::skip_corrupt_ranges);
     } else {
         tracing::error!(

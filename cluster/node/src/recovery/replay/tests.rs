@@ -12,9 +12,9 @@ use crate::state_machine::meta_record::part_size;
 
 const SHARD_COUNT: u32 = 1;
 const GROUP: u32 = 1;
-/// Where the checkpoint's only page is.
+/// The location of the checkpoint's only page.
 const PAGE: Location = Location { segment: 5, offset: 128, size: 64 };
-/// Where the log is when it is read again.
+/// The location given for replayed records.
 const LOG: Location = Location { segment: 9, offset: 128, size: 64 };
 
 fn store() -> Store {
@@ -33,14 +33,14 @@ fn state(payload: &[u8]) -> Record<'_> {
     Record { kind, stream: GROUP, position: 0, stamp: [0, 0], commit: 0, payload }
 }
 
-/// A checkpoint of a store with one key, as records.
+/// Returns the checkpoint record of a store with one key.
 fn checkpoint(voters: &Configuration) -> Vec<u8> {
     let mut store = store();
     store.put(slots::slot(b"x"), b"x", b"old", 1, 0, Some((LOG, 0)));
     let slots = slots_of(GROUP, SHARD_COUNT);
     let mut append = |_: &[u8]| Ok(PAGE);
     store.write_pages(&slots, 0, &mut append).unwrap();
-    let whole = CheckpointState {
+    let checkpoint_state = CheckpointState {
         promised: Ballot::default(),
         configuration: voters.clone(),
         machine: StateMachine { applied: LogIndex(1), ..StateMachine::default() },
@@ -50,21 +50,20 @@ fn checkpoint(voters: &Configuration) -> Vec<u8> {
         is_initial_member: true,
         met: Vec::new(),
     };
-    MetaRecord::Checkpoint { index: 0, count: 1, bytes: whole.encode() }.encode()
+    MetaRecord::Checkpoint { index: 0, count: 1, bytes: checkpoint_state.encode() }.encode()
 }
 
-/// Goal: whatever a replay fetches is there for the next one, which begins at the same checkpoint.
-/// Method: a snapshot behind the checkpoint leaves nothing that refers to its page. If that has gone bad, nobody
-/// misses it.
+/// A snapshot after the checkpoint supersedes the checkpoint's page. The page's segment must be
+/// kept, because the next replay fetches it again, but corruption of the page no longer matters.
 #[test]
-fn pages_that_the_log_makes_superfluous_are_fetched_again() {
+fn superseded_pages_are_kept_for_the_next_replay() {
     let voters = Configuration { voters: vec![ReplicaId(1)] };
     let (part, mut store) = (checkpoint(&voters), store());
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     recovery.checkpoint();
     recovery.record(&state(&part), LOG);
-    assert_eq!(recovery.foreign, None);
-    assert!(recovery.wanted(false).is_empty(), "the other shards are asked about first");
+    assert_eq!(recovery.unreadable_record, None);
+    assert!(recovery.wanted(false).is_empty(), "pages are fetched once all groups are known");
     assert_eq!(recovery.wanted(true), [PAGE]);
     assert!(recovery.needs(PAGE));
     let snapshot = MetaRecord::Snapshot {
@@ -75,16 +74,19 @@ fn pages_that_the_log_makes_superfluous_are_fetched_again() {
         map: None,
     };
     recovery.record(&state(&snapshot.encode()), LOG);
-    assert_eq!(recovery.foreign, None);
+    assert_eq!(recovery.unreadable_record, None);
     assert_eq!(recovery.page_segments, BTreeSet::from([PAGE.segment]));
-    assert!(!recovery.store.live().contains_key(&PAGE.segment), "that is the point");
+    assert!(
+        !recovery.store.live().contains_key(&PAGE.segment),
+        "the index no longer refers to the page"
+    );
     assert!(!recovery.needs(PAGE));
 }
 
-/// Goal: a group whose part of the checkpoint is damaged has nothing, rather than a state without its keys.
-/// Method: replay from a checkpoint that says nothing of it, and a snapshot whose items came before.
+/// If a group's checkpoint state is corrupt, the group ignores a snapshot whose items preceded the
+/// checkpoint. Otherwise it would have the snapshot's state without its keys.
 #[test]
-fn a_snapshot_without_its_items_does_not_count() {
+fn snapshot_without_its_items_is_ignored() {
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     recovery.checkpoint();
@@ -97,7 +99,7 @@ fn a_snapshot_without_its_items_does_not_count() {
         map: None,
     };
     recovery.record(&state(&snapshot.encode()), LOG);
-    assert_eq!(recovery.foreign, None);
+    assert_eq!(recovery.unreadable_record, None);
     let group = &recovery.groups[&GROUP];
     assert_eq!(
         (group.machine.applied, group.promised),
@@ -106,16 +108,16 @@ fn a_snapshot_without_its_items_does_not_count() {
     );
 }
 
-/// Goal: what a group remembers of its clients may be larger than a record, and counts when all of it
-/// is there. Method: a log that ends after each of a snapshot's parts.
+/// A session table can exceed the size of one record. Replay must ignore it until its last part is
+/// present.
 #[test]
-fn a_large_state_counts_when_its_last_part_is_there() {
+fn large_state_takes_effect_with_its_last_part() {
     let machine = {
         let mut machine = StateMachine { applied: LogIndex(20), ..StateMachine::default() };
         machine.sessions.open(7);
         for sequence in 1..=3_000 {
-            let stamp = RequestId { session: 7, sequence, acknowledged_below: 0 };
-            machine.sessions.applied(stamp, 8, &[b'x'; 1_000]);
+            let request_id = RequestId { session: 7, sequence, acknowledged_below: 0 };
+            machine.sessions.applied(request_id, 8, &[b'x'; 1_000]);
         }
         machine
     };
@@ -135,40 +137,39 @@ fn a_large_state_counts_when_its_last_part_is_there() {
         for payload in &payloads[..kept] {
             recovery.record(&state(payload), LOG);
         }
-        assert_eq!(recovery.foreign, None);
+        assert_eq!(recovery.unreadable_record, None);
         let found = recovery.groups.get(&GROUP).map(|group| group.machine.clone());
-        let is_whole = kept == payloads.len();
-        assert_eq!(found.as_ref() == Some(&machine), is_whole, "after {kept} parts");
+        let is_complete = kept == payloads.len();
+        assert_eq!(found.as_ref() == Some(&machine), is_complete, "after {kept} parts");
     }
 }
 
-/// Goal: the segments of entries that are applied can be given back: it is the index that refers to what
-/// they said. Method: three entries, of which the log says that two are chosen.
+/// The segments of applied entries can be released, because the index tracks their values. Here,
+/// two of three entries are committed.
 #[test]
-fn only_what_is_not_applied_holds_its_place_in_the_log() {
+fn only_unapplied_entries_pin_their_segments() {
     let voters = Configuration { voters: vec![ReplicaId(1)] };
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     let payload = entry::open_session(1, 2);
-    let place = |slot: u64| Location { segment: slot as u32, offset: 128, size: 64 };
-    for (slot, commit) in [(1, 0), (2, 1), (3, 2)] {
+    let location_of = |index: u64| Location { segment: index as u32, offset: 128, size: 64 };
+    for (index, commit) in [(1, 0), (2, 1), (3, 2)] {
         let (kind, stamp) = (RecordKind::Entry, [1, 1]);
         let payload = &payload[..];
-        let record = Record { kind, stream: GROUP, position: slot, stamp, commit, payload };
-        recovery.record(&record, place(slot));
+        let record = Record { kind, stream: GROUP, position: index, stamp, commit, payload };
+        recovery.record(&record, location_of(index));
     }
-    assert_eq!(recovery.foreign, None);
+    assert_eq!(recovery.unreadable_record, None);
     let mut group = recovery.groups.remove(&GROUP).unwrap();
-    while group.wake(&mut store, 0).unwrap() {}
+    while group.load_step(&mut store, 0).unwrap() {}
     let (recovered, machine, locations) = group.into_core(&voters);
     assert_eq!((recovered.entries.len(), machine.applied), (3, LogIndex(2)));
-    assert_eq!(locations, BTreeMap::from([(LogIndex(3), place(3))]));
+    assert_eq!(locations, BTreeMap::from([(LogIndex(3), location_of(3))]));
 }
 
-/// Goal: entries wait for their shard's turn only as long as there is memory for them. Method: more of them than
-/// there may be, all chosen.
+/// Committed entries are deferred only while they fit in `WAITING_BYTES_MAX`.
 #[test]
-fn entries_that_would_take_too_much_memory_are_applied_as_they_come() {
+fn entries_over_the_memory_limit_are_applied_immediately() {
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     let context = entry::WriteContext {
@@ -182,30 +183,28 @@ fn entries_that_would_take_too_much_memory_are_applied_as_they_come() {
     batch.put(b"x", &vec![b'x'; 1 << 20], 0);
     let payload = batch.finish();
     let count_max = (WAITING_BYTES_MAX / payload.len()) as u64;
-    for slot in 1..=count_max + 3 {
+    for index in 1..=count_max + 3 {
         let (kind, stamp) = (RecordKind::Entry, [1, 1]);
-        let (position, payload) = (slot, &payload[..]);
+        let (position, payload) = (index, &payload[..]);
         let record =
-            Record { kind, stream: GROUP, position, stamp, commit: slot.min(count_max), payload };
+            Record { kind, stream: GROUP, position, stamp, commit: index.min(count_max), payload };
         recovery.record(&record, LOG);
         assert!(recovery.waiting_bytes <= WAITING_BYTES_MAX);
         let applied = recovery.groups[&GROUP].machine.applied;
-        assert_eq!(applied, LogIndex(if slot <= count_max { 0 } else { count_max }));
+        assert_eq!(applied, LogIndex(if index <= count_max { 0 } else { count_max }));
     }
-    assert_eq!(recovery.foreign, None);
+    assert_eq!(recovery.unreadable_record, None);
 }
 
-/// Goal: whoever comes back sits out the lease that it may have granted, in every group: also in one of which
-/// its log says nothing, because the power went before its first promise was written. Method: such a log;
-/// another replica asks for a vote, twice.
+/// A restarted replica must wait out any lease that it may have granted. That includes groups
+/// without any record, where power was lost before the first promise was written.
 #[test]
-fn a_group_that_left_no_record_may_have_granted_a_lease() {
+fn group_without_records_waits_out_the_lease() {
     let [one, two, three] = [1, 2, 3].map(ReplicaId);
     let voters = Configuration::new(vec![one, two, three]);
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
-    let group =
-        recovery.groups.remove(&GROUP).expect("the node has lived, and so has this replica");
+    let group = recovery.groups.remove(&GROUP).expect("recovery creates every group");
     let (recovered, ..) = group.into_core(&voters);
     let timing = Timing::default();
     let mut replica = Paxos::new(two, voters, timing, 0, Some(recovered), Micros(0));
