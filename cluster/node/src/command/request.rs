@@ -1,4 +1,5 @@
-//! One request for one group, wherever its leader may be.
+//! A request for one consensus group, in the form in which it is executed locally or forwarded to
+//! another node.
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
@@ -9,118 +10,97 @@ use evenkeel_wire::reply::Reply;
 use crate::command::is_write;
 use crate::encoding::entry::RequestId;
 
-/// What a client hears of a value that nobody has.
+/// The error for a value that is corrupt and has no other replica.
 pub(crate) const GONE: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
     says how many, the node's log where; write the key again, or delete it";
 
-/// What a group's leader is asked to do.
+/// A task for one group, with the information needed to retry it safely.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) group: u32,
     pub(crate) task: Task,
-    /// Numbers a write, so that it can be repeated without harm. Reads have none.
+    /// Identifies a write, so that a retry is applied at most once. `None` for reads.
     pub(crate) stamp: Option<RequestId>,
-    /// Somebody may have this write already. So its answer must be in the log, even if nothing is written: else the
-    /// other copy finds other keys there, and does what its client was told had not been done.
+    /// Another copy of this write may be in flight. This one must then be logged even if it changes
+    /// nothing. Otherwise the other copy could be evaluated on different data and take effect after
+    /// the client was told that nothing changed.
     pub(crate) is_copy: bool,
-    /// An earlier write of its connection and slot has a place in this node's log, and may yet lose it. So its answer
-    /// must have one too: else that one might be evaluated again, and tell of what is newer.
+    /// An earlier write of the same connection and hash slot is in this node's log but may still
+    /// lose its position. This write must then be logged even if it changes nothing. Otherwise it
+    /// would be answered while the earlier write could still be evaluated again, on a newer state.
     pub(crate) is_behind: bool,
 }
 
-/// What to do.
+/// The operation that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// One command; the reply is its reply.
+    /// Execute one command and return its reply.
     Command(OwnedCommand),
-    /// All of them or none; the reply is an array, or the null array if a watched key has changed.
+    /// Execute commands atomically. The reply is an array, or the null array if a watched key has
+    /// changed.
     Transaction { commands: Vec<OwnedCommand>, watches: Vec<(Bytes, u64)> },
-    /// Delete keys, first those that were written up to this slot, then all from this cursor on; see `flush`. The reply is
-    /// an array: how many, and the next cursor unless it is done. Without a cursor only the former, and how many.
+    /// One step of `FLUSHDB`: delete the keys last written at or before `upto`, then all keys from
+    /// the cursor `from` on. See `state_machine::flushdb`.
+    ///
+    /// The reply is an array of the number of deleted keys and, unless the shard is done, the next
+    /// cursor. Without a cursor, only the keys up to `upto` are deleted and the reply is their
+    /// number.
     Flush { upto: LogIndex, from: Option<u64> },
-    /// A `KEYRANGE`, in as many of these groups as the leader of the request's leads; see `range`.
+    /// Run `KEYRANGE` in those of `groups` that the receiving node leads. See
+    /// `state_machine::range`.
     Range { command: OwnedCommand, groups: Vec<u32> },
-    /// The versions of these keys; the reply is an array of integers.
+    /// Read the `WATCH` tokens of these keys. The reply is an array of integers.
     Versions(Vec<Bytes>),
-    /// Open a session; the reply is its id.
+    /// Open a client session. The reply is its id.
     OpenSession { nonce: u64 },
-    /// Decide a change of the placement map; the reply is the map's new epoch. Group 0 only.
+    /// Commit a change to the placement map. The reply is the new epoch. For the placement group
+    /// only.
     Place(Bytes),
-    /// Hand leadership over, to this replica or to the best one; the reply is `OK` at once.
+    /// Transfer leadership to this replica, or to the best candidate. The reply is an immediate
+    /// `OK`.
     Transfer(Option<ReplicaId>),
-    /// Who votes and how far everybody is; see `operate::Described`.
+    /// Report the group's leader, learner, replication lag and voters.
     Describe,
-    /// How far a replica must be that answers reads itself; see `replica::ReadIndex`.
+    /// Report the log index that a follower must apply before it serves a read. See `ReadIndex`.
     Progress,
-    /// Take a snapshot under this number; the reply is an array: who holds it, its slot, its time.
+    /// Take a snapshot for a backup under this id. The reply is an array: the node that holds the
+    /// snapshot, its log index and its time.
     BackupBegin { id: u64 },
-    /// For its holder, whoever leads: a part of it; the reply is the part, or null behind the last.
+    /// Read one part of a backup from the node that holds it, which need not be the leader. The
+    /// reply is the part, or null after the last one.
     BackupNext { id: u64, index: u64 },
-    /// For its holder: give it up; the reply is `OK`.
+    /// Release a backup's snapshot on the node that holds it. The reply is `OK`.
     BackupEnd { id: u64 },
-    /// For any replica that has the key under this version: its value; the reply is null if it is damaged.
+    /// Read this version of a key's value from any replica, for repair. The reply is null if that
+    /// replica's copy is corrupt.
     Value { key: Bytes, version: u64 },
 }
 
-/// Why a request was not answered here.
+/// The reason why this node did not serve a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unserved {
-    /// Another replica leads, as far as is known.
+    /// This node is not the leader. Holds the leader, if known.
     Leader(Option<ReplicaId>),
-    /// Whoever led may have put it into a log before it lost its office, or has not said.
+    /// The outcome is unknown: the request may have been logged before a leader change, or no
+    /// result arrived.
     Unsure,
-    /// Too much is in flight.
+    /// The node is overloaded or not ready. Retry later.
     Busy,
-    /// The value's bytes are damaged on this node, and not every other replica has answered.
+    /// The value is corrupt on this node, and some other replicas have not answered.
     Damaged,
-    /// They are, and there is no other replica.
+    /// The value is corrupt on this node, and there is no other replica.
     Gone,
-    /// The session is not known here: the write was not applied now; before, unknown.
+    /// The session is unknown. This attempt had no effect, but an earlier one may have.
     NoSession,
 }
 
 impl Request {
-    /// What it holds, in bytes, about.
-    pub(crate) fn size(&self) -> usize {
-        let size = |arguments: &[Bytes]| arguments.iter().map(Bytes::len).sum::<usize>();
-        match &self.task {
-            Task::Command(owned) => size(&owned.arguments),
-            Task::Transaction { commands, .. } => {
-                commands.iter().map(|owned| size(&owned.arguments)).sum()
-            }
-            _ => 0,
-        }
-    }
-}
-
-impl Request {
-    /// Without a number.
+    /// Creates a request without a request id.
     pub(crate) fn new(group: u32, task: Task) -> Request {
         Request { group, task, stamp: None, is_copy: false, is_behind: false }
     }
-}
 
-impl Task {
-    /// Whether only the group's leader can do it.
-    pub(crate) fn needs_leader(&self) -> bool {
-        match self {
-            Task::Command(_)
-            | Task::Transaction { .. }
-            | Task::Flush { .. }
-            | Task::Range { .. }
-            | Task::Versions(_)
-            | Task::OpenSession { .. }
-            | Task::Place(_)
-            | Task::Transfer(_)
-            | Task::Describe
-            | Task::Progress
-            | Task::BackupBegin { .. } => true,
-            Task::BackupNext { .. } | Task::BackupEnd { .. } | Task::Value { .. } => false,
-        }
-    }
-}
-
-impl Request {
+    /// Returns whether the task is a write, which needs a request id.
     pub(crate) fn needs_session(&self) -> bool {
         match &self.task {
             Task::Command(owned) => {
@@ -141,9 +121,41 @@ impl Request {
             | Task::Value { .. } => false,
         }
     }
+
+    /// Returns the approximate size of the request's arguments, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let size = |arguments: &[Bytes]| arguments.iter().map(Bytes::len).sum::<usize>();
+        match &self.task {
+            Task::Command(owned) => size(&owned.arguments),
+            Task::Transaction { commands, .. } => {
+                commands.iter().map(|owned| size(&owned.arguments)).sum()
+            }
+            _ => 0,
+        }
+    }
 }
 
-/// Whether a reply says that a write was refused for want of room.
+impl Task {
+    /// Returns whether only the group's leader can execute the task.
+    pub(crate) fn needs_leader(&self) -> bool {
+        match self {
+            Task::Command(_)
+            | Task::Transaction { .. }
+            | Task::Flush { .. }
+            | Task::Range { .. }
+            | Task::Versions(_)
+            | Task::OpenSession { .. }
+            | Task::Place(_)
+            | Task::Transfer(_)
+            | Task::Describe
+            | Task::Progress
+            | Task::BackupBegin { .. } => true,
+            Task::BackupNext { .. } | Task::BackupEnd { .. } | Task::Value { .. } => false,
+        }
+    }
+}
+
+/// Returns whether a reply rejects a write for lack of disk space or memory.
 pub(crate) fn is_refusal(reply: &Reply) -> bool {
     reply.error_kind().is_some_and(ErrorKind::is_out_of_capacity)
 }

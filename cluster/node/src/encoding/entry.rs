@@ -1,25 +1,25 @@
-//! What a log entry says: the context that goes in front of a batch's operations.
+//! The format of a replication log entry: the context that precedes a batch's operations.
 //!
-//! Every entry of every group is an engine batch, so that the engine can walk its own log without
-//! knowing what a group is. The batch's context holds, in this order:
+//! Every entry of every group is an engine batch, so the engine can scan its log without knowing
+//! about groups. The batch's context has this layout:
 //!
 //! ```text
 //! size     field
-//!    1     kind             0 noop, 1 or 6 write, 2 open session, 3 voters, 4 placement command
+//!    1     kind             0 no-op, 1 or 6 write, 2 open session, 3 voters, 4 placement command
 //! kind 6:
 //!    8     round            of the ballot in which the write was evaluated
-//!    8     replica          that led in it
-//!    8     opening          the slot that opened it
-//!          then as kind 1, which earlier releases wrote
+//!    8     replica          the leader of that ballot
+//!    8     opening          the log index at which that leader's term began
+//!          followed by the fields of kind 1, which only earlier releases write
 //! kind 1:
-//!    8     time_ms          the leader's clock; decides what has expired, on every replica alike
+//!    8     time_ms          the leader's clock; every replica decides expiry by it
 //!    8     session          0: none
 //!    8     sequence         of this write within its session
-//!    8     acknowledged     every sequence below has been answered and may be forgotten
-//!    4     reply size, then the reply for the client, RESP3
-//!    4     condition count, then each: 8 version (0: absent), 4 key size, key
-//! kind 2:  8 time_ms, 8 nonce      the nonce tells two openings apart
-//! kind 3:  4 voter count, then 8 each
+//!    8     acknowledged     all lower sequences have been answered and may be forgotten
+//!    4     reply size, then the reply for the client in RESP3
+//!    4     condition count, then for each: 8 version (0: absent), 4 key size, key
+//! kind 2:  8 time_ms, 8 nonce      the nonce distinguishes two requests to open a session
+//! kind 3:  4 voter count, then 8 for each voter
 //! kind 4:  the placement command, as evenkeel-core encodes it
 //! ```
 //!
@@ -43,10 +43,10 @@ const KIND_PLACEMENT: u8 = 4;
 
 const KIND_WRITE_OF_BALLOT: u8 = 6;
 
-/// The most keys whose version one entry may depend on.
+/// Maximum number of keys whose versions one entry may depend on.
 pub(crate) const CONDITION_COUNT_MAX: usize = 8192;
 
-/// A context, decoded.
+/// The decoded context of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Context<'a> {
     Noop,
@@ -56,24 +56,24 @@ pub(crate) enum Context<'a> {
     Placement(&'a [u8]),
 }
 
-/// Everything about a write but the operations themselves.
+/// The metadata of a write entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WriteContext<'a> {
     pub(crate) term_of_evaluation: LeaderTerm,
     pub(crate) time_ms: u64,
     pub(crate) session: RequestId,
     pub(crate) reply: &'a [u8],
-    /// Keys and the versions they must have for the write to take effect; 0 for absent.
+    /// The versions that keys must have for the write to take effect; 0 means absent.
     pub(crate) conditions: Conditions<'a>,
 }
 
-/// Each a key and a version.
+/// An iterator over the (key, version) conditions of a write.
 #[derive(Debug, Clone)]
 pub(crate) enum Conditions<'a> {
-    /// As a leader has them.
+    /// Borrowed from the leader's evaluation.
     Given(&'a [(Bytes, u64)]),
-    /// So many, as they stand in an entry: all of them are there.
-    Written(u32, Reader<'a>),
+    /// The remaining count and the encoded conditions. Decoding has checked that all are present.
+    Encoded(u32, Reader<'a>),
 }
 
 impl<'a> Iterator for Conditions<'a> {
@@ -84,7 +84,7 @@ impl<'a> Iterator for Conditions<'a> {
             Conditions::Given(all) => {
                 all.split_off_first().map(|(key, version)| (&key[..], *version))
             }
-            Conditions::Written(count, reader) => {
+            Conditions::Encoded(count, reader) => {
                 *count = count.checked_sub(1)?;
                 let version = reader.u64()?;
                 Some((reader.sized()?, version))
@@ -101,20 +101,21 @@ impl PartialEq for Conditions<'_> {
 
 impl Eq for Conditions<'_> {}
 
-/// One replica's time as leader.
+/// Identifies one replica's term as leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct LeaderTerm {
-    /// No two leaders have the same, though they may have had the same round. Round 0 in what an
-    /// earlier release wrote.
+    /// Unique to a leader, although two leaders may share a round. The round is 0 in entries from
+    /// earlier releases.
     pub(crate) ballot: Ballot,
-    /// Up to this slot it knew what was chosen before it evaluated anything.
+    /// The log index at which the term began. The leader applied all entries up to it before
+    /// evaluating any write.
     pub(crate) opening: u64,
 }
 
-/// Tells a repeated write from a new one.
+/// Identifies a write, so that a retry can be told from a new write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RequestId {
-    /// The session; 0 for none, and then the write may be applied twice if it is sent twice.
+    /// The client session, or 0 for none. A write without a session is not deduplicated.
     pub(crate) session: u64,
     pub(crate) sequence: u64,
     pub(crate) acknowledged_below: u64,
@@ -123,7 +124,7 @@ pub(crate) struct RequestId {
 impl WriteContext<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let count = self.conditions.clone().count();
-        assert!(count <= CONDITION_COUNT_MAX, "conditions are bounded");
+        assert!(count <= CONDITION_COUNT_MAX, "too many conditions");
         let mut target = Vec::with_capacity(65 + self.reply.len() + count * 32);
         target.push(KIND_WRITE_OF_BALLOT);
         put_ballot(&mut target, self.term_of_evaluation.ballot);
@@ -142,7 +143,7 @@ impl WriteContext<'_> {
     }
 }
 
-/// The payload that opens a session.
+/// Returns the payload of an entry that opens a session.
 pub(crate) fn open_session(time_ms: u64, nonce: u64) -> Bytes {
     let mut context = vec![KIND_OPEN_SESSION];
     context.extend_from_slice(&time_ms.to_le_bytes());
@@ -150,14 +151,14 @@ pub(crate) fn open_session(time_ms: u64, nonce: u64) -> Bytes {
     BatchBuilder::new(&context).finish()
 }
 
-/// The payload that carries a placement command.
+/// Returns the payload of an entry that carries a placement command.
 pub(crate) fn placement(command: &[u8]) -> Bytes {
     let mut context = vec![KIND_PLACEMENT];
     context.extend_from_slice(command);
     BatchBuilder::new(&context).finish()
 }
 
-/// What the log stores for a payload of the core.
+/// Encodes a consensus payload for the log.
 pub(crate) fn encode(payload: &Payload) -> Bytes {
     match payload {
         Payload::Application(bytes) => bytes.clone(),
@@ -170,7 +171,7 @@ pub(crate) fn encode(payload: &Payload) -> Bytes {
     }
 }
 
-/// The payload of the core for what the log stores. `None`: not an entry of ours.
+/// Decodes a consensus payload from the log. Returns `None` if the bytes are not a valid entry.
 pub(crate) fn decode(bytes: Bytes) -> Option<Payload> {
     let batch = Batch::decode(&bytes).ok()?;
     Some(match context(batch.context())? {
@@ -182,12 +183,12 @@ pub(crate) fn decode(bytes: Bytes) -> Option<Payload> {
     })
 }
 
-/// Whether `decode` knows what these bytes say, without a payload that holds on to them.
+/// Returns whether `decode` would succeed, without taking ownership of the bytes.
 pub(crate) fn is_known(bytes: &[u8]) -> bool {
     Batch::decode(bytes).is_ok_and(|batch| context(batch.context()).is_some())
 }
 
-/// The voters that an entry names, if it does.
+/// Returns the voters if the entry is a configuration change.
 pub(crate) fn voters_in(bytes: &[u8]) -> Option<Configuration> {
     match context(Batch::decode(bytes).ok()?.context())? {
         Context::Voters(configuration) => Some(configuration),
@@ -195,7 +196,7 @@ pub(crate) fn voters_in(bytes: &[u8]) -> Option<Configuration> {
     }
 }
 
-/// Reads a batch's context. `None`: a newer release wrote it, or nobody.
+/// Decodes a batch's context. Returns `None` if it is malformed or of a kind from a newer release.
 pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {
@@ -213,7 +214,7 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
             };
             let reply = reader.sized()?;
             let count = reader.u32()?;
-            let conditions = Conditions::Written(count, reader);
+            let conditions = Conditions::Encoded(count, reader);
             if CONDITION_COUNT_MAX < count as usize || conditions.clone().count() < count as usize {
                 return None;
             }
@@ -250,6 +251,7 @@ pub(crate) fn put_voters(target: &mut Vec<u8>, configuration: &Configuration) {
     }
 }
 
+/// Reads a voter list. Returns `None` unless it has 1 to 64 voters in strictly ascending order.
 pub(crate) fn voters(reader: &mut Reader<'_>) -> Option<Configuration> {
     let count = reader.u32()? as usize;
     if count == 0 || 64 < count {

@@ -1,4 +1,7 @@
-//! HEADER
+//! Binary formats of replication log entries and of the replies stored in them.
+//!
+//! These formats are stored on disk and sent to peers, so data from earlier releases must stay
+//! readable.
 
 pub(crate) use self::reader::Reader;
 

@@ -1,6 +1,6 @@
-//! Takes little-endian fields off the front of bytes that may be anything.
+//! Reads little-endian fields from untrusted bytes.
 
-/// What is left to read.
+/// A cursor over a byte slice. A read returns `None` if too few bytes remain.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Bytes behind their own 32-bit size.
+    /// Reads a byte string with a 32-bit length prefix.
     pub(crate) fn sized(&mut self) -> Option<&'a [u8]> {
         let size = self.u32()? as usize;
         let (taken, rest) = self.rest.split_at_checked(size)?;
@@ -31,6 +31,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
+    /// Consumes and returns all remaining bytes.
     pub(crate) fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.rest)
     }

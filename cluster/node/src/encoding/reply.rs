@@ -1,22 +1,23 @@
-//! Replies in bytes, for the log's sessions and for other nodes: RESP3, as a client would get them.
+//! Encodes replies as RESP3, for the session table and for forwarded requests.
 
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Limits, Protocol, Reply};
 
-/// Most replies have no more bytes: they need not grow there in steps.
-const SIZE_USUAL: usize = 64;
+/// Initial buffer capacity. Most replies fit without reallocation.
+const INITIAL_CAPACITY: usize = 64;
 
-/// RESP3, but for what would lose its kind.
+/// Encodes a reply as RESP3, except for the null array, which keeps its RESP2 form.
 pub(crate) fn encode(reply: &Reply) -> Vec<u8> {
     if *reply == Reply::NullArray {
-        return b"*-1\r\n".to_vec(); // RESP3 has one null for all, and a client may speak RESP2.
+        // RESP3 has a single null, but a RESP2 client needs the distinction.
+        return b"*-1\r\n".to_vec();
     }
-    let mut bytes = Vec::with_capacity(SIZE_USUAL);
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     reply.encode(Protocol::Resp3, &mut bytes);
     bytes
 }
 
-/// The reply in `bytes`; an empty one stands for a reply that was too large to be kept.
+/// Decodes a reply. Empty input stands for a reply that the session table did not keep.
 pub(crate) fn decode(bytes: &[u8]) -> Reply {
     if bytes.is_empty() {
         return ErrorKind::ReplyLost.reply("");
@@ -31,9 +32,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Reply {
 mod tests {
     use super::*;
 
-    /// Goal: a transaction that was called off on another node is told so, whatever the client speaks.
+    /// A RESP2 client must get the null array if its transaction was aborted on another node.
     #[test]
-    fn no_array_is_another_thing_than_nothing() {
+    fn null_array_and_null_stay_distinct() {
         for reply in [Reply::NullArray, Reply::Null] {
             assert_eq!(decode(&encode(&reply)), reply);
         }

@@ -1,17 +1,20 @@
-//! Keeps one connection's commands in order where it can be seen.
+//! Pipeline order: the pipelined commands of one connection appear to execute in the order in which
+//! they were sent.
 //!
-//! Commands of a pipeline start before earlier ones have ended. Reads may run side by side, and so may writes;
-//! but a read must not overtake an earlier write of its own connection, nor a write an earlier read. So a
-//! connection's commands take turns in phases of one kind, first come, first served.
+//! A command may start before earlier ones have finished, once it holds a [`Permit`]. Permits are
+//! granted first come, first served, under these rules:
 //!
-//! Of writes to the same hash slot, a later one may start as soon as the earlier one has its *place* in the
-//! log of this node, which keeps them in order from there on. Whoever has to wait for that (its value is
-//! on the disk, another node leads, too much is in flight) is waited for, and whoever loses its place gets
-//! a new one before those behind it do. (In the keyspace `cache` there is no log: there writes run alone.)
-//!
-//! Reads that run side by side are usually answered in their order. Where one has to be asked again, or has many parts,
-//! a later one may have seen an older state: so a read ends after those before it, and is asked again if one of them
-//! may have been looked up later in the same shard ([`moments`]). So will those behind it have to be: they do so side by side.
+//! - Reads run concurrently with reads, and writes with writes. A read waits for all earlier
+//!   writes, and a write for all earlier reads.
+//! - A write may start once every earlier write to the same hash slot is *logged*: it has a
+//!   position in this node's replication log, which orders the two from then on. Until then (a
+//!   value is being read from disk, another node is the leader, too many proposals are in flight)
+//!   the later write waits. Logged writes that lose their positions are retried in their original
+//!   order. The `cache` keyspace has no replication log, so its writes run exclusively.
+//! - Concurrent reads usually observe states in the order of sending, but a retry or a multi-part
+//!   read can observe a newer state than a later read did. A read therefore finishes only after all
+//!   earlier reads, and is retried if one of them may have seen a newer state of the same shard
+//!   (see `read_order`). Later reads that need a retry for the same reason retry concurrently.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,73 +24,78 @@ use std::rc::Rc;
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
-use self::read_order::Ended;
+use self::read_order::FinishedReads;
 use crate::diagnostics::bugs::{Bug, planted};
 
-pub(crate) use self::read_order::{Moment, ReadInterval};
+pub(crate) use self::read_order::{LogicalTime, ReadInterval};
 
 mod read_order;
 
-/// One connection's memory of what it has under way, and of what it may be told by whom. Kept by the door,
-/// used by the node.
+/// Per-connection state that keeps pipelined commands in order and records whether replicas may
+/// serve the connection's reads.
+///
+/// The gateway keeps one for each connection and passes it to the node with every command. Clones
+/// share their state.
 #[derive(Debug, Clone, Default)]
 pub struct PipelineOrder {
-    shared: Rc<RefCell<Shared>>,
+    state: Rc<RefCell<State>>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    /// What is running now; meaningless while `running` is 0.
+struct State {
+    /// The kind of the running commands. Meaningless while `running` is 0.
     phase: Option<Kind>,
     running: u32,
-    queue: VecDeque<Waiting>,
-    /// Writes that are running, by slot and age.
-    writes: Vec<Running>,
-    /// Reads that are running, by age; and whoever has its answer and waits for the end of those before it.
+    queue: VecDeque<Waiter>,
+    /// The running writes, sorted by hash slot and then by permit id.
+    writes: Vec<RunningWrite>,
+    /// The permit ids of the running reads, oldest first. A read that has its reply and waits for
+    /// earlier reads also has a sender that wakes it.
     reads: VecDeque<(u64, Option<oneshot::Sender<()>>)>,
-    /// The last one that was told.
-    moment: Moment,
-    /// Reads that have ended while others ran.
-    ended: Ended,
-    /// Numbers turns.
-    turn_next: u64,
+    /// The latest logical time that `tick` returned.
+    logical_time: LogicalTime,
+    /// The reads that finished while other reads were still running.
+    finished_reads: FinishedReads,
+    /// The id of the latest permit.
+    last_permit_id: u64,
     reads_replicas: bool,
-    /// When a leader elsewhere last answered it, on this node's monotonic clock.
+    /// When a remote leader last replied to this connection, on this node's monotonic clock.
     last_remote_reply_us: u64,
-    /// And among its moments.
-    heard: Moment,
-    /// When the time of one of its commands was last up, by the group that it was for.
-    gave_up_us: BTreeMap<u32, u64>,
+    /// The logical time of that reply.
+    last_remote_reply_time: LogicalTime,
+    /// For each group, when a command of this connection last timed out.
+    last_timeout_us: BTreeMap<u32, u64>,
 }
 
-/// One that stands in the queue.
+/// A command that waits for its permit.
 #[derive(Debug)]
-struct Waiting {
+struct Waiter {
     kind: Kind,
     slots: Slots,
     sender: oneshot::Sender<Permit>,
 }
 
-/// A write that is running, in one of its slots.
+/// A running write. A write to several hash slots has one of these for each slot.
 #[derive(Debug)]
-struct Running {
+struct RunningWrite {
     slot: u16,
-    turn: u64,
+    permit_id: u64,
     is_logged: bool,
 }
 
-/// The hash slots that a write is about. What does not write needs none.
+/// The hash slots that a write touches. Other commands use `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Slots {
     #[default]
     None,
     One(u16),
-    /// They may be led by different nodes: no place that another write has in a log is good enough for it.
+    /// The slots may have different leaders, so no single log orders this write after earlier ones.
+    /// It waits until those have finished.
     Several(Vec<u16>),
 }
 
 impl Slots {
-    /// One more.
+    /// Adds a hash slot.
     pub(crate) fn add(&mut self, slot: u16) {
         match self {
             Slots::None => *self = Slots::One(slot),
@@ -106,299 +114,315 @@ impl Slots {
     }
 }
 
-/// What a command does to what it touches.
+/// Determines which other commands of the connection a command may run concurrently with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
     Write,
-    /// Nothing else may run beside it.
+    /// Runs only while no other command does.
     Alone,
 }
 
-/// Whose command it is.
+/// The connection that a request comes from, and the request's options.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) order: PipelineOrder,
-    /// It only reads, and a replica may answer it.
+    /// The request is a read that a follower may serve.
     pub(crate) reads_replicas: bool,
-    /// Since when it has waited for its turn, on this node's monotonic clock; 0 if it had not to.
+    /// When the command began to wait for its permit, on this node's monotonic clock; 0 if it did
+    /// not wait.
     pub(crate) queued_us: u64,
-    /// It is a part of a read of many parts.
-    pub(crate) parts: Option<Rc<Parts>>,
+    /// Set if the request is one part of a multi-part read. Each part adds its read interval here.
+    pub(crate) parts: Option<Rc<PartIntervals>>,
 }
 
-/// When the parts of a read were looked up.
-pub(crate) type Parts = RefCell<Vec<ReadInterval>>;
+/// The read intervals of the parts of a multi-part read.
+pub(crate) type PartIntervals = RefCell<Vec<ReadInterval>>;
 
 impl Caller {
-    /// When its time begins: with its turn, or with its coming if meanwhile the time of another command for the same
-    /// group was up. Else those that wait for the same lost leader would do so one after the other.
+    /// Returns the time from which the request timeout counts.
+    ///
+    /// That is normally `now_us`. If another command for the same group timed out while this one
+    /// was queued, it is the time of queueing. Otherwise the commands of a pipeline would each wait
+    /// a full timeout for the same unavailable leader, one after the other.
     pub(crate) fn timeout_start_us(&self, group: u32, now_us: u64) -> u64 {
-        let gave_up_us = self.order.shared.borrow().gave_up_us.get(&group).copied();
-        let has_waited =
-            0 < self.queued_us && gave_up_us.is_some_and(|up_us| self.queued_us <= up_us);
-        if has_waited { self.queued_us } else { now_us }
+        let last_timeout_us = self.order.state.borrow().last_timeout_us.get(&group).copied();
+        let timed_out_while_queued = 0 < self.queued_us
+            && last_timeout_us.is_some_and(|timeout_us| self.queued_us <= timeout_us);
+        if timed_out_while_queued { self.queued_us } else { now_us }
     }
 }
 
-/// A command's permission to run; its turn ends when this is dropped.
+/// A command's permission to run. Dropping it marks the command as finished.
 #[derive(Debug)]
 pub(crate) struct Permit {
-    shared: Rc<RefCell<Shared>>,
-    number: u64,
-    /// The one that it writes to. `None`: it does not write, or to several.
+    state: Rc<RefCell<State>>,
+    id: u64,
+    /// The hash slot of a single-slot write; `None` for any other command.
     slot: Option<u16>,
 }
 
-/// A turn, now or later.
+/// A permit that is either granted at once or delivered when the command may run.
 pub(crate) enum Entry {
     Now(Permit),
     Later(oneshot::Receiver<Permit>),
 }
 
 impl PipelineOrder {
-    /// Nothing under way.
+    /// Creates the state of a connection with no commands in flight.
     pub fn new() -> PipelineOrder {
         PipelineOrder::default()
     }
 
-    /// Takes the next place in the queue, or a turn at once if nobody stands in the way.
+    /// Sets whether this node may serve the connection's reads as a follower (`READONLY`).
+    pub fn set_reads_replicas(&self, enabled: bool) {
+        self.state.borrow_mut().reads_replicas = enabled;
+    }
+
+    /// Returns the value last given to `set_reads_replicas`; initially `false`.
+    pub fn reads_replicas(&self) -> bool {
+        self.state.borrow().reads_replicas
+    }
+
+    /// Grants a permit if the command may run now and none is queued. Otherwise queues the command.
     pub(crate) fn enter(&self, kind: Kind, mut slots: Slots) -> Entry {
         if let Slots::Several(all) = &mut slots {
-            // Each is held against all others of its number, and a command may have half a million keys.
+            // Each entry is compared with all other entries of its slot, so duplicates would cost
+            // quadratic time. A command may have half a million keys.
             all.sort_unstable();
             all.dedup();
         }
-        let mut shared = self.shared.borrow_mut();
-        if shared.queue.is_empty() && shared.may_run(kind, &slots) {
-            return Entry::Now(shared.begin(kind, slots, &self.shared));
+        let mut state = self.state.borrow_mut();
+        if state.queue.is_empty() && state.may_run(kind, &slots) {
+            return Entry::Now(state.grant(kind, slots, &self.state));
         }
         let (sender, receiver) = oneshot::channel();
-        shared.queue.push_back(Waiting { kind, slots, sender });
+        state.queue.push_back(Waiter { kind, slots, sender });
         Entry::Later(receiver)
     }
 
-    /// A moment after all that were told so far.
-    pub(crate) fn now(&self) -> Moment {
-        self.shared.borrow_mut().now()
+    /// Advances the connection's logical clock and returns the new time.
+    pub(crate) fn tick(&self) -> LogicalTime {
+        self.state.borrow_mut().tick()
     }
 
-    /// Whether another node has answered a read of this group since the last time that none was under way.
+    /// Returns whether another node has served a read of this group since the connection last had
+    /// no running reads.
     pub(crate) fn has_remote_reads(&self, group: u32) -> bool {
-        self.shared.borrow().ended.has_remote(group)
+        self.state.borrow().finished_reads.has_remote(group)
     }
 
-    /// Whether a read that waits for nothing may run between two others.
+    /// Returns whether a read would be granted its permit at once.
     pub(crate) fn reads_may_run(&self) -> bool {
-        let shared = self.shared.borrow();
-        shared.queue.is_empty() && (shared.running == 0 || shared.phase == Some(Kind::Read))
+        let state = self.state.borrow();
+        state.queue.is_empty() && (state.running == 0 || state.phase == Some(Kind::Read))
     }
 
-    /// From now on, whether the node that is asked may answer reads as a replica (`READONLY`).
-    pub fn set_reads_replicas(&self, may: bool) {
-        self.shared.borrow_mut().reads_replicas = may;
+    /// Records that a remote leader has just replied to this connection. Later follower reads must
+    /// not return an older state than that reply, even if they are allowed to be stale.
+    pub(crate) fn record_remote_reply(&self) {
+        let mut state = self.state.borrow_mut();
+        (state.last_remote_reply_us, state.last_remote_reply_time) =
+            (runtime::clock::monotonic_us(), state.tick());
     }
 
-    /// See `set_reads_replicas`.
-    pub fn reads_replicas(&self) -> bool {
-        self.shared.borrow().reads_replicas
+    /// Returns whether a remote leader has replied after `time`.
+    pub(crate) fn has_remote_reply_since(&self, time: LogicalTime) -> bool {
+        time < self.state.borrow().last_remote_reply_time
     }
 
-    /// A leader elsewhere has answered just now. What it said must not be unsaid by a replica that is allowed to
-    /// be behind.
-    pub(crate) fn hear(&self) {
-        let mut shared = self.shared.borrow_mut();
-        (shared.last_remote_reply_us, shared.heard) =
-            (runtime::clock::monotonic_us(), shared.now());
-    }
-
-    /// Whether that has happened since.
-    pub(crate) fn has_remote_reply_since(&self, moment: Moment) -> bool {
-        moment < self.shared.borrow().heard
-    }
-
-    /// When that last happened, on this node's monotonic clock; 0 for never.
+    /// Returns when a remote leader last replied, on this node's monotonic clock; 0 for never.
     pub(crate) fn last_remote_reply_us(&self) -> u64 {
-        self.shared.borrow().last_remote_reply_us
+        self.state.borrow().last_remote_reply_us
     }
 
-    /// The time of one of its commands is up, which was for this group.
-    pub(crate) fn give_up(&self, group: u32, now_us: u64) {
-        self.shared.borrow_mut().gave_up_us.insert(group, now_us);
+    /// Records that a command for `group` has timed out. See `Caller::timeout_start_us`.
+    pub(crate) fn record_timeout(&self, group: u32, now_us: u64) {
+        self.state.borrow_mut().last_timeout_us.insert(group, now_us);
     }
 
-    /// Whether nothing is under way.
+    /// Returns whether no command is running or queued.
     pub(crate) fn is_idle(&self) -> bool {
-        let shared = self.shared.borrow();
-        shared.queue.is_empty() && shared.running == 0
+        let state = self.state.borrow();
+        state.queue.is_empty() && state.running == 0
     }
 }
 
-impl Shared {
+impl State {
     fn may_run(&self, kind: Kind, slots: &Slots) -> bool {
-        let fits = self.running == 0 || self.phase == Some(kind) && kind != Kind::Alone;
-        let needs_end = matches!(slots, Slots::Several(_));
+        let is_compatible = self.running == 0 || self.phase == Some(kind) && kind != Kind::Alone;
+        let is_multi_slot = matches!(slots, Slots::Several(_));
         let mut earlier = slots.as_slice().iter().flat_map(|slot| self.writes_to(*slot));
-        let is_ordered = |write: &Running| write.is_logged && !needs_end;
-        fits && earlier.all(|write| is_ordered(write) || planted(Bug::WriteOvertakes))
+        let is_ordered = |write: &RunningWrite| write.is_logged && !is_multi_slot;
+        is_compatible && earlier.all(|write| is_ordered(write) || planted(Bug::WriteOvertakes))
     }
 
-    fn now(&mut self) -> Moment {
-        self.moment += 1;
-        self.moment
+    fn tick(&mut self) -> LogicalTime {
+        self.logical_time += 1;
+        self.logical_time
     }
 
-    /// In order of age.
-    fn writes_to(&self, slot: u16) -> impl Iterator<Item = &Running> {
+    /// Returns the running writes to a hash slot, oldest first.
+    fn writes_to(&self, slot: u16) -> impl Iterator<Item = &RunningWrite> {
         let start = self.writes.partition_point(|write| write.slot < slot);
         self.writes[start..].iter().take_while(move |write| write.slot == slot)
     }
 
-    fn begin(&mut self, kind: Kind, slots: Slots, shared: &Rc<RefCell<Shared>>) -> Permit {
+    fn grant(&mut self, kind: Kind, slots: Slots, state: &Rc<RefCell<State>>) -> Permit {
         self.phase = Some(kind);
         self.running += 1;
-        self.turn_next += 1;
-        let turn = self.turn_next;
+        self.last_permit_id += 1;
+        let permit_id = self.last_permit_id;
         if kind == Kind::Read {
-            self.reads.push_back((turn, None));
+            self.reads.push_back((permit_id, None));
         }
-        let running = |slot| Running { slot, turn, is_logged: false };
+        let running = |slot| RunningWrite { slot, permit_id, is_logged: false };
         match &slots {
             Slots::None => (),
             Slots::One(slot) => {
-                let behind = self.writes.partition_point(|write| write.slot <= *slot);
-                self.writes.insert(behind, running(*slot));
+                let position = self.writes.partition_point(|write| write.slot <= *slot);
+                self.writes.insert(position, running(*slot));
             }
             Slots::Several(all) => {
                 self.writes.extend(all.iter().map(|&slot| running(slot)));
-                self.writes.sort_by_key(|write| (write.slot, write.turn));
+                self.writes.sort_by_key(|write| (write.slot, write.permit_id));
             }
         }
         let slot = if let Slots::One(slot) = slots { Some(slot) } else { None };
-        Permit { shared: Rc::clone(shared), number: turn, slot }
+        Permit { state: Rc::clone(state), id: permit_id, slot }
     }
 
-    /// The read is over, if it is one; whoever waited for that may end, too.
-    fn end_read(&mut self, turn: u64) {
-        if let Ok(at) = self.reads.binary_search_by_key(&turn, |(turn, _)| *turn) {
+    /// Removes the permit from the running reads, if it is among them, and wakes the oldest
+    /// remaining read.
+    fn remove_read(&mut self, permit_id: u64) {
+        if let Ok(at) = self.reads.binary_search_by_key(&permit_id, |(permit_id, _)| *permit_id) {
             self.reads.remove(at);
         }
         if self.reads.is_empty() {
-            self.ended.clear(); // Whoever comes now is asked later.
+            self.finished_reads.clear(); // Any future read starts after all of these.
         }
-        if let Some((_, waiting)) = self.reads.front_mut()
-            && let Some(waiting) = waiting.take()
+        if let Some((_, waker)) = self.reads.front_mut()
+            && let Some(waker) = waker.take()
         {
-            let _gone = waiting.send(());
+            let _cancelled = waker.send(());
         }
     }
 
-    /// Lets those run that stand first in the queue and in nobody's way.
-    fn go_on(&mut self, shared: &Rc<RefCell<Shared>>) {
+    /// Grants permits from the front of the queue until a command has to wait. Skips cancelled
+    /// commands.
+    fn admit_waiters(&mut self, state: &Rc<RefCell<State>>) {
         while let Some(first) = self.queue.front() {
-            let is_gone = first.sender.is_closed();
-            if !is_gone && !self.may_run(first.kind, &first.slots) {
+            let is_cancelled = first.sender.is_closed();
+            if !is_cancelled && !self.may_run(first.kind, &first.slots) {
                 return;
             }
-            let Waiting { kind, slots, sender } = self.queue.pop_front().expect("it is there");
-            if !is_gone {
-                let sent = sender.send(self.begin(kind, slots, shared));
-                assert!(sent.is_ok(), "nobody has gone since it was asked: there is one thread");
+            let Waiter { kind, slots, sender } =
+                self.queue.pop_front().expect("the queue has a front");
+            if !is_cancelled {
+                let sent = sender.send(self.grant(kind, slots, state));
+                assert!(sent.is_ok(), "the receiver was open at the check above");
             }
         }
     }
 }
 
 impl Permit {
-    /// The write has its place in this node's log, or has lost it again.
+    /// Records that the write has a position in this node's replication log, or has lost it.
     pub(crate) fn set_logged(&self, is_logged: bool) {
-        let mut shared = self.shared.borrow_mut();
-        let places = self.places(&shared);
-        shared.writes[places].iter_mut().for_each(|write| {
-            if write.turn == self.number {
+        let mut state = self.state.borrow_mut();
+        let range = self.write_range(&state);
+        state.writes[range].iter_mut().for_each(|write| {
+            if write.permit_id == self.id {
                 write.is_logged = is_logged;
             }
         });
-        shared.go_on(&self.shared);
+        state.admit_waiters(&self.state);
     }
 
-    /// Whether an earlier write to the same slot has not ended.
-    pub(crate) fn is_behind(&self) -> bool {
-        let shared = self.shared.borrow();
-        let mut own = shared.writes[self.places(&shared)].iter();
-        let is_earlier = |write: &Running| write.turn < self.number;
-        own.any(|own| own.turn == self.number && shared.writes_to(own.slot).any(is_earlier))
+    /// Returns whether an earlier write to one of this write's hash slots is still running.
+    pub(crate) fn has_earlier_write(&self) -> bool {
+        let state = self.state.borrow();
+        let mut own = state.writes[self.write_range(&state)].iter();
+        let is_earlier = |write: &RunningWrite| write.permit_id < self.id;
+        own.any(|own| own.permit_id == self.id && state.writes_to(own.slot).any(is_earlier))
     }
 
-    /// Whether it only reads, beside others.
-    pub(crate) fn reads(&self) -> bool {
-        let shared = self.shared.borrow();
-        shared.reads.binary_search_by_key(&self.number, |(turn, _)| *turn).is_ok()
+    /// Returns whether this permit is of `Kind::Read`.
+    pub(crate) fn is_read(&self) -> bool {
+        let state = self.state.borrow();
+        state.reads.binary_search_by_key(&self.id, |(permit_id, _)| *permit_id).is_ok()
     }
 
-    /// Whether earlier reads are still running.
-    pub(crate) fn has_reads_before(&self) -> bool {
-        self.shared.borrow().reads.front().is_some_and(|(first, _)| *first < self.number)
+    /// Returns whether earlier reads are still running.
+    pub(crate) fn has_earlier_reads(&self) -> bool {
+        self.state.borrow().reads.front().is_some_and(|(first, _)| *first < self.id)
     }
 
-    /// Comes when earlier reads have ended, or one of them is asked again; `None`: there are none.
+    /// Returns a receiver that completes when all earlier reads have finished, or when one of them
+    /// has to be retried. Returns `None` if no earlier read is running.
     pub(crate) fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
-        if !self.has_reads_before() {
+        if !self.has_earlier_reads() {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        let mut shared = self.shared.borrow_mut();
-        let own = shared.reads.binary_search_by_key(&self.number, |(turn, _)| *turn);
-        shared.reads[own.expect("it is running")].1 = Some(sender);
+        let mut state = self.state.borrow_mut();
+        let own = state.reads.binary_search_by_key(&self.id, |(permit_id, _)| *permit_id);
+        state.reads[own.expect("the read is running")].1 = Some(sender);
         Some(receiver)
     }
 
-    /// This read has its answer, and those before it have ended. Whether they were all looked up earlier: else they may
-    /// know of something that this one does not, and it has to be asked again.
-    pub(crate) fn ends_in_order(&self, span: ReadInterval) -> bool {
-        if self.parts_end_in_order(&[span]) {
+    /// Records this read's interval and returns whether its reply may be sent. Call it when the
+    /// read has its reply and all earlier reads have finished.
+    ///
+    /// Returns `false` if an earlier read may have seen a newer state, in which case the caller
+    /// must retry. The retry makes the buffered replies of later reads of the group stale too, so
+    /// the waiting reads are woken and can retry concurrently.
+    pub(crate) fn finish_read(&self, interval: ReadInterval) -> bool {
+        if self.finish_read_parts(&[interval]) {
             return true;
         }
-        let mut shared = self.shared.borrow_mut();
-        let again = ReadInterval::at(span.group, shared.now());
-        shared.ended.add(again);
-        for waiting in shared.reads.iter_mut().filter_map(|(_, waiting)| waiting.take()) {
-            let _gone = waiting.send(());
+        let mut state = self.state.borrow_mut();
+        let retry = ReadInterval::at(interval.group, state.tick());
+        state.finished_reads.add(retry);
+        for waker in state.reads.iter_mut().filter_map(|(_, waker)| waker.take()) {
+            let _cancelled = waker.send(());
         }
         false
     }
 
-    /// The same for a read of many parts.
-    pub(crate) fn parts_end_in_order(&self, parts: &[ReadInterval]) -> bool {
-        let is_in_order = !parts.iter().any(|part| self.is_overtaken(*part));
-        let mut shared = self.shared.borrow_mut();
-        if 1 < shared.reads.len() {
-            parts.iter().for_each(|part| shared.ended.add(*part));
+    /// Like `finish_read` for a multi-part read, but does not wake the waiting reads.
+    pub(crate) fn finish_read_parts(&self, parts: &[ReadInterval]) -> bool {
+        let is_in_order = !parts.iter().any(|part| self.may_be_stale(*part));
+        let mut state = self.state.borrow_mut();
+        if 1 < state.reads.len() {
+            parts.iter().for_each(|part| state.finished_reads.add(*part));
         }
         is_in_order
     }
 
-    /// Whether it is certain already that this read will not end in order.
-    pub(crate) fn is_overtaken(&self, span: ReadInterval) -> bool {
-        self.shared.borrow().ended.overtake(span) && !planted(Bug::ReadUnsaysRead)
+    /// Returns whether a finished read may have seen a newer state than a read with this interval.
+    /// If so, `finish_read` is certain to fail for it.
+    pub(crate) fn may_be_stale(&self, interval: ReadInterval) -> bool {
+        self.state.borrow().finished_reads.may_be_newer_than(interval)
+            && !planted(Bug::ReadUnsaysRead)
     }
 
-    /// Where among those that are running it is.
-    fn places(&self, shared: &Shared) -> Range<usize> {
-        let Some(slot) = self.slot else { return 0..shared.writes.len() };
-        let start = shared.writes.partition_point(|write| write.slot < slot);
-        start..start + shared.writes_to(slot).count()
+    /// Returns a range of `State::writes` that contains all entries of this permit.
+    fn write_range(&self, state: &State) -> Range<usize> {
+        let Some(slot) = self.slot else { return 0..state.writes.len() };
+        let start = state.writes.partition_point(|write| write.slot < slot);
+        start..start + state.writes_to(slot).count()
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut shared = self.shared.borrow_mut();
-        assert!(shared.running > 0, "a turn ends once");
-        shared.running -= 1;
-        shared.writes.retain(|write| write.turn != self.number);
-        shared.end_read(self.number);
-        shared.go_on(&self.shared);
+        let mut state = self.state.borrow_mut();
+        assert!(state.running > 0, "a permit is released once");
+        state.running -= 1;
+        state.writes.retain(|write| write.permit_id != self.id);
+        state.remove_read(self.id);
+        state.admit_waiters(&self.state);
     }
 }
 

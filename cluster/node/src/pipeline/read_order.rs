@@ -1,70 +1,76 @@
-//! Whether a read may tell of an older state of its shard than one that was sent before it.
+//! Detects whether a read may have seen an older state of its shard than an earlier read of the
+//! same connection.
 //!
-//! Nobody knows the instant at which a read was looked up, but two moments between which it lies:
+//! The exact instant of a read's lookup is unknown, but it lies in an interval of the connection's
+//! logical time:
 //!
 //! ```text
-//! earlier read   first ├───────┤ last
-//! later read                       first ├───────┤ last      in order
-//! later read              first ├────────────────────┤ last  overtaken: it is asked again
+//! earlier read   start ├───────┤ end
+//! later read                       start ├───────┤ end       in order
+//! later read              start ├────────────────────┤ end   may be stale: retried
 //! ```
 //!
-//! What one other node is sent, it looks up in that order, or says that it has not: among such reads the moment of
-//! sending is both ends. For a read that anybody else answers, they last until their answers have come.
+//! A remote node looks up forwarded reads in the order in which they were sent, or marks the reply
+//! as late. Among reads sent to the same node, the interval is therefore just the time of sending.
+//! Compared with a read that any other node serves, the interval extends to the arrival of the
+//! reply.
 
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::ReplicaId;
 
-/// Counts up, within one connection.
-pub(crate) type Moment = u64;
+/// A per-connection counter that orders the events of its reads.
+pub(crate) type LogicalTime = u64;
 
-/// When a read of one group was looked up.
+/// The interval in which a read of one group was looked up.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReadInterval {
     pub(crate) group: u32,
-    /// Not before this.
-    pub(crate) first: Moment,
-    /// Not after this; but see `answered`.
-    pub(crate) last: Moment,
-    /// Which other node did, and when its answer came.
-    pub(crate) answered: Option<(ReplicaId, Moment)>,
+    /// The earliest possible time of the lookup.
+    pub(crate) start: LogicalTime,
+    /// The latest possible time of the lookup. For a forwarded read, this holds only relative to
+    /// reads that the same node served; see `remote_reply`.
+    pub(crate) end: LogicalTime,
+    /// For a forwarded read, the node that served it and the time at which its reply arrived.
+    pub(crate) remote_reply: Option<(ReplicaId, LogicalTime)>,
 }
 
 impl ReadInterval {
-    pub(crate) fn at(group: u32, moment: Moment) -> ReadInterval {
-        ReadInterval { group, first: moment, last: moment, answered: None }
+    pub(crate) fn at(group: u32, time: LogicalTime) -> ReadInterval {
+        ReadInterval { group, start: time, end: time, remote_reply: None }
     }
 }
 
-/// Until when the reads that have ended may have been looked up, by group.
+/// For each group, the latest time at which a finished read may have been looked up.
 #[derive(Debug, Default)]
-pub(super) struct Ended(BTreeMap<u32, ReadInterval>);
+pub(super) struct FinishedReads(BTreeMap<u32, ReadInterval>);
 
-impl Ended {
-    /// Whether one of them may know of something that this one does not.
-    pub(super) fn overtake(&self, read: ReadInterval) -> bool {
-        let Some(ended) = self.0.get(&read.group) else { return false };
-        let is_same = |node| read.answered.is_some_and(|(own, _)| own == node);
-        let elsewhere = ended.answered.filter(|(node, _)| !is_same(*node));
-        read.first < ended.last.max(elsewhere.map_or(0, |(_, came)| came))
+impl FinishedReads {
+    /// Returns whether a finished read may have seen a newer state than `read`.
+    pub(super) fn may_be_newer_than(&self, read: ReadInterval) -> bool {
+        let Some(finished) = self.0.get(&read.group) else { return false };
+        let is_same_node = |node| read.remote_reply.is_some_and(|(read_node, _)| read_node == node);
+        let other_node_reply = finished.remote_reply.filter(|(node, _)| !is_same_node(*node));
+        read.start < finished.end.max(other_node_reply.map_or(0, |(_, arrival)| arrival))
     }
 
-    /// Whether another node has answered one of this group.
+    /// Returns whether another node served a finished read of this group.
     pub(super) fn has_remote(&self, group: u32) -> bool {
-        self.0.get(&group).is_some_and(|ended| ended.answered.is_some())
+        self.0.get(&group).is_some_and(|finished| finished.remote_reply.is_some())
     }
 
     pub(super) fn add(&mut self, read: ReadInterval) {
-        let ended = self.0.entry(read.group).or_insert(read);
-        ended.last = ended.last.max(read.last);
-        match (ended.answered, read.answered) {
+        let finished = self.0.entry(read.group).or_insert(read);
+        finished.end = finished.end.max(read.end);
+        match (finished.remote_reply, read.remote_reply) {
             (_, None) => (),
-            (Some((node, came)), Some((own, _))) if node != own => {
-                // One node is remembered: what the one before it said counts against everybody.
-                ended.last = ended.last.max(came);
-                ended.answered = read.answered;
+            (Some((node, arrival)), Some((read_node, _))) if node != read_node => {
+                // Only one node is tracked. The previous node's reply time becomes a bound for all
+                // reads.
+                finished.end = finished.end.max(arrival);
+                finished.remote_reply = read.remote_reply;
             }
-            _ => ended.answered = ended.answered.max(read.answered),
+            _ => finished.remote_reply = finished.remote_reply.max(read.remote_reply),
         }
     }
 
@@ -77,38 +83,53 @@ impl Ended {
 mod tests {
     use super::*;
 
-    fn span(first: Moment, last: Moment, answered: Option<(u64, Moment)>) -> ReadInterval {
-        let answered = answered.map(|(node, came)| (ReplicaId(node), came));
-        ReadInterval { group: 1, first, last, answered }
+    fn interval(
+        start: LogicalTime,
+        end: LogicalTime,
+        remote_reply: Option<(u64, LogicalTime)>,
+    ) -> ReadInterval {
+        let remote_reply = remote_reply.map(|(node, arrival)| (ReplicaId(node), arrival));
+        ReadInterval { group: 1, start, end, remote_reply }
     }
 
-    fn ended(reads: &[ReadInterval]) -> Ended {
-        let mut ended = Ended::default();
-        reads.iter().for_each(|read| ended.add(*read));
-        ended
+    fn finished(reads: &[ReadInterval]) -> FinishedReads {
+        let mut finished = FinishedReads::default();
+        reads.iter().for_each(|read| finished.add(*read));
+        finished
     }
 
-    /// Goal: an answer that came late is not taken for new (seed 180008200).
+    /// A late reply may reflect any state between the sending of the request and the arrival of the
+    /// reply.
     #[test]
-    fn a_late_answer_may_be_as_old_as_its_question() {
-        let asked_again = ended(&[span(3, 3, Some((7, 4)))]);
-        assert!(asked_again.overtake(span(2, 5, Some((7, 5)))));
-        assert!(!asked_again.overtake(ReadInterval { group: 2, ..span(2, 5, Some((7, 5))) }));
-        assert!(ended(&[span(1, 3, None)]).overtake(span(2, 2, None)), "and as new as its coming");
-    }
-
-    /// Goal: a pipeline to one leader is asked once; a replica, or the next leader, is not trusted to be behind it.
-    #[test]
-    fn only_one_node_keeps_the_order_of_sending() {
-        let first = ended(&[span(1, 1, Some((7, 6))), span(2, 2, Some((7, 5)))]);
-        assert!(!first.overtake(span(3, 3, Some((7, 8)))));
-        assert!(first.overtake(span(5, 5, Some((9, 8)))) && first.overtake(span(5, 5, None)));
-        assert!(!first.overtake(span(7, 7, None)));
-        assert!(first.has_remote(1) && !ended(&[span(1, 1, None)]).has_remote(1));
-
-        let both = ended(&[span(1, 1, Some((7, 4))), span(2, 2, Some((9, 6)))]);
+    fn a_late_reply_may_be_as_old_as_its_request() {
+        let retried = finished(&[interval(3, 3, Some((7, 4)))]);
+        assert!(retried.may_be_newer_than(interval(2, 5, Some((7, 5)))));
         assert!(
-            both.overtake(span(3, 3, Some((9, 8)))) && !both.overtake(span(5, 5, Some((9, 8))))
+            !retried.may_be_newer_than(ReadInterval { group: 2, ..interval(2, 5, Some((7, 5))) })
+        );
+        assert!(
+            finished(&[interval(1, 3, None)]).may_be_newer_than(interval(2, 2, None)),
+            "it may be as new as its arrival"
+        );
+    }
+
+    /// Reads pipelined to one leader need no retry. A read that a follower or the next leader
+    /// serves must start after the earlier replies arrived.
+    #[test]
+    fn send_order_holds_only_among_reads_served_by_one_node() {
+        let first = finished(&[interval(1, 1, Some((7, 6))), interval(2, 2, Some((7, 5)))]);
+        assert!(!first.may_be_newer_than(interval(3, 3, Some((7, 8)))));
+        assert!(
+            first.may_be_newer_than(interval(5, 5, Some((9, 8))))
+                && first.may_be_newer_than(interval(5, 5, None))
+        );
+        assert!(!first.may_be_newer_than(interval(7, 7, None)));
+        assert!(first.has_remote(1) && !finished(&[interval(1, 1, None)]).has_remote(1));
+
+        let both = finished(&[interval(1, 1, Some((7, 4))), interval(2, 2, Some((9, 6)))]);
+        assert!(
+            both.may_be_newer_than(interval(3, 3, Some((9, 8))))
+                && !both.may_be_newer_than(interval(5, 5, Some((9, 8))))
         );
     }
 }

@@ -1,185 +1,188 @@
 use super::*;
 
-fn now(entry: Entry) -> Permit {
+fn granted(entry: Entry) -> Permit {
     match entry {
-        Entry::Now(turn) => turn,
-        Entry::Later(_) => panic!("somebody stands in the way"),
+        Entry::Now(permit) => permit,
+        Entry::Later(_) => panic!("expected an immediate permit"),
     }
 }
 
-fn later(entry: Entry) -> oneshot::Receiver<Permit> {
+fn queued(entry: Entry) -> oneshot::Receiver<Permit> {
     match entry {
-        Entry::Now(_) => panic!("nobody stands in the way"),
+        Entry::Now(_) => panic!("expected the command to be queued"),
         Entry::Later(receiver) => receiver,
     }
 }
 
-fn asked(order: &PipelineOrder, group: u32) -> ReadInterval {
-    ReadInterval::at(group, order.now())
+fn read_now(order: &PipelineOrder, group: u32) -> ReadInterval {
+    ReadInterval::at(group, order.tick())
 }
 
-/// Goal: SET, GET, SET in one pipeline: the GET sees the first write and not the second.
+/// In the pipeline SET, GET, SET, the GET sees the first write and not the second.
 #[test]
-fn kinds_take_turns_in_the_order_they_came() {
+fn reads_and_writes_alternate_in_arrival_order() {
     let order = PipelineOrder::new();
-    let first = now(order.enter(Kind::Write, Slots::None));
-    let beside = now(order.enter(Kind::Write, Slots::None));
-    let mut read = later(order.enter(Kind::Read, Slots::None));
-    let mut write = later(order.enter(Kind::Write, Slots::None));
+    let first = granted(order.enter(Kind::Write, Slots::None));
+    let concurrent = granted(order.enter(Kind::Write, Slots::None));
+    let mut read = queued(order.enter(Kind::Read, Slots::None));
+    let mut write = queued(order.enter(Kind::Write, Slots::None));
     drop(first);
     assert!(read.try_recv().is_err());
-    drop(beside);
-    let reading = read.try_recv().expect("all writes before it have ended");
+    drop(concurrent);
+    let reading = read.try_recv().expect("all earlier writes have finished");
     assert!(write.try_recv().is_err());
     drop(reading);
-    drop(write.try_recv().expect("the read before it has ended"));
-    drop(now(order.enter(Kind::Read, Slots::None)));
+    drop(write.try_recv().expect("the earlier read has finished"));
+    drop(granted(order.enter(Kind::Read, Slots::None)));
 }
 
-/// Goal: of two reads of one pipeline the later one never tells of an older state. Method: the first is asked again
-/// after the second has its answer.
+/// The first read is retried after the second has its reply, so the second must be retried too.
 #[test]
-fn a_read_ends_after_those_before_it_and_is_asked_again_if_they_were_asked_later() {
+fn a_read_is_retried_if_an_earlier_read_was_looked_up_later() {
     let order = PipelineOrder::new();
-    let first = now(order.enter(Kind::Read, Slots::None));
-    let second = now(order.enter(Kind::Read, Slots::None));
-    let (_, of_second) = (asked(&order, 1), asked(&order, 1));
+    let first = granted(order.enter(Kind::Read, Slots::None));
+    let second = granted(order.enter(Kind::Read, Slots::None));
+    let (_, of_second) = (read_now(&order, 1), read_now(&order, 1));
     assert!(first.reads_before().is_none() && !order.is_idle());
-    let mut ended = second.reads_before().expect("the first has not ended");
-    let again = asked(&order, 1);
-    assert!(first.ends_in_order(again) && ended.try_recv().is_err());
+    let mut wakeup = second.reads_before().expect("the first read is running");
+    let retry = read_now(&order, 1);
+    assert!(first.finish_read(retry) && wakeup.try_recv().is_err());
     drop(first);
-    assert!(ended.try_recv().is_ok() && !second.has_reads_before());
-    assert!(!second.ends_in_order(of_second));
-    assert!(second.ends_in_order(asked(&order, 1)));
+    assert!(wakeup.try_recv().is_ok() && !second.has_earlier_reads());
+    assert!(!second.finish_read(of_second));
+    assert!(second.finish_read(read_now(&order, 1)));
     drop(second);
-    let (first, second) =
-        (now(order.enter(Kind::Read, Slots::None)), now(order.enter(Kind::Read, Slots::None)));
-    let [early, other, late] = [1, 2, 2].map(|group| asked(&order, group));
-    assert!(first.parts_end_in_order(&[early, late]), "nobody was before it");
+    let (first, second) = (
+        granted(order.enter(Kind::Read, Slots::None)),
+        granted(order.enter(Kind::Read, Slots::None)),
+    );
+    let [early, other, late] = [1, 2, 2].map(|group| read_now(&order, group));
+    assert!(first.finish_read_parts(&[early, late]), "there is no earlier read");
     drop(first);
-    assert!(!second.parts_end_in_order(&[other]), "it was asked before the other's last part");
+    assert!(!second.finish_read_parts(&[other]), "it ran before the first read's last part");
     drop(second);
-    assert!(order.shared.borrow().reads.is_empty() && order.is_idle());
+    assert!(order.state.borrow().reads.is_empty() && order.is_idle());
 }
 
 #[test]
-fn who_runs_alone_waits_for_all_and_is_waited_for() {
+fn exclusive_commands_run_one_at_a_time() {
     let order = PipelineOrder::new();
-    let first = now(order.enter(Kind::Alone, Slots::None));
-    let mut second = later(order.enter(Kind::Alone, Slots::None));
-    let mut third = later(order.enter(Kind::Alone, Slots::None));
+    let first = granted(order.enter(Kind::Alone, Slots::None));
+    let mut second = queued(order.enter(Kind::Alone, Slots::None));
+    let mut third = queued(order.enter(Kind::Alone, Slots::None));
     assert!(!order.is_idle() && !order.reads_may_run());
     drop(first);
-    let running = second.try_recv().expect("the one before it has ended");
+    let running = second.try_recv().expect("the previous command has finished");
     assert!(third.try_recv().is_err());
     drop(running);
-    drop(third.try_recv().expect("the one before it has ended"));
+    drop(third.try_recv().expect("the previous command has finished"));
     assert!(order.is_idle());
 }
 
 #[test]
-fn a_command_that_gave_up_does_not_block_those_behind_it() {
+fn a_cancelled_command_does_not_block_later_ones() {
     let order = PipelineOrder::new();
-    let write = now(order.enter(Kind::Write, Slots::None));
-    drop(later(order.enter(Kind::Read, Slots::None)));
-    let mut last = later(order.enter(Kind::Write, Slots::None));
+    let write = granted(order.enter(Kind::Write, Slots::None));
+    drop(queued(order.enter(Kind::Read, Slots::None)));
+    let mut last = queued(order.enter(Kind::Write, Slots::None));
     drop(write);
     assert!(last.try_recv().is_ok());
 }
 
-/// Goal: of writes to one slot the later one waits until the log keeps them in order, and others do not.
+/// Writes to other hash slots do not wait.
 #[test]
-fn a_write_waits_for_the_place_of_the_one_before_it() {
+fn a_write_waits_until_earlier_writes_to_its_slot_are_logged() {
     let order = PipelineOrder::new();
-    let first = now(order.enter(Kind::Write, Slots::One(7)));
-    let elsewhere = now(order.enter(Kind::Write, Slots::One(8)));
-    assert!(!first.is_behind() && !elsewhere.is_behind());
-    let mut second = later(order.enter(Kind::Write, Slots::One(7)));
+    let first = granted(order.enter(Kind::Write, Slots::One(7)));
+    let other_slot = granted(order.enter(Kind::Write, Slots::One(8)));
+    assert!(!first.has_earlier_write() && !other_slot.has_earlier_write());
+    let mut second = queued(order.enter(Kind::Write, Slots::One(7)));
     assert!(second.try_recv().is_err());
     first.set_logged(true);
-    let second = second.try_recv().expect("the first has its place");
+    let second = second.try_recv().expect("the first write is logged");
     second.set_logged(true);
-    let third = now(order.enter(Kind::Write, Slots::One(7)));
+    let third = granted(order.enter(Kind::Write, Slots::One(7)));
     third.set_logged(true);
-    // The leader is another one: the first to get a new place is the first.
+    // After a leader change, the writes are retried in their original order.
     first.set_logged(false);
-    let mut fourth = later(order.enter(Kind::Write, Slots::One(7)));
-    assert!(second.is_behind() && third.is_behind());
+    let mut fourth = queued(order.enter(Kind::Write, Slots::One(7)));
+    assert!(second.has_earlier_write() && third.has_earlier_write());
     drop(first);
-    assert!(!second.is_behind() && third.is_behind());
-    drop(fourth.try_recv().expect("all before it have a place"));
+    assert!(!second.has_earlier_write() && third.has_earlier_write());
+    drop(fourth.try_recv().expect("all earlier writes are logged"));
 }
 
 #[test]
-fn a_write_to_several_slots_waits_for_the_end_of_those_before_it() {
+fn a_multi_slot_write_waits_until_earlier_writes_finish() {
     let order = PipelineOrder::new();
     let mut both = Slots::One(9);
     [9, 3, 9].into_iter().for_each(|slot| both.add(slot));
-    let first = now(order.enter(Kind::Write, Slots::One(3)));
+    let first = granted(order.enter(Kind::Write, Slots::One(3)));
     first.set_logged(true);
-    let mut second = later(order.enter(Kind::Write, both.clone()));
-    let mut third = later(order.enter(Kind::Write, Slots::One(9)));
+    let mut second = queued(order.enter(Kind::Write, both.clone()));
+    let mut third = queued(order.enter(Kind::Write, Slots::One(9)));
     drop(first);
-    let second = second.try_recv().expect("the first has ended");
+    let second = second.try_recv().expect("the first write has finished");
     assert!(third.try_recv().is_err());
     drop(second);
-    drop(third.try_recv().expect("the second has ended"));
-    assert!(order.is_idle() && order.shared.borrow().writes.is_empty());
+    drop(third.try_recv().expect("the second write has finished"));
+    assert!(order.is_idle() && order.state.borrow().writes.is_empty());
 }
 
-/// Goal: a pipeline without a leader takes as long as one command without one.
+/// Without a leader, a whole pipeline takes as long to time out as a single command.
 #[test]
-fn who_waited_while_another_gave_up_has_waited_enough() {
+fn time_in_the_queue_counts_once_another_command_has_timed_out() {
     let order = PipelineOrder::new();
     let timeout_start_us = |queued_us, group, now_us| {
         let caller = Caller { order: order.clone(), reads_replicas: false, queued_us, parts: None };
         caller.timeout_start_us(group, now_us)
     };
     assert_eq!(timeout_start_us(5, 1, 900), 900);
-    order.give_up(1, 1_000);
+    order.record_timeout(1, 1_000);
     assert_eq!(timeout_start_us(5, 1, 1_001), 5);
-    assert_eq!(timeout_start_us(5, 2, 1_001), 1_001, "its leader may be there");
+    assert_eq!(timeout_start_us(5, 2, 1_001), 1_001, "another group may have a leader");
     assert_eq!(timeout_start_us(1_500, 1, 1_700), 1_700);
     assert_eq!(timeout_start_us(0, 1, 1_700), 1_700);
 }
 
-/// Goal: a client that leaves behind a long pipeline costs no deep recursion.
+/// A client that disconnects with a long pipeline must not cause deep recursion.
 #[test]
-fn many_that_are_gone_are_passed_over() {
+fn many_cancelled_commands_are_skipped() {
     let order = PipelineOrder::new();
-    let first = now(order.enter(Kind::Write, Slots::One(1)));
-    (0..100_000).for_each(|_| drop(later(order.enter(Kind::Write, Slots::One(1)))));
-    let mut last = later(order.enter(Kind::Write, Slots::One(1)));
+    let first = granted(order.enter(Kind::Write, Slots::One(1)));
+    (0..100_000).for_each(|_| drop(queued(order.enter(Kind::Write, Slots::One(1)))));
+    let mut last = queued(order.enter(Kind::Write, Slots::One(1)));
     drop(first);
     assert!(last.try_recv().is_ok());
 }
 
-/// Goal: a pipeline is not read twice because this node leads some of its shards; and if some of it has to be, then side
-/// by side. Method: the first of four reads is asked last; the second is of another group.
+/// The first of four reads is looked up last. The second is for another group and needs no retry.
+/// The third and fourth are retried concurrently.
 #[test]
-fn only_reads_of_the_same_group_are_asked_again_and_all_at_once() {
+fn only_reads_of_the_same_group_are_retried_and_concurrently() {
     let order = PipelineOrder::new();
-    let [first, other, third, fourth] = [0; 4].map(|_| now(order.enter(Kind::Read, Slots::None)));
-    let [of_other, of_third, of_fourth, of_first] = [2, 1, 1, 1].map(|group| asked(&order, group));
-    let mut woken = fourth.reads_before().expect("three are before it");
-    assert!(first.ends_in_order(of_first));
+    let [first, other, third, fourth] =
+        [0; 4].map(|_| granted(order.enter(Kind::Read, Slots::None)));
+    let [of_other, of_third, of_fourth, of_first] =
+        [2, 1, 1, 1].map(|group| read_now(&order, group));
+    let mut woken = fourth.reads_before().expect("three earlier reads are running");
+    assert!(first.finish_read(of_first));
     drop(first);
-    assert!(other.ends_in_order(of_other));
+    assert!(other.finish_read(of_other));
     drop(other);
-    assert!(woken.try_recv().is_err() && !third.ends_in_order(of_third));
-    assert!(woken.try_recv().is_ok() && fourth.is_overtaken(of_fourth));
-    let [of_third, of_fourth] = [1, 1].map(|group| asked(&order, group));
-    assert!(third.ends_in_order(of_third));
+    assert!(woken.try_recv().is_err() && !third.finish_read(of_third));
+    assert!(woken.try_recv().is_ok() && fourth.may_be_stale(of_fourth));
+    let [of_third, of_fourth] = [1, 1].map(|group| read_now(&order, group));
+    assert!(third.finish_read(of_third));
     drop(third);
-    assert!(fourth.ends_in_order(of_fourth));
+    assert!(fourth.finish_read(of_fourth));
 }
 
-/// Goal: what a write costs its connection's order does not grow with the square of its keys.
+/// Otherwise the cost of ordering a write would be quadratic in its number of keys.
 #[test]
-fn a_slot_counts_once_for_a_write() {
+fn duplicate_slots_of_a_write_are_tracked_once() {
     let (order, mut slots) = (PipelineOrder::new(), Slots::None);
     (0..1_000).for_each(|key| slots.add(key % 2));
-    let _turn = now(order.enter(Kind::Write, slots));
-    assert_eq!(order.shared.borrow().writes.len(), 2);
+    let _permit = granted(order.enter(Kind::Write, slots));
+    assert_eq!(order.state.borrow().writes.len(), 2);
 }

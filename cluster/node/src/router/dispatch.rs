@@ -1,6 +1,9 @@
-//! The way of a command: which groups own its keys, who leads them, and what to do when nobody answers.
+//! Dispatches client commands: selects the keyspace, splits the command by shard, acquires its
+//! pipeline permit and merges the replies.
+//!
+//! **Invariant.** An error says that nothing was changed only if that holds for every part of the
+//! command.
 
-use evenkeel_wire::error::ErrorKind;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -11,6 +14,7 @@ use evenkeel_engine::limits;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use self::all_keys::Sweep;
@@ -22,7 +26,7 @@ use crate::command::{
 };
 use crate::config::ClusterMode;
 use crate::context::NodeContext;
-use crate::pipeline::{Caller, Entry, Kind, Parts, Permit, PipelineOrder, Slots};
+use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
 use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
@@ -35,7 +39,7 @@ mod fast_path;
 mod large_mget;
 mod range;
 
-/// As Redis says it: cluster clients look for the first word.
+/// The same text as in Redis. Cluster clients match on the error code in front of it.
 const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
 
 /// Dispatches the commands of clients by keyspace and shard.
@@ -50,17 +54,17 @@ pub(crate) struct Router {
     client: Rc<GroupClient>,
 }
 
-/// A request that is ready to run, in one or several groups.
+/// A validated command, as the work to do in one or several groups.
 #[derive(Clone)]
 enum Job {
     One(Request),
-    /// One request per group, and how their replies become one.
+    /// One request for each group, and the plan for merging their replies.
     Many(Vec<Request>, Plan),
-    /// A range of keys, wherever they are.
+    /// `KEYRANGE`, across all shards.
     Range(OwnedCommand),
-    /// All keys like a pattern.
+    /// `KEYS`, with its pattern.
     Keys(Bytes),
-    /// The same sweep in every group.
+    /// A command that visits the shards one after the other.
     Sweep(OwnedCommand, Sweep),
 }
 
@@ -88,9 +92,9 @@ impl Router {
         })
     }
 
-    /// Starts a data command. The reply is there at once if nothing has to be waited for.
+    /// Starts a data command. Returns `Execution::Done` if the reply is available without waiting.
     ///
-    /// `order` belongs to the connection. What is not a data command gets a clear error.
+    /// `order` belongs to the client's connection. Any other kind of command gets an error reply.
     pub(crate) fn execute(
         self: &Rc<Self>,
         keyspace: u8,
@@ -99,13 +103,14 @@ impl Router {
         order: &PipelineOrder,
     ) -> Execution {
         match keyspace {
-            // `FLUSHALL` is about both, wherever it is sent.
+            // `FLUSHALL` covers both keyspaces, whichever one is selected.
             KEYSPACE_CACHE if !matches!(command, Command::FlushAll) => {
                 self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
             }
             KEYSPACE_DEFAULT | KEYSPACE_CACHE => {
                 let kind = match (is_write(command), key_scan::is_about_all_keys(command)) {
-                    // FLUSHALL misses no write before it, and no read behind it overtakes it.
+                    // `FLUSHDB` and `FLUSHALL` must follow all earlier writes and precede all later
+                    // commands.
                     (true, true) => Kind::Alone,
                     (true, false) => Kind::Write,
                     (false, _) => Kind::Read,
@@ -116,18 +121,18 @@ impl Router {
                 match self.job(arguments, command, &slots) {
                     Ok(job) => {
                         let slots = if kind == Kind::Write { slots.take() } else { Slots::None };
-                        let caller = Caller { reads_replicas, ..of_leaders(order) };
+                        let caller = Caller { reads_replicas, ..leader_only_caller(order) };
                         self.begin(job, kind, slots, caller)
                     }
-                    Err(refusal) => Execution::Done(refusal),
+                    Err(rejection) => Execution::Done(rejection),
                 }
             }
             _ => Execution::Done(unknown_keyspace(i64::from(keyspace))),
         }
     }
 
-    /// Starts a transaction: all of the commands or none. The reply is an array, or the null array if
-    /// a watched key has changed. In the `default` keyspace all keys must be of one hash slot.
+    /// Starts a transaction, which executes atomically. The reply is an array, or the null array if
+    /// a watched key has changed. In the `default` keyspace, all keys must be in one hash slot.
     pub(crate) fn transaction(
         self: &Rc<Self>,
         keyspace: u8,
@@ -135,9 +140,9 @@ impl Router {
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Execution {
-        let watched = |of: u8| {
-            let here = watches.iter().filter(move |watch| watch.keyspace == of);
-            here.map(|watch| (watch.key.clone(), watch.version)).collect::<Vec<_>>()
+        let watched = |keyspace_id: u8| {
+            let matching = watches.iter().filter(move |watch| watch.keyspace == keyspace_id);
+            matching.map(|watch| (watch.key.clone(), watch.version)).collect::<Vec<_>>()
         };
         if watches.iter().any(|watch| watch.keyspace != keyspace) {
             return Execution::Done(Reply::error(
@@ -149,21 +154,26 @@ impl Router {
         }
         let watches = watched(keyspace);
         match transaction_slot(&commands, &watches) {
-            Err(refusal) => Execution::Done(refusal),
+            Err(rejection) => Execution::Done(rejection),
             Ok(None) => {
-                // No key at all: nothing to decide.
-                let nothing = commands.iter().map(|_| Reply::Null).collect();
-                Execution::Done(Reply::Array(nothing))
+                // Without keys there is no shard to send the transaction to.
+                let replies = commands.iter().map(|_| Reply::Null).collect();
+                Execution::Done(Reply::Array(replies))
             }
             Ok(Some(slot)) => {
                 let task = Task::Transaction { commands, watches };
                 let request = Request::new(self.context.group_of(slot), task);
-                self.begin(Job::One(request), Kind::Write, Slots::One(slot), of_leaders(order))
+                self.begin(
+                    Job::One(request),
+                    Kind::Write,
+                    Slots::One(slot),
+                    leader_only_caller(order),
+                )
             }
         }
     }
 
-    /// The versions of keys, for `WATCH`: one entry a key, or the error to answer with.
+    /// Reads the versions of keys for `WATCH`. Returns one entry for each key, or the error reply.
     pub(crate) async fn watch(
         self: Rc<Self>,
         keyspace: u8,
@@ -171,11 +181,12 @@ impl Router {
         order: PipelineOrder,
     ) -> Result<Vec<Watched>, Reply> {
         let mut watched = Vec::with_capacity(keys.len());
-        // What its connection has written before, it sees.
+        // `WATCH` must see the connection's earlier writes. In `default`, `begin` acquires a permit
+        // for each key instead.
         let entry = (keyspace == KEYSPACE_CACHE).then(|| order.enter(Kind::Read, Slots::None));
-        let _turn = match entry {
+        let _permit = match entry {
             Some(Entry::Later(receiver)) => receiver.await.ok(),
-            Some(Entry::Now(turn)) => Some(turn),
+            Some(Entry::Now(permit)) => Some(permit),
             None => None,
         };
         for key in keys {
@@ -186,7 +197,7 @@ impl Router {
                 let group = self.context.group_of(slots::slot(&key));
                 let task = Task::Versions(vec![key.clone()]);
                 let request = Request::new(group, task);
-                let (job, caller) = (Job::One(request), of_leaders(&order));
+                let (job, caller) = (Job::One(request), leader_only_caller(&order));
                 let reply = match self.begin(job, Kind::Read, Slots::None, caller) {
                     Execution::Done(reply) => reply,
                     Execution::Pending(reply) => reply.await,
@@ -204,7 +215,8 @@ impl Router {
         Ok(watched)
     }
 
-    /// What there is to do, and which `slots` its keys are in.
+    /// Builds the job for a command and adds the hash slots of its keys to `slots`. `Err` holds the
+    /// reply if there is nothing to run.
     fn job(
         &self,
         arguments: &Arguments<'_>,
@@ -230,7 +242,7 @@ impl Router {
             Command::DbSize => Ok(Job::Sweep(owned(), Sweep::Sum)),
             Command::Keys { pattern } => Ok(Job::Keys(Bytes::copy_from_slice(pattern))),
             Command::RandomKey => Ok(Job::Sweep(owned(), Sweep::FirstKey)),
-            Command::FlushDb | Command::FlushAll => Ok(Job::Sweep(owned(), Sweep::Flush)),
+            Command::FlushDb | Command::FlushAll => Ok(Job::Sweep(owned(), Sweep::FlushDb)),
             _ => match scatter::split(command, |key| {
                 let slot = slots::slot(key);
                 slots.borrow_mut().add(slot);
@@ -238,8 +250,8 @@ impl Router {
             }) {
                 Split::NoKeys => Err(Reply::error("ERR this command is not about keys")),
                 Split::One { shard } => Ok(one(shard)),
-                Split::Refused(refusal) => Err(refusal),
-                // Each part might be answered `MOVED`, after another one had its effect.
+                Split::Refused(rejection) => Err(rejection),
+                // One part could get `MOVED` after another had taken effect.
                 Split::Many { .. } if self.context.config().mode == ClusterMode::Redirect => {
                     Err(ErrorKind::CrossSlot.reply(CROSS_SLOT))
                 }
@@ -253,84 +265,91 @@ impl Router {
         }
     }
 
+    /// Requests a pipeline permit and runs the job once it is granted.
     fn begin(self: &Rc<Self>, job: Job, kind: Kind, slots: Slots, caller: Caller) -> Execution {
         match (caller.order.enter(kind, slots), job) {
-            (Entry::Now(turn), Job::One(request)) => self.start_one(request, kind, caller, turn),
-            (Entry::Now(turn), job) => {
-                Execution::Pending(Box::pin(Rc::clone(self).perform(job, caller, Some(turn))))
+            (Entry::Now(permit), Job::One(request)) => {
+                self.start_one(request, kind, caller, permit)
+            }
+            (Entry::Now(permit), job) => {
+                Execution::Pending(Box::pin(Rc::clone(self).run_job(job, caller, Some(permit))))
             }
             (Entry::Later(receiver), job) => {
                 let this = Rc::clone(self);
                 let caller = Caller { queued_us: runtime::clock::monotonic_us(), ..caller };
                 Execution::Pending(Box::pin(async move {
-                    let turn = receiver.await.ok();
-                    this.perform(job, caller, turn).await
+                    let permit = receiver.await.ok();
+                    this.run_job(job, caller, permit).await
                 }))
             }
         }
     }
 
-    /// The common case: the first try happens at once, and a lease read is answered by it.
-    fn start_one(&self, request: Request, kind: Kind, caller: Caller, turn: Permit) -> Execution {
-        let mut retry_loop = RetryLoop::new(&self.client, request, kind == Kind::Write).of(caller);
-        retry_loop.turn = Some(turn);
+    /// Runs a single-group request that has its permit. The first attempt is synchronous, so a
+    /// lease read is answered without creating a future.
+    fn start_one(&self, request: Request, kind: Kind, caller: Caller, permit: Permit) -> Execution {
+        let mut retry_loop =
+            RetryLoop::new(&self.client, request, kind == Kind::Write).with_caller(caller);
+        retry_loop.permit = Some(permit);
         match retry_loop.try_now() {
             Some(reply) => Execution::Done(reply),
             None => Execution::Pending(Box::pin(retry_loop.run())),
         }
     }
 
-    async fn perform(self: Rc<Self>, job: Job, caller: Caller, turn: Option<Permit>) -> Reply {
+    /// Runs a job to completion, including the pipeline order check of a multi-part read.
+    async fn run_job(self: Rc<Self>, job: Job, caller: Caller, permit: Option<Permit>) -> Reply {
         if let Job::One(request) = job {
             let writes = request.needs_session();
-            let mut retry_loop = RetryLoop::new(&self.client, request, writes).of(caller);
-            retry_loop.turn = turn;
+            let mut retry_loop = RetryLoop::new(&self.client, request, writes).with_caller(caller);
+            retry_loop.permit = permit;
             return retry_loop.run().await;
         }
-        let Some(turn) = turn else { return self.perform_parts(job, caller).await };
-        if !turn.reads() {
-            let reply = self.perform_parts(job, caller).await;
-            drop(turn); // Until now nobody may pass.
+        let Some(permit) = permit else { return self.run_parts(job, caller).await };
+        if !permit.is_read() {
+            let reply = self.run_parts(job, caller).await;
+            drop(permit); // The permit covers all parts.
             return reply;
         }
-        // Nobody can have told more than a read that none is before.
-        let mut again = turn.has_reads_before().then(|| job.clone());
+        // The copy is for a retry, which can only be needed if earlier reads are running.
+        let mut retry_job = permit.has_earlier_reads().then(|| job.clone());
         let mut job = job;
         loop {
-            let parts = Rc::new(Parts::default());
+            let parts = Rc::new(PartIntervals::default());
             let caller = Caller { parts: Some(Rc::clone(&parts)), ..caller.clone() };
-            let reply = Rc::clone(&self).perform_parts(job, caller).await;
-            while let Some(earlier) = turn.reads_before() {
-                let _ended = earlier.await;
+            let reply = Rc::clone(&self).run_parts(job, caller).await;
+            while let Some(earlier) = permit.reads_before() {
+                let _woken = earlier.await;
             }
-            let is_in_order = turn.parts_end_in_order(&parts.borrow());
-            match again.take() {
-                Some(same) if !is_in_order => job = same,
-                _ => return reply, // The second time it was asked when all before it had ended.
+            let is_in_order = permit.finish_read_parts(&parts.borrow());
+            match retry_job.take() {
+                Some(copy) if !is_in_order => job = copy,
+                // One retry suffices: it starts after all earlier reads finished.
+                _ => return reply,
             }
         }
     }
 
-    /// What is not for one group alone.
-    async fn perform_parts(self: Rc<Self>, job: Job, caller: Caller) -> Reply {
+    /// Runs a job that involves several groups.
+    async fn run_parts(self: Rc<Self>, job: Job, caller: Caller) -> Reply {
         match job {
-            Job::One(_) => unreachable!("it has no parts"),
+            Job::One(_) => unreachable!("`run_job` handles single requests"),
             Job::Many(requests, plan) => {
                 let writes = requests.first().is_some_and(Request::needs_session);
                 let parts: Vec<_> = requests
                     .into_iter()
                     .map(|request| {
-                        let retry_loop =
-                            RetryLoop::new(&self.client, request, writes).of(caller.clone());
+                        let retry_loop = RetryLoop::new(&self.client, request, writes)
+                            .with_caller(caller.clone());
                         runtime::spawn(retry_loop.run())
                     })
                     .collect();
                 let mut replies = Vec::with_capacity(parts.len());
                 for part in parts {
-                    replies.push(part.await.unwrap_or_else(gone));
+                    replies.push(part.await.unwrap_or_else(stopping_error));
                 }
-                let is_begun = writes && !replies.iter().all(did_nothing);
-                combine_outcome(scatter::merge(&plan, replies), is_begun)
+                let may_have_changed = writes && !replies.iter().all(had_no_effect);
+                combine_outcome(scatter::merge(&plan, replies), may_have_changed)
             }
             Job::Range(command) => self.range(command, caller).await,
             Job::Keys(pattern) => self.keys(&pattern, &caller).await,
@@ -339,22 +358,25 @@ impl Router {
     }
 }
 
-/// Whoever watches keys, or changes several at once, is told what is so now.
-fn of_leaders(order: &PipelineOrder) -> Caller {
+/// Returns a `Caller` that does not allow follower reads. `WATCH` and transactions need the current
+/// state.
+fn leader_only_caller(order: &PipelineOrder) -> Caller {
     Caller { order: order.clone(), reads_replicas: false, queued_us: 0, parts: None }
 }
 
-/// What is said of one part of a write, as it is so of all: that nothing was changed may be true of that part alone.
-pub(super) fn combine_outcome(reply: Reply, is_begun: bool) -> Reply {
-    if is_begun && did_nothing(&reply) { timed_out(true) } else { reply }
+/// Returns the reply for a whole multi-part write, given the reply of one part. If another part may
+/// have taken effect, an error that says "nothing was changed" is replaced by "outcome unknown".
+fn combine_outcome(reply: Reply, may_have_changed: bool) -> Reply {
+    if may_have_changed && had_no_effect(&reply) { timed_out(true) } else { reply }
 }
 
-/// Whether a part of a write says that it has changed nothing.
-fn did_nothing(reply: &Reply) -> bool {
+/// Returns whether the reply is an error that guarantees that the write had no effect.
+fn had_no_effect(reply: &Reply) -> bool {
     is_refusal(reply) || reply.error_kind() == Some(ErrorKind::NoLeader)
 }
 
-/// An argument larger than any value can be is refused before it costs anything. The parser has seen to keys.
+/// Rejects arguments above the value size limit before they are copied. The parser has already
+/// checked the key sizes.
 fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
     let max = limits::VALUE_SIZE_MAX;
     for argument in arguments.list(1).iter() {
@@ -368,11 +390,13 @@ fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
     Ok(())
 }
 
-pub(crate) fn gone() -> Reply {
+/// Returns the reply for a request whose task was cancelled by shutdown.
+fn stopping_error() -> Reply {
     ErrorKind::Stopping.reply("")
 }
 
-/// The one hash slot of a transaction's keys.
+/// Returns the hash slot of a transaction's keys, or `None` if it has no keys. Fails if the keys
+/// are in several slots or a command is not allowed in a transaction.
 pub(super) fn transaction_slot(
     commands: &[OwnedCommand],
     watches: &[(Bytes, u64)],

@@ -1,6 +1,9 @@
-//! HEADER
+//! Serves the requests that other nodes forward to this one. `transport::Forwarder` is the sending
+//! side.
+//!
+//! **Invariant.** The outcomes `NotLeader` and `UnknownSession` mean that this copy of the request
+//! had no effect. If its outcome is unknown, the reply is `Busy`.
 
-use evenkeel_wire::error::ErrorKind;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,13 +11,14 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{
     Busy, Forward, ForwardOutcome, ForwardReply, NotLeader, StaleEpoch, UnknownSession,
 };
 use evenkeel_wire::reply::Reply;
 
-use self::admission::{Asked, Queue};
+use self::admission::{AdmittedRequest, Queue};
 use crate::command::{GONE, Request, Task, Unserved};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::encoding::reply;
@@ -27,7 +31,7 @@ use crate::transport::{Peers, decode_request};
 
 mod admission;
 
-/// The most forwarded requests a node works on at a time.
+/// Maximum number of forwarded requests that are running or queued.
 pub(crate) const SERVED_COUNT_MAX: usize = 16_384;
 
 /// Serves the requests that other nodes forward to this one.
@@ -37,10 +41,10 @@ pub(crate) struct ForwardServer {
     groups: Rc<Groups>,
     local: Rc<LocalExecutor>,
     reply_sizes: Rc<ReplySizes>,
-    /// Requests that are running or queued.
-    served: Cell<usize>,
+    /// Number of requests that are running or queued.
+    in_flight_count: Cell<usize>,
     /// Queued requests, by sender.
-    held: RefCell<BTreeMap<ReplicaId, Queue>>,
+    queues: RefCell<BTreeMap<ReplicaId, Queue>>,
 }
 
 impl ForwardServer {
@@ -57,15 +61,16 @@ impl ForwardServer {
             groups: Rc::clone(groups),
             local: Rc::clone(local),
             reply_sizes: Rc::clone(reply_sizes),
-            served: Cell::default(),
-            held: RefCell::default(),
+            in_flight_count: Cell::default(),
+            queues: RefCell::default(),
         })
     }
 
-    /// Another node asks: lead the request here, or say who might.
+    /// Handles a forwarded request. Rejects it at once if this node is overloaded, the sender's
+    /// placement map is stale or the request is invalid.
     pub(crate) fn serve_forward(self: &Rc<Self>, from: ReplicaId, forward: Forward) {
         let id = forward.id;
-        let early = if SERVED_COUNT_MAX <= self.served.get() {
+        let rejection = if SERVED_COUNT_MAX <= self.in_flight_count.get() {
             Some(ForwardOutcome::Busy(Busy {}))
         } else if forward.map_epoch < self.peers.map_epoch() {
             let epoch = self.peers.map_epoch();
@@ -74,41 +79,43 @@ impl ForwardServer {
             None
         };
         let request = decode_request(forward).filter(|request| {
-            let of_the_map = matches!(request.task, Task::Place(_));
-            let of_any = matches!(request.task, Task::Progress);
-            let fits = of_any || of_the_map == (request.group == PLACEMENT_GROUP);
-            fits && request.group < self.context.group_count()
+            let is_placement_change = matches!(request.task, Task::Place(_));
+            let is_for_any_group = matches!(request.task, Task::Progress);
+            let is_valid_target =
+                is_for_any_group || is_placement_change == (request.group == PLACEMENT_GROUP);
+            is_valid_target && request.group < self.context.group_count()
         });
-        let (Some(request), None) = (request, &early) else {
-            let strange = || ForwardOutcome::Failed("ERR a request for no shard".to_string());
-            let outcome = Some(early.unwrap_or_else(strange));
-            let answer = ForwardReply { id, outcome, ..ForwardReply::default() };
-            self.peers.send(from, &Frame::ForwardReply(answer));
+        let (Some(request), None) = (request, &rejection) else {
+            let invalid = || ForwardOutcome::Failed("ERR a request for no shard".to_string());
+            let outcome = Some(rejection.unwrap_or_else(invalid));
+            let response = ForwardReply { id, outcome, ..ForwardReply::default() };
+            self.peers.send(from, &Frame::ForwardReply(response));
             return;
         };
         self.admit(from, id, request);
     }
 
-    /// Leads a request of another node, which is told as soon as the fate of what was proposed is known:
-    /// only what needs more than one try has a task that waits.
-    pub(crate) fn serve_admitted(self: &Rc<Self>, asked: Asked) {
-        let attempt = match self.local.first_try(&asked.request) {
-            Attempt::Answered(reply) => return self.answer_forward(&asked, Ok(reply)),
-            Attempt::Unserved(unserved) => return self.answer_forward(&asked, Err(unserved)),
-            Attempt::Proposed { result: slot, .. } => {
-                let mut group = self.groups.get_mut(asked.request.group);
-                if !group.is_pending(slot) {
-                    // It was applied within the step, and its outcome is in the session table.
-                    return self.answer_forward(&asked, Err(Unserved::Unsure));
+    /// Executes an admitted request. A proposal is answered by a callback when its result is known,
+    /// so a task is spawned only for other kinds of waiting or for another attempt.
+    fn serve_admitted(self: &Rc<Self>, admitted: AdmittedRequest) {
+        let attempt = match self.local.first_try(&admitted.request) {
+            Attempt::Answered(reply) => return self.send_result(&admitted, Ok(reply)),
+            Attempt::Unserved(unserved) => return self.send_result(&admitted, Err(unserved)),
+            Attempt::Proposed { result: index, .. } => {
+                let mut group = self.groups.get_mut(admitted.request.group);
+                if !group.is_pending(index) {
+                    // The entry was applied within the step. A retry finds its reply in the session
+                    // table.
+                    return self.send_result(&admitted, Err(Unserved::Unsure));
                 }
-                // Weak, because the group belongs to a module that this one holds.
+                // A strong reference would form a cycle, because `self` holds the groups.
                 let this = Rc::downgrade(self);
-                let answer = move |result| {
+                let on_result = move |result| {
                     if let Some(this) = this.upgrade() {
-                        this.answer_with_result(asked, result);
+                        this.reply_to_proposal(admitted, result);
                     }
                 };
-                group.set_recipient(slot, Recipient::Peer(Box::new(answer)));
+                group.set_recipient(index, Recipient::Peer(Box::new(on_result)));
                 return;
             }
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
@@ -116,79 +123,94 @@ impl ForwardServer {
             Attempt::Fetch(missing) => Attempt::Fetch(missing),
             Attempt::Part(receiver) => Attempt::Part(receiver),
         };
-        let read_set = self.local.read_set(&asked.request, &attempt);
-        drop(runtime::spawn(Rc::clone(self).lead_at_length(asked, Some((attempt, read_set)))));
+        let read_set = self.local.read_set(&admitted.request, &attempt);
+        drop(runtime::spawn(Rc::clone(self).serve_slow_path(admitted, Some((attempt, read_set)))));
     }
 
-    /// The long way; `first` is the try that was made already.
-    async fn lead_at_length(self: Rc<Self>, mut asked: Asked, first: Option<(Attempt, ReadSet)>) {
+    /// Executes a request that has to wait, and replies. `first` is the attempt already made, if
+    /// any.
+    async fn serve_slow_path(
+        self: Rc<Self>,
+        mut admitted: AdmittedRequest,
+        first: Option<(Attempt, ReadSet)>,
+    ) {
         let (first, read_set) =
-            first.unwrap_or_else(|| (self.local.attempt(&asked.request), ReadSet::Unsure));
-        let led = self.local.lead(&asked.request, first);
-        let led = runtime::timeout(self.context.config().request_timeout, led).await;
-        asked.is_late = asked.request.stamp.is_none()
-            && self.local.has_changed_since(&asked.request, &read_set);
-        self.answer_forward(&asked, led.unwrap_or(Err(Unserved::Unsure)));
+            first.unwrap_or_else(|| (self.local.attempt(&admitted.request), ReadSet::Unknown));
+        let response = self.local.lead(&admitted.request, first);
+        let response = runtime::timeout(self.context.config().request_timeout, response).await;
+        admitted.is_late = admitted.request.stamp.is_none()
+            && self.local.has_changed_since(&admitted.request, &read_set);
+        self.send_result(&admitted, response.unwrap_or(Err(Unserved::Unsure)));
     }
 
-    /// What another node asked for has been proposed, and this became of it.
-    pub(crate) fn answer_with_result(self: &Rc<Self>, mut asked: Asked, result: ProposalResult) {
+    /// Replies to a forwarded request whose proposal has a result, or evaluates it again if the
+    /// proposal had no effect.
+    fn reply_to_proposal(self: &Rc<Self>, mut admitted: AdmittedRequest, result: ProposalResult) {
         if let ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = result
         {
-            return self.send_outcome(&asked, ForwardOutcome::Reply(bytes), false);
+            return self.send_outcome(&admitted, ForwardOutcome::Reply(bytes), false);
         }
         match to_response(result) {
-            Some(led) => self.answer_forward(&asked, led),
+            Some(response) => self.send_result(&admitted, response),
             None => {
-                // The sender of a write may have sent a copy by now, which may come first: then this one does nothing.
-                asked.request.is_copy = asked.request.stamp.is_some();
-                drop(runtime::spawn(Rc::clone(self).lead_at_length(asked, None)));
+                // The sender may have resent the write by now. If that copy is applied first, this
+                // one has no effect, so treat it as a retry.
+                admitted.request.is_copy = admitted.request.stamp.is_some();
+                drop(runtime::spawn(Rc::clone(self).serve_slow_path(admitted, None)));
             }
         }
     }
 
-    /// Says what became of a request that another node had us lead.
-    pub(crate) fn answer_forward(&self, asked: &Asked, led: Result<Reply, Unserved>) {
-        let Request { group, stamp, is_copy, .. } = asked.request;
-        let is_new = |stamp| {
+    /// Converts the result of a forwarded request to its wire outcome and sends it.
+    fn send_result(&self, admitted: &AdmittedRequest, response: Result<Reply, Unserved>) {
+        let Request { group, stamp, is_copy, .. } = admitted.request;
+        let is_unapplied = |request_id| {
             let group = self.groups.get(group);
-            group.machine().sessions.look(stamp) == Seen::New
+            group.machine().sessions.look(request_id) == Seen::New
         };
-        let may_still_come = led.is_ok() && !is_copy && stamp.is_some_and(is_new);
-        let outcome = match led {
-            Ok(answer) => ForwardOutcome::Reply(Bytes::from(reply::encode(&answer))),
+        let may_still_come = response.is_ok() && !is_copy && stamp.is_some_and(is_unapplied);
+        let outcome = match response {
+            Ok(value) => ForwardOutcome::Reply(Bytes::from(reply::encode(&value))),
             Err(Unserved::Leader(leader)) => {
                 let leader = leader.map(|leader| leader.0);
                 ForwardOutcome::NotLeader(NotLeader { leader })
             }
             Err(Unserved::NoSession) => ForwardOutcome::UnknownSession(UnknownSession {}),
-            // Not "not the leader": that would say that nothing was done.
             Err(Unserved::Gone) => ForwardOutcome::Failed(GONE.to_string()),
+            // `NotLeader` would be wrong here: it tells the sender that the request had no effect.
             Err(Unserved::Busy | Unserved::Damaged | Unserved::Unsure) => {
                 ForwardOutcome::Busy(Busy {})
             }
         };
-        self.send_outcome(asked, outcome, may_still_come);
+        self.send_outcome(admitted, outcome, may_still_come);
     }
 
-    /// The last word about a request of another node; unless another copy of it may still do something.
-    fn send_outcome(&self, asked: &Asked, outcome: ForwardOutcome, may_still_come: bool) {
-        self.served.set(self.served.get() - 1);
-        let id = asked.id;
-        let is_late = asked.is_late;
-        let answer = |outcome| {
+    /// Sends the reply and ends the request. `may_still_come` is set for a write that was answered
+    /// without a log entry, so that a retry of it could still take effect.
+    fn send_outcome(
+        &self,
+        admitted: &AdmittedRequest,
+        outcome: ForwardOutcome,
+        may_still_come: bool,
+    ) {
+        self.in_flight_count.set(self.in_flight_count.get() - 1);
+        let id = admitted.id;
+        let is_late = admitted.is_late;
+        let frame = |outcome| {
             let outcome = Some(outcome);
             Frame::ForwardReply(ForwardReply { id, outcome, may_still_come, is_late })
         };
-        if self.peers.answer(&asked.promise, &answer(outcome)).is_err() {
+        if self.peers.answer(&admitted.reservation, &frame(outcome)).is_err() {
             let error = ErrorKind::ReplyTooLarge.error(": ask for less");
-            let failed = answer(ForwardOutcome::Failed(error.into()));
-            self.peers.answer(&asked.promise, &failed).expect("a sentence fits into a frame");
+            let failed = frame(ForwardOutcome::Failed(error.into()));
+            self.peers
+                .answer(&admitted.reservation, &failed)
+                .expect("a short error fits into a frame");
         }
     }
 
-    /// The number of forwarded requests that are running or queued.
+    /// Returns the number of forwarded requests that are running or queued.
     pub(crate) fn in_flight(&self) -> usize {
-        self.served.get()
+        self.in_flight_count.get()
     }
 }

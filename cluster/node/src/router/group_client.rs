@@ -1,10 +1,14 @@
-//! HEADER
+//! The client side of a consensus group: gets a request served by the group's leader, on this node
+//! or another.
+//!
+//! `retry` holds the retry loop of one request. `client_session` assigns the request ids that make
+//! retried writes idempotent.
 
-use evenkeel_wire::error::RequestError;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_wire::error::RequestError;
 use evenkeel_wire::reply::Reply;
 
 use self::client_session::ClientSession;
@@ -30,7 +34,7 @@ pub(crate) struct GroupClient {
     groups: Rc<Groups>,
     follower_reads: Rc<FollowerReads>,
     local: Rc<LocalExecutor>,
-    /// This node's session with each group.
+    /// This node's session with each group, indexed by group number.
     client_sessions: RefCell<Vec<ClientSession>>,
     forwarded: Cell<u64>,
 }
@@ -60,6 +64,12 @@ impl GroupClient {
         })
     }
 
+    /// Sends a task that needs no session and returns the reply, which may be an error.
+    pub(crate) async fn call(self: &Rc<Self>, number: u32, task: Task) -> Reply {
+        RetryLoop::new(self, Request::new(number, task), false).run().await
+    }
+
+    /// Like `call`, but returns an error reply as `Err`.
     pub(crate) async fn ask(
         self: &Rc<Self>,
         number: u32,
@@ -68,19 +78,8 @@ impl GroupClient {
         self.call(number, task).await.into_result()
     }
 
-    /// Whether this replica hears of a new leader as soon as anybody: it votes, is awake, and has its keys.
-    pub(crate) fn learns_of_leader(&self, number: u32) -> bool {
-        !self.storage.loading().prioritize(number)
-            && self.placement.is_voter(number)
-            && !self.groups.get(number).is_missing_accepted_entries()
-    }
-
-    /// Sends a task that needs no session and returns the reply, which may be an error.
-    pub(crate) async fn call(self: &Rc<Self>, number: u32, task: Task) -> Reply {
-        RetryLoop::new(self, Request::new(number, task), false).run().await
-    }
-
-    /// The node that last answered for a group in which this node is no voter.
+    /// Returns the node that served the last request forwarded for this group, or `None` if that
+    /// request failed.
     pub(crate) fn last_leader(&self, number: u32) -> Option<ReplicaId> {
         self.client_sessions.borrow()[number as usize].leader
     }
@@ -89,6 +88,15 @@ impl GroupClient {
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.forwarded = self.forwarded.get();
         status.writes_awaited =
-            self.client_sessions.borrow().iter().map(ClientSession::awaited).sum();
+            self.client_sessions.borrow().iter().map(ClientSession::in_flight).sum();
+    }
+
+    /// Returns whether the local replica learns of a new leader through the consensus protocol: the
+    /// group is loaded, this node is a voter, and it is missing no entries. An unloaded group is
+    /// moved to the front of the loading queue.
+    fn learns_of_leader(&self, number: u32) -> bool {
+        !self.storage.loading().prioritize(number)
+            && self.placement.is_voter(number)
+            && !self.groups.get(number).is_missing_accepted_entries()
     }
 }

@@ -1,4 +1,7 @@
-//! HEADER
+//! Runs a request on this node, for a local client or for a peer that forwarded it.
+//!
+//! An attempt never waits: it returns a reply or says what to wait for. `LocalExecutor::lead` waits
+//! and makes further attempts.
 
 use std::rc::Rc;
 
@@ -46,7 +49,8 @@ impl LocalExecutor {
         })
     }
 
-    /// Answers a request as its group's leader, however long it takes.
+    /// Continues from the attempt `first` until the request has a reply or cannot be served here.
+    /// The caller must apply a timeout.
     pub(crate) async fn lead(&self, request: &Request, first: Attempt) -> Result<Reply, Unserved> {
         let mut attempt = first;
         let mut known = Known::default();
@@ -59,7 +63,7 @@ impl LocalExecutor {
                 Attempt::Answered(reply) => return Ok(reply),
                 Attempt::Unserved(unserved) => return Err(unserved),
                 Attempt::Fetch(missing) => {
-                    // On the heap: every request that waits would be as large.
+                    // Boxed to keep the future of every waiting request small.
                     Box::pin(self.fetcher.fetch_while_leading(
                         request.group,
                         missing,
@@ -74,38 +78,40 @@ impl LocalExecutor {
                     Ok(ReadOutcome::Ready) => known.confirmed = true,
                     Ok(ReadOutcome::Refused) | Err(_) => return Err(Unserved::Leader(None)),
                 },
-                // Whoever led may lead no more: the next try tells.
+                // The next attempt checks whether this node is still the leader.
                 Attempt::Later(receiver) => drop(receiver.await),
                 Attempt::Proposed { result, .. } => {
-                    if let Some(to_response) =
+                    if let Some(response) =
                         to_response(result.await.unwrap_or(ProposalResult::Unknown))
                     {
-                        return to_response;
+                        return response;
                     }
                 }
             }
-            attempt = self.await_fate(request.group, self.try_with(request, &known));
+            attempt = self.subscribe_to_result(request.group, self.try_with(request, &known));
         }
     }
 
-    /// The first try, without waiting.
+    /// Makes the first attempt. If it proposes an entry, the result arrives on a channel.
     pub(crate) fn attempt(&self, request: &Request) -> Attempt {
-        self.await_fate(request.group, self.first_try(request))
+        self.subscribe_to_result(request.group, self.first_try(request))
     }
 
-    /// The same; nobody waits for what was proposed until somebody says so.
+    /// Like `attempt`, but returns the log index of a proposal. The caller registers a recipient
+    /// for its result.
     pub(crate) fn first_try(&self, request: &Request) -> Attempt<LogIndex> {
         self.try_with(request, &Known::default())
     }
 
-    /// What was proposed is waited for by a task.
-    fn await_fate(&self, group: u32, attempt: Attempt<LogIndex>) -> Attempt {
+    /// If the attempt proposed an entry, registers a channel for the proposal's result.
+    fn subscribe_to_result(&self, group: u32, attempt: Attempt<LogIndex>) -> Attempt {
         match attempt {
-            Attempt::Proposed { result: slot, is_final } => {
+            Attempt::Proposed { result: index, is_final } => {
                 let (sender, receiver) = oneshot::channel();
-                // Without a waiter it was settled within the step: its outcome is in the session table,
-                // and dropping the sender says that this task does not know it.
-                self.groups.get_mut(group).set_recipient(slot, Recipient::Task(sender));
+                // If the entry was applied within the step, it has no waiter and the sender is
+                // dropped. The receiver then reports an unknown outcome, and a retry finds the
+                // reply in the session table.
+                self.groups.get_mut(group).set_recipient(index, Recipient::Task(sender));
                 Attempt::Proposed { result: receiver, is_final }
             }
             Attempt::Answered(reply) => Attempt::Answered(reply),
@@ -117,7 +123,8 @@ impl LocalExecutor {
         }
     }
 
-    /// One try, without waiting. Backups and value repair are served by any replica.
+    /// Makes one attempt without waiting. Any replica serves backup parts and value repair; all
+    /// other tasks need the leader.
     fn try_with(&self, request: &Request, known: &Known) -> Attempt<LogIndex> {
         if self.context.is_closing() {
             return Attempt::Unserved(Unserved::Busy);
@@ -125,10 +132,10 @@ impl LocalExecutor {
         if let Task::BackupBegin { id } = request.task {
             return self.backups.begin_backup(request.group, id, known.confirmed);
         }
-        let by_any = self
+        let on_any_replica = self
             .backups
             .attempt_backup(&request.task)
             .or_else(|| self.fetcher.attempt_value(&request.task));
-        by_any.unwrap_or_else(|| self.leader.try_with(request, known))
+        on_any_replica.unwrap_or_else(|| self.leader.try_with(request, known))
     }
 }

@@ -1,4 +1,12 @@
-//! HEADER
+//! Routes each request to the node that can serve it.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `dispatch` | turns a client command into one request for each group, and merges the replies |
+//! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
+//! | `local` | runs a request on this node |
+//! | `forward_server` | serves the requests that other nodes forward to this one |
+//! | `reply_size` | estimates the size of a reply before the command runs |
 
 pub(crate) use self::dispatch::Router;
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};

@@ -1,4 +1,5 @@
-//! HEADER
+//! Estimates reply sizes, so that the gateway and the forward server can reserve buffer space
+//! before a command runs.
 
 use std::rc::Rc;
 
@@ -11,7 +12,7 @@ use crate::cache::LocalCache;
 use crate::command::{self, REPLY_SIZE_MAX, returns_values};
 use crate::context::NodeContext;
 use crate::placement::Placement;
-use crate::state_machine::ANSWER_SIZE_MAX;
+use crate::state_machine::PAGE_SIZE_MAX;
 use crate::storage::Storage;
 
 /// Estimates the size of a reply before the command runs.
@@ -37,15 +38,17 @@ impl ReplySizes {
         })
     }
 
-    /// Bytes that the reply to a command may have, as far as this node can tell: of a value of which it has no
-    /// replica, the most that is possible. What has to come back from the cache's SSD counts too, returned or not. Cost:
-    /// a look at each key of a command that returns values.
+    /// Returns an upper estimate of the size of a command's reply, in bytes. Costs one lookup for
+    /// each key of a command that returns values.
+    ///
+    /// A value that this node has no replica of counts with the maximum size. Values that must be
+    /// read from the cache's disk tier count even if they are not returned.
     pub(crate) fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
         if matches!(command, Command::Keys { .. }) {
             return REPLY_SIZE_MAX;
         }
         if matches!(command, Command::KeyRange(_)) {
-            return ANSWER_SIZE_MAX;
+            return PAGE_SIZE_MAX;
         }
         if !returns_values(command) {
             return if keyspace == KEYSPACE_CACHE { self.cache.disk_read_size(command) } else { 0 };
@@ -54,13 +57,14 @@ impl ReplySizes {
         command::keys(command).map(size).sum::<usize>().min(REPLY_SIZE_MAX)
     }
 
-    /// `reply_size` of a kept command in `default`.
+    /// Like `reply_size`, for an owned command in `default`.
     pub(crate) fn reply_size_of(&self, owned: &OwnedCommand) -> usize {
         let arguments = owned.arguments();
         parse(&arguments).map_or(0, |command| self.reply_size(KEYSPACE_DEFAULT, &command))
     }
 
-    /// Of a shelved key, at most. `None`: this node has no replica of it.
+    /// Returns the size of a key's value, or an upper bound if the key is spilled. Returns `None`
+    /// if this node has no replica of the key.
     pub(super) fn value_size(&self, keyspace: u8, key: &[u8]) -> Option<usize> {
         if keyspace == KEYSPACE_CACHE {
             return self.cache.value_size(key);
@@ -68,7 +72,7 @@ impl ReplySizes {
         let slot = slots::slot(key);
         let store = self.storage.store();
         let found = store.peek_unspilled(slot, key).map(|found| found.size).or_else(|| {
-            store.spilled_at(slot, store.rank(key)).map(|shelved| shelved.value_size_max).max()
+            store.spilled_at(slot, store.rank(key)).map(|spilled| spilled.value_size_max).max()
         });
         let found = found.map(|size| size as usize);
         found.or_else(|| self.placement.is_voter(self.context.group_of(slot)).then_some(0))

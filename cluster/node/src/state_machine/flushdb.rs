@@ -1,13 +1,15 @@
-//! `FLUSHDB` in one group of `default`, entry by entry.
+//! `FLUSHDB` in one shard of `default`, one log entry at a time.
 //!
-//! ```text
-//! while they fill an entry   keys that nobody has written since the flush began: found at once, and they get fewer
-//! then, from slot to slot    all that there is, by a hash of its own: whoever writes all the time cannot hold it up
-//! ```
+//! 1. While they fill a whole entry, delete the keys that have not been written since the command
+//!    began. These are cheap to find, and their number only shrinks.
+//! 2. Then walk the hash slots with a cursor and delete every key, applied or only proposed. The
+//!    cursor only advances, so continuous writes cannot keep the command from finishing.
 //!
-//! To be written since is no reason to stay: `INCR`, `APPEND` and `RENAME` give what was there a new version.
+//! The second phase is needed because a newer version does not imply a new value: `INCR`, `APPEND`
+//! and `RENAME` carry old data into a new version.
 //!
-//! **Invariant.** At some moment of a flush each key is absent. If all of a group's fit one entry, it is the same moment.
+//! **Invariant.** Every key is absent at some point during the command. If all keys of a shard fit
+//! into one entry, they are deleted atomically.
 
 use std::ops::Range;
 
@@ -20,17 +22,18 @@ use evenkeel_wire::reply::Reply;
 use crate::command::scan::{self, Place};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::state_machine::key_scan::{invalid_cursor, named};
+use crate::state_machine::key_scan::{invalid_cursor, require_resident};
 use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, Write};
 
-/// How many keys one entry deletes at most.
+/// Maximum number of keys that one entry deletes.
 const COUNT_MAX: usize = 2048;
 
-/// And how many bytes their names may have.
+/// Maximum total size of the keys that one entry deletes, in bytes.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// What `Task::Flush` comes to in a group with these slots.
+/// Evaluates one `Task::Flush` for the shard with these hash slots. Returns the reply and the
+/// deletes to propose.
 pub(crate) fn step(
     store: &Store,
     overlay: &Overlay,
@@ -39,20 +42,22 @@ pub(crate) fn step(
     from: Option<u64>,
 ) -> Result<(Reply, Vec<Write>), Missing> {
     let mut old = Deletes::default();
-    let is_full = from.is_none_or(|from| from == 0) && !old.take_old(store, slots.clone(), upto)?;
+    let is_full =
+        from.is_none_or(|from| from == 0) && !old.add_old_keys(store, slots.clone(), upto)?;
     let Some(from) = from else { return Ok((old.count(), old.writes)) };
     let Some(start) = Place::of(from) else { return Ok((invalid_cursor(), Vec::new())) };
     let (deletes, next) = match is_full {
         true => (old, Some(from)),
         false if planted(Bug::RewrittenKeySpared) => (old, None),
-        false => from_place(store, overlay, start.slot.max(slots.start)..slots.end, start)?,
+        false => delete_from(store, overlay, start.slot.max(slots.start)..slots.end, start)?,
     };
     let next = next.map(|next| Reply::Integer(next as i64));
     Ok((Reply::Array([deletes.count()].into_iter().chain(next).collect()), deletes.writes))
 }
 
-/// All keys from a place on, applied or only proposed; and the cursor of the first one that does not fit.
-fn from_place(
+/// Collects deletes for all keys from `start` on, applied or only proposed. Also returns the cursor
+/// of the first key that does not fit into the entry, if any.
+fn delete_from(
     store: &Store,
     overlay: &Overlay,
     slots: Range<u16>,
@@ -63,22 +68,23 @@ fn from_place(
     proposed.sort_unstable();
     let mut deletes = Deletes::default();
     for slot in slots {
-        named(store, slot)?;
-        let here = proposed[proposed.partition_point(|(other, _)| *other < slot)..].iter();
-        let here = here.take_while(|(other, _)| *other == slot).map(|(_, key)| *key);
-        let all = store.keys_in(slot).map(|(key, _)| key).chain(here);
-        let placed = all.map(|key| (Place { slot, hash: scan::hash(key) }, key));
-        let mut keys: Vec<(Place, &[u8])> = placed.filter(|(place, _)| start <= *place).collect();
+        require_resident(store, slot)?;
+        let pending = proposed[proposed.partition_point(|(other, _)| *other < slot)..].iter();
+        let pending = pending.take_while(|(other, _)| *other == slot).map(|(_, key)| *key);
+        let all = store.keys_in(slot).map(|(key, _)| key).chain(pending);
+        let positioned = all.map(|key| (Place { slot, hash: scan::hash(key) }, key));
+        let mut keys: Vec<(Place, &[u8])> =
+            positioned.filter(|(place, _)| start <= *place).collect();
         keys.sort_unstable();
         keys.dedup();
-        if let Some((place, _)) = keys.into_iter().find(|(_, key)| !deletes.take(key)) {
+        if let Some((place, _)) = keys.into_iter().find(|(_, key)| !deletes.try_add(key)) {
             return Ok((deletes, Some(place.cursor())));
         }
     }
     Ok((deletes, None))
 }
 
-/// What one entry deletes.
+/// The deletes of one entry.
 #[derive(Default)]
 struct Deletes {
     writes: Vec<Write>,
@@ -86,8 +92,8 @@ struct Deletes {
 }
 
 impl Deletes {
-    /// Whether it fits.
-    fn take(&mut self, key: &[u8]) -> bool {
+    /// Adds a delete for `key` if it fits, and returns whether it did.
+    fn try_add(&mut self, key: &[u8]) -> bool {
         let count_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { COUNT_MAX };
         let fits = self.writes.len() < count_max && self.bytes + key.len() <= BYTES_MAX;
         if fits {
@@ -97,17 +103,17 @@ impl Deletes {
         fits
     }
 
-    /// The keys that were written up to a slot of the log; whether all of them fit.
-    fn take_old(
+    /// Adds the keys last written at or before `upto`. Returns whether all of them fit.
+    fn add_old_keys(
         &mut self,
         store: &Store,
         slots: Range<u16>,
         upto: LogIndex,
     ) -> Result<bool, Missing> {
         for slot in slots {
-            named(store, slot)?;
+            require_resident(store, slot)?;
             let mut old = store.keys_in(slot).filter(|(_, found)| found.version <= upto.0);
-            if !old.all(|(key, _)| self.take(key)) {
+            if !old.all(|(key, _)| self.try_add(key)) {
                 return Ok(false);
             }
         }

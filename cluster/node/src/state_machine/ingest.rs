@@ -1,7 +1,8 @@
-//! Keys of a snapshot on their way into the index: from another node, or out of the log after a restart.
+//! Collects the keys of a snapshot, received from another node or replayed from the log, and
+//! installs them in the index.
 //!
-//! **Invariant.** Until all of them are there, memory holds their names and where the log has their values,
-//! never the values: a shard may have more of these than the node has memory.
+//! **Invariant.** Only keys and value pointers are held in memory, never values: a shard's values
+//! may exceed the node's memory.
 
 use std::collections::VecDeque;
 
@@ -13,10 +14,11 @@ use evenkeel_engine::store::Store;
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 
-/// So many keys are put into the index before others have their turn.
-const PIECE_LEN: usize = 256;
+/// Number of keys that are installed before the caller yields to other tasks.
+const CHUNK_LEN: usize = 256;
 
-/// See the module's text. In pieces: one list of millions would be copied whenever it grows, and all would wait.
+/// The keys of a snapshot that are not in the index yet. They are stored in chunks, because growing
+/// a single vector of millions of items would block the node while it is copied.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotItems(VecDeque<Vec<PendingItem>>);
 
@@ -26,35 +28,42 @@ struct PendingItem {
     value_size: u32,
     version: u64,
     expires_at_ms: u64,
-    home: (Location, u32),
+    pointer: (Location, u32),
 }
 
 impl SnapshotItems {
-    /// Takes note of an item that is in the log. `None`: it is not one.
-    pub(crate) fn add(&mut self, payload: &[u8], version: LogIndex, place: Location) -> Option<()> {
+    /// Adds the keys of a snapshot record that is stored at `location`. Returns `None` if the
+    /// payload is not a batch of puts.
+    pub(crate) fn add(
+        &mut self,
+        payload: &[u8],
+        version: LogIndex,
+        location: Location,
+    ) -> Option<()> {
         let batch = Batch::decode(payload).ok()?;
         for (index, operation) in (0..).zip(batch.operations()) {
             let Operation::Put { key, value, expires_at_ms } = operation else { return None };
             let (key, value_size) = (key.into(), value.len() as u32);
-            let home = (place, index);
-            self.push(PendingItem { key, value_size, version: version.0, expires_at_ms, home });
+            let pointer = (location, index);
+            self.push(PendingItem { key, value_size, version: version.0, expires_at_ms, pointer });
         }
         Some(())
     }
 
-    fn push(&mut self, arrival: PendingItem) {
-        let len_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { PIECE_LEN };
-        match self.0.back_mut().filter(|piece| piece.len() < len_max) {
-            Some(piece) => piece.push(arrival),
-            None => self.0.push_back(vec![arrival]),
+    fn push(&mut self, item: PendingItem) {
+        let len_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_LEN };
+        match self.0.back_mut().filter(|chunk| chunk.len() < len_max) {
+            Some(chunk) => chunk.push(item),
+            None => self.0.push_back(vec![item]),
         }
     }
 
-    /// They are all there: a piece more counts from now on. False: there was none left.
+    /// Installs the next chunk in the index. Call it only after the whole snapshot has arrived.
+    /// Returns `false` if no chunk was left.
     pub(crate) fn install_piece(&mut self, store: &mut Store) -> bool {
-        let Some(piece) = self.0.pop_front() else { return false };
-        for PendingItem { key, value_size, version, expires_at_ms, home } in piece {
-            store.put_pointer(slots::slot(&key), &key, value_size, version, expires_at_ms, home);
+        let Some(chunk) = self.0.pop_front() else { return false };
+        for PendingItem { key, value_size, version, expires_at_ms, pointer } in chunk {
+            store.put_pointer(slots::slot(&key), &key, value_size, version, expires_at_ms, pointer);
         }
         true
     }

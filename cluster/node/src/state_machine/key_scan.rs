@@ -1,7 +1,11 @@
-//! Commands about all keys of a keyspace, one group at a time.
+//! Evaluates commands over all keys (`SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`) within one range of
+//! hash slots.
 //!
-//! `SCAN` walks hash slots, and within a slot the keys by a hash of their names: see `command::scan`. A key that
-//! is there for the whole of an iteration is therefore returned, whatever happens to other keys meanwhile.
+//! `SCAN` walks the hash slots in order, and the keys of a slot in the order of their hashes (see
+//! `command::scan`).
+//!
+//! **Invariant.** A key that exists for the whole of a scan is returned, whatever happens to other
+//! keys in the meantime.
 
 use std::ops::Range;
 
@@ -21,22 +25,25 @@ use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, Write, is_over};
 
-/// The most slots that one call of `SCAN` looks at: an empty keyspace must not take a second.
+/// Maximum number of hash slots that one `SCAN` call visits, which bounds its time on a sparse
+/// keyspace.
 const SCANNED_SLOTS_MAX: u16 = 1024;
 
-/// After so many keys a call of `SCAN` ends, whatever `COUNT` says: others wait until it does.
+/// Upper limit on the `COUNT` of one `SCAN` call, which blocks the node while it runs.
 pub(crate) const SCANNED_COUNT_MAX: usize = 16 * 1024;
 
-/// So many keys of one slot come together, even if `COUNT` asks for fewer: most cursors are then between two slots.
-const SCANNED_TOGETHER: usize = 4_096;
+/// A call examines up to this many keys of one hash slot even if `COUNT` is lower, so that most
+/// cursors fall on slot boundaries.
+const SLOT_BATCH_COUNT: usize = 4_096;
 
-/// A call ends when the keys that it shows have so many bytes,
-const SHOWN_BYTES_MAX: usize = 1024 * 1024;
+/// A call ends once the keys that it returns reach this size, in bytes.
+const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 
-/// and when its pattern may have taken so many steps: milliseconds.
+/// A call ends once pattern matching may have taken this many steps, which is a matter of
+/// milliseconds.
 const MATCHING_STEPS_MAX: usize = 8 << 20;
 
-/// Whether `evaluate` is the one to ask.
+/// Returns whether a command covers the whole keyspace instead of naming its keys.
 pub(crate) fn is_about_all_keys(command: &Command<'_>) -> bool {
     matches!(
         command,
@@ -50,7 +57,8 @@ pub(crate) fn is_about_all_keys(command: &Command<'_>) -> bool {
     )
 }
 
-/// The reply for the keys in `slots`, and what it writes. `random`: what an earlier try has drawn.
+/// Evaluates a command over the keys in `slots` and returns its reply and writes. `random` is the
+/// number that an earlier attempt of `RANDOMKEY` drew, if any.
 pub(crate) fn evaluate(
     command: &Command<'_>,
     store: &Store,
@@ -60,10 +68,10 @@ pub(crate) fn evaluate(
 ) -> Result<(Reply, Vec<Write>), Missing> {
     let reply = match *command {
         Command::Scan { cursor, pattern, count, kind } => {
-            walk(store, slots, cursor, Filter::new(pattern, kind), count, now_ms)?
+            scan_page(store, slots, cursor, Filter::new(pattern, kind), count, now_ms)?
         }
         Command::Keys { pattern } => {
-            slots.clone().try_for_each(|slot| named(store, slot))?;
+            slots.clone().try_for_each(|slot| require_resident(store, slot))?;
             let keys = slots.flat_map(|slot| store.keys_in(slot));
             let keys = keys.filter(|(_, found)| !is_over(found.expires_at_ms, now_ms));
             let keys = keys.filter(|(key, _)| glob::matches(pattern, key));
@@ -81,11 +89,11 @@ pub(crate) fn evaluate(
         }
         Command::DbSize => {
             let due = store.due(Due::default(), now_ms).filter(|due| slots.contains(&due.slot()));
-            let over: usize = due.map(|due| store.keys_due(due).count()).sum();
-            let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - over;
+            let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
+            let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired;
             Reply::Integer(count as i64)
         }
-        // Asked by an older release.
+        // Only an older release forwards these as commands instead of `Task::Flush`.
         Command::FlushDb | Command::FlushAll => {
             return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
         }
@@ -94,12 +102,14 @@ pub(crate) fn evaluate(
     Ok((reply, Vec::new()))
 }
 
-/// `Err`: the keys of this slot cannot be walked through yet.
-pub(crate) fn named(store: &Store, slot: u16) -> Result<(), Missing> {
+/// Fails if the bucket of this hash slot has spilled keys, which must be reloaded before the slot
+/// can be iterated.
+pub(crate) fn require_resident(store: &Store, slot: u16) -> Result<(), Missing> {
     if store.spilled_in_bucket(slot) == 0 { Ok(()) } else { Err(Missing::Bucket(slot)) }
 }
 
-fn walk(
+/// Evaluates one `SCAN` call.
+fn scan_page(
     store: &Store,
     slots: Range<u16>,
     cursor: u64,
@@ -108,49 +118,52 @@ fn walk(
     now_ms: u64,
 ) -> Result<Reply, Missing> {
     let Some(start) = Place::of(cursor) else { return Ok(invalid_cursor()) };
-    let start = start.max(Place::start(slots.start)); // It may have skipped other nodes' shards.
+    // The cursor may be in a shard that was skipped.
+    let start = start.max(Place::start(slots.start));
     let end = slots.end.min(start.slot.saturating_add(SCANNED_SLOTS_MAX)).max(start.slot);
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(SCANNED_COUNT_MAX);
-    // An earlier release had another order within a slot: then all of it is shown, some keys twice.
+    // A cursor from an earlier release uses another order within the slot. Restart the slot in that
+    // case, which may return some keys twice.
     let mut first = Rank::from_number(start.hash).unwrap_or_default();
-    let (mut keys, mut looked_at, mut size, mut steps) = (Vec::new(), 0, 0, 0);
+    let (mut keys, mut examined, mut size, mut steps) = (Vec::new(), 0, 0, 0);
     for slot in start.slot..end {
-        match named(store, slot) {
+        match require_resident(store, slot) {
             Ok(()) => (),
             Err(_) if planted(Bug::ShelvedNotScanned) => continue,
-            Err(missing) if looked_at == 0 => return Err(missing),
-            // One bucket's names at a time.
+            Err(missing) if examined == 0 => return Err(missing),
+            // Return the keys so far, so that a call reloads at most one bucket.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
         }
-        let enough = if buggify(BuggifyPoint::KeyByKey) {
+        let examined_max = if buggify(BuggifyPoint::KeyByKey) {
             1
         } else {
-            count.max(looked_at + SCANNED_TOGETHER)
+            count.max(examined + SLOT_BATCH_COUNT)
         };
         let mut last = None;
         for (rank, key, found) in store.keys_from(slot, std::mem::take(&mut first)) {
-            let is_full =
-                enough <= looked_at || SHOWN_BYTES_MAX <= size || MATCHING_STEPS_MAX <= steps;
+            let is_full = examined_max <= examined
+                || RETURNED_BYTES_MAX <= size
+                || MATCHING_STEPS_MAX <= steps;
             if is_full && last != Some(rank) {
                 let next = Place { slot, hash: rank.number().into() };
                 let skips = last.is_some() && planted(Bug::RestOfSlotSkipped);
                 let next = if skips { Place::start(slot + 1) } else { next };
                 return Ok(scan::reply(next.cursor(), keys));
             }
-            (last, looked_at, steps) = (Some(rank), looked_at + 1, steps + filter.cost(key));
+            (last, examined, steps) = (Some(rank), examined + 1, steps + filter.cost(key));
             if !is_over(found.expires_at_ms, now_ms) && filter.shows(key) {
                 size += key.len();
                 keys.push(Bytes::copy_from_slice(key));
             }
         }
-        if count <= looked_at {
+        if count <= examined {
             return Ok(scan::reply(Place::start(slot + 1).cursor(), keys));
         }
     }
     Ok(scan::reply(Place::start(end).cursor(), keys))
 }
 
-/// So many keys as fit into a reply, or a refusal.
+/// Returns the keys as an array, or an error if they exceed the reply size limit.
 fn keys_reply(all: impl Iterator<Item = Reply>) -> Reply {
     let (mut keys, mut size) = (Vec::new(), 0);
     for key in all {
@@ -170,27 +183,29 @@ pub(crate) fn too_many_keys() -> Reply {
     ))
 }
 
-/// Of another release, perhaps: whoever took it for the end would miss keys.
+/// Returns the error for a cursor that cannot be decoded, possibly from another release. Treating
+/// it as the end of the scan would silently skip keys.
 pub(crate) fn invalid_cursor() -> Reply {
     Reply::error("ERR invalid cursor")
 }
 
-/// Some key of the first slot that has any, from a random one on.
+/// Picks an unexpired key from the first hash slot that has one, starting at a random slot. Returns
+/// `Some(Err(_))` if the picked key is spilled.
 fn random_key(
     store: &Store,
     slots: Range<u16>,
     now_ms: u64,
     random: u64,
 ) -> Option<Result<UnspilledKey<'_>, Spilled>> {
-    let is_gone = |named: UnspilledKey<'_>| is_over(named.found.expires_at_ms, now_ms);
+    let is_expired_key = |key: UnspilledKey<'_>| is_over(key.found.expires_at_ms, now_ms);
     let live = |slot| {
-        let all = store.all_from(slot, Rank::default()).map(|(_, known)| known);
-        all.filter(|known| !known.is_ok_and(is_gone))
+        let all = store.all_from(slot, Rank::default()).map(|(_, candidate)| candidate);
+        all.filter(|candidate| !candidate.is_ok_and(is_expired_key))
     };
     let first = slots.start + (random % slots.len().max(1) as u64) as u16;
     (first..slots.end).chain(slots.start..first).find_map(|slot| {
-        let passed = (random >> 32) as usize % store.len_in(slot).clamp(1, SCANNED_COUNT_MAX);
-        live(slot).nth(passed).or_else(|| live(slot).next())
+        let skipped = (random >> 32) as usize % store.len_in(slot).clamp(1, SCANNED_COUNT_MAX);
+        live(slot).nth(skipped).or_else(|| live(slot).next())
     })
 }
 

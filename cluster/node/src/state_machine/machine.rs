@@ -1,7 +1,8 @@
-//! The replicated state of one group beside its keys: sessions, time, and a digest of its history.
+//! Applies committed entries, and holds a group's replicated state other than its keys: sessions,
+//! time and a digest of its history.
 //!
-//! Pure but for the store it is handed. Applying the same entries in the same order gives the same
-//! state everywhere: expiry is judged by the time in the entry, never by a clock.
+//! **Invariant.** Applying the same entries in the same order gives the same state on every
+//! replica. In particular, expiry is decided by the time in the entries, never by a local clock.
 
 use std::collections::BTreeMap;
 
@@ -18,98 +19,106 @@ use crate::encoding::Reader;
 use crate::encoding::entry::{Context, LeaderTerm, WriteContext, ballot, context, put_ballot};
 use crate::state_machine::sessions::{Seen, Sessions};
 
-/// Hash slot → the log slot that last took a key of it away.
+/// For each hash slot, the log index of the latest entry that deleted one of its keys.
 pub(crate) type DeleteWatermarks = BTreeMap<u16, u64>;
 
-/// Marks a token of a key that is not there.
+/// The bit that marks the `WATCH` token of an absent key.
 pub(crate) const ABSENT: u64 = 1 << 62;
 
-/// A version that no key has: no log gets that far. Nobody looks at the key of a condition with it.
+/// A version that no key can have, because no log grows that long. A condition with it always
+/// fails, and its key is not looked up.
 pub(crate) const VERSION_OF_NONE: u64 = ABSENT - 1;
 
-/// The state of one group, as of `applied`.
+/// The state of one group at the log index `applied`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct StateMachine {
     pub(crate) applied: LogIndex,
-    /// The highest time in any applied entry: what has expired by then is gone for good.
+    /// The highest time in any applied entry. Keys that have expired by then stay expired.
     pub(crate) time_ms: u64,
     pub(crate) sessions: Sessions,
-    /// Per hash slot, when a key of it last vanished; see `token_of`.
+    /// The delete watermark of each hash slot; see `watch_token`.
     pub(crate) vanished: DeleteWatermarks,
-    /// The ballot in which the last write was evaluated that took effect, and its slot.
+    /// The ballot in which the latest effective write was evaluated.
     pub(crate) ballot: Ballot,
-    pub(crate) wrote: u64,
-    /// Rolls over every effect; equal at equal slots, or replicas have diverged.
+    /// The log index of that write.
+    pub(crate) last_write_index: u64,
+    /// A rolling hash of the applied entries and their outcomes, kept only while an observer is
+    /// installed. Replicas that differ in it at the same index have diverged.
     pub(crate) digest: u64,
-    /// Of this replica alone: it had everything up to here, and gave it up or lost it. See `leftovers` and `amnesia`.
+    /// Not replicated: this replica once had all entries up to this index, but discarded or lost
+    /// them. See `replication::fencing`.
     pub(crate) discarded_upto: LogIndex,
-    /// Where a leader last began.
-    pub(crate) opened: LogIndex,
-    /// Only while a log with holes is replayed: the last slot that it lacks. See `salvage`.
+    /// The log index of the latest no-op entry, with which a leader begins its term.
+    pub(crate) term_start_index: LogIndex,
+    /// The last log index that is missing because of corruption. Set only while a damaged log is
+    /// replayed; see `recovery::log_repair::salvage`.
     pub(crate) lost: LogIndex,
 }
 
-/// What became of an entry.
+/// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It took effect now: the client gets this reply.
+    /// The write took effect. Holds the reply for the client.
     Applied(Bytes),
-    /// It had taken effect before, and this was the reply.
+    /// The write had already been applied. Holds its original reply.
     Repeated(Bytes),
-    /// A key did not have the version the write relied on. No effect.
+    /// The write had no effect: a key did not have the expected version, or the write is from a
+    /// stale term.
     ConditionFailed,
-    /// The session is not known. No effect now; before, unknown.
+    /// The session is unknown. This entry had no effect, but an earlier copy of the write may have.
     NoSession,
-    /// A session was opened; its id is the slot.
+    /// A session was opened. Its id is the entry's log index.
     SessionOpened(u64),
-    /// A placement command, for the placement group to look at.
+    /// A placement command, which the caller applies to the placement map.
     Placement(Vec<u8>),
-    /// Nothing to tell anybody.
+    /// The entry has no result for a client.
     Nothing,
 }
 
 impl StateMachine {
-    /// Applies the entry at the next slot. `home` is where the log keeps it.
+    /// Applies the entry at the next log index. `location` is where the log stores it.
     pub(crate) fn apply(
         &mut self,
-        slot: LogIndex,
+        index: LogIndex,
         payload: &Bytes,
-        home: Location,
+        location: Location,
         store: &mut Store,
     ) -> Outcome {
-        assert!(slot.0 == self.applied.0 + 1, "slots are applied in order, each once");
-        self.applied = slot;
-        let batch = Batch::decode(payload).expect("checked when it entered the log");
-        let outcome = match context(batch.context()).expect("checked when it entered the log") {
+        assert!(index.0 == self.applied.0 + 1, "entries are applied in order, once each");
+        self.applied = index;
+        let batch = Batch::decode(payload).expect("validated before it was logged");
+        let outcome = match context(batch.context()).expect("validated before it was logged") {
             Context::Noop => {
-                self.opened = slot;
+                self.term_start_index = index;
                 Outcome::Nothing
             }
             Context::Voters(_) => Outcome::Nothing,
             Context::Placement(command) => Outcome::Placement(command.to_vec()),
             Context::OpenSession { time_ms, .. } => {
                 self.time_ms = self.time_ms.max(time_ms);
-                self.sessions.open(slot.0);
-                Outcome::SessionOpened(slot.0)
+                self.sessions.open(index.0);
+                Outcome::SessionOpened(index.0)
             }
-            Context::Write(write) => match self.write(slot, &write, &batch, home, store) {
+            Context::Write(write) => match self.apply_write(index, &write, &batch, location, store)
+            {
                 Some(outcome) => outcome,
                 None => Outcome::Applied(payload.slice_ref(write.reply)),
             },
         };
         if observed() {
-            self.roll_digest(slot, payload, &outcome);
+            self.update_digest(index, payload, &outcome);
         }
         outcome
     }
 
-    /// `None`: it took effect now.
-    fn write(
+    /// Applies a write entry. Returns `None` if it took effect, and otherwise the reason why it did
+    /// not.
+    fn apply_write(
         &mut self,
-        slot: LogIndex,
+        index: LogIndex,
         write: &WriteContext<'_>,
         batch: &Batch<'_>,
-        home: Location,
+        location: Location,
         store: &mut Store,
     ) -> Option<Outcome> {
         self.time_ms = self.time_ms.max(write.time_ms);
@@ -122,49 +131,56 @@ impl StateMachine {
             }
             Seen::NoSession => return Some(Outcome::NoSession),
         }
-        let holds = |(key, wanted): (&[u8], u64)| match wanted & ABSENT {
-            0 => version_of(store, key, self.time_ms) == wanted,
-            _ => token_of(store, &self.vanished, key, self.time_ms) == wanted,
+        let holds = |(key, expected): (&[u8], u64)| match expected & ABSENT {
+            0 => version_of(store, key, self.time_ms) == expected,
+            _ => watch_token(store, &self.vanished, key, self.time_ms) == expected,
         };
-        // What was lost may have made it so.
+        // When a damaged log is replayed, a lost entry may have given the key the expected version.
         let may_hold = |(key, _): (&[u8], u64)| version_of(store, key, self.time_ms) < self.lost.0;
-        let holds = |condition @ (_, wanted)| {
-            wanted != VERSION_OF_NONE && (holds(condition) || may_hold(condition))
+        let holds = |condition @ (_, expected)| {
+            expected != VERSION_OF_NONE && (holds(condition) || may_hold(condition))
         };
-        let is_sound = write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
-        if !is_sound || self.is_ghost(write.term_of_evaluation) {
+        let conditions_hold =
+            write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
+        if !conditions_hold || self.is_from_stale_term(write.term_of_evaluation) {
             return Some(Outcome::ConditionFailed);
         }
-        (self.ballot, self.wrote) = (write.term_of_evaluation.ballot, slot.0);
-        for (index, operation) in batch.operations().enumerate() {
-            if perform(&operation, slot, (home, index as u32), self.time_ms, store) {
+        (self.ballot, self.last_write_index) = (write.term_of_evaluation.ballot, index.0);
+        for (position, operation) in batch.operations().enumerate() {
+            if apply_operation(&operation, index, (location, position as u32), self.time_ms, store)
+            {
                 let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-                self.vanished.insert(slots::slot(key), slot.0);
+                self.vanished.insert(slots::slot(key), index.0);
             }
         }
-        self.sessions.applied(write.session, slot.0, write.reply);
+        self.sessions.applied(write.session, index.0, write.reply);
         None
     }
 
-    /// A leader evaluates on what it has proposed itself. If its entries come back under a later leader, a slot
-    /// among them may hold another leader's entry, of the same key even: then the version is the slot that was
-    /// expected, and the value is not. And of two writes of one pipeline the first may be lost, which is repeated, and
-    /// would follow the second. So a write takes effect only if nobody else's entry came since its leader began.
-    fn is_ghost(&self, LeaderTerm { ballot, opening }: LeaderTerm) -> bool {
-        let others_wrote = self.ballot != ballot && opening < self.wrote;
-        let is_late = others_wrote || opening < self.opened.0;
-        ballot.round != 0 && is_late && !planted(Bug::GhostChainApplied)
+    /// Returns whether another leader's no-op or write was applied after the term of this write
+    /// began. Such a write must have no effect.
+    ///
+    /// A leader evaluates writes on top of its own uncommitted entries. If a later leader recovers
+    /// only some of them, two things can go wrong:
+    ///
+    /// - An index may now hold another leader's write to the same key. The key then has the
+    ///   expected version but a different value, so the conditions do not detect the change.
+    /// - The first of two pipelined writes may be lost. Its retry would then follow the second.
+    fn is_from_stale_term(&self, LeaderTerm { ballot, opening }: LeaderTerm) -> bool {
+        let other_leader_wrote = self.ballot != ballot && opening < self.last_write_index;
+        let is_superseded = other_leader_wrote || opening < self.term_start_index.0;
+        ballot.round != 0 && is_superseded && !planted(Bug::GhostChainApplied)
     }
 
-    fn roll_digest(&mut self, slot: LogIndex, payload: &[u8], outcome: &Outcome) {
-        let word = match outcome {
+    fn update_digest(&mut self, index: LogIndex, payload: &[u8], outcome: &Outcome) {
+        let outcome_code = match outcome {
             Outcome::Applied(_) | Outcome::Repeated(_) => 1u8,
             Outcome::ConditionFailed => 2,
             Outcome::NoSession => 3,
             Outcome::SessionOpened(_) | Outcome::Placement(_) | Outcome::Nothing => 4,
         };
-        let state = digest(self.digest, &slot.0.to_le_bytes());
-        self.digest = digest(digest(state, &[word]), payload);
+        let state = digest(self.digest, &index.0.to_le_bytes());
+        self.digest = digest(digest(state, &[outcome_code]), payload);
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -173,9 +189,9 @@ impl StateMachine {
         target.extend_from_slice(&self.time_ms.to_le_bytes());
         target.extend_from_slice(&self.digest.to_le_bytes());
         target.extend_from_slice(&(self.vanished.len() as u32).to_le_bytes());
-        for (slot, at) in &self.vanished {
+        for (slot, index) in &self.vanished {
             target.extend_from_slice(&u32::from(*slot).to_le_bytes());
-            target.extend_from_slice(&at.to_le_bytes());
+            target.extend_from_slice(&index.to_le_bytes());
         }
         if planted(Bug::SessionsLeftOut) {
             Sessions::default().encode(&mut target);
@@ -183,9 +199,9 @@ impl StateMachine {
             self.sessions.encode(&mut target);
         }
         put_ballot(&mut target, self.ballot);
-        target.extend_from_slice(&self.wrote.to_le_bytes());
+        target.extend_from_slice(&self.last_write_index.to_le_bytes());
         target.extend_from_slice(&self.discarded_upto.0.to_le_bytes());
-        target.extend_from_slice(&self.opened.0.to_le_bytes());
+        target.extend_from_slice(&self.term_start_index.0.to_le_bytes());
         target
     }
 
@@ -198,28 +214,28 @@ impl StateMachine {
             vanished.insert(slot, reader.u64()?);
         }
         let sessions = Sessions::decode(reader)?;
-        // Earlier releases ended here, or some fields later.
+        // The encoding of earlier releases ends here or after one of the following fields.
         let ballot = ballot(reader).unwrap_or_default();
-        let wrote = reader.u64().unwrap_or(0);
+        let last_write_index = reader.u64().unwrap_or(0);
         let discarded_upto = LogIndex(reader.u64().unwrap_or(0));
-        let opened = LogIndex(reader.u64().unwrap_or(0));
+        let term_start_index = LogIndex(reader.u64().unwrap_or(0));
         Some(StateMachine {
             applied,
             time_ms,
             sessions,
             vanished,
             ballot,
-            wrote,
+            last_write_index,
             digest,
             discarded_upto,
-            opened,
+            term_start_index,
             lost: LogIndex(0),
         })
     }
 }
 
-/// The version of a key as of `time_ms`; 0 when it is absent or has expired by then.
-pub(crate) fn version_of(store: &Store, key: &[u8], time_ms: u64) -> u64 {
+/// Returns the version of a key at `time_ms`, or 0 if it is absent or has expired.
+fn version_of(store: &Store, key: &[u8], time_ms: u64) -> u64 {
     match store.peek(slots::slot(key), key) {
         Some(found) if found.expires_at_ms != 0 && found.expires_at_ms <= time_ms => 0,
         Some(found) => found.version,
@@ -227,10 +243,13 @@ pub(crate) fn version_of(store: &Store, key: &[u8], time_ms: u64) -> u64 {
     }
 }
 
-/// What `WATCH` remembers of a key: its version, or, of one that is not there, since when at the
-/// earliest. Without the latter, a key that came and went between `WATCH` and `EXEC` would look
-/// untouched to a client that has seen it in between.
-pub(crate) fn token_of(
+/// Returns the `WATCH` token of a key: its version or, for an absent key, `ABSENT` plus a log
+/// index.
+///
+/// That index is the version of an expired key, or else the delete watermark of the hash slot.
+/// Without it, a key that was created and deleted between `WATCH` and `EXEC` would appear
+/// unchanged, even to a client that saw it in between.
+pub(crate) fn watch_token(
     store: &Store,
     vanished: &DeleteWatermarks,
     key: &[u8],
@@ -246,17 +265,17 @@ pub(crate) fn token_of(
     }
 }
 
-/// Does one operation to the store, as of `time_ms`. Whether it took a key away.
-pub(crate) fn perform(
+/// Applies one operation to the store at `time_ms`. Returns whether it removed a key.
+fn apply_operation(
     operation: &Operation<'_>,
-    slot: LogIndex,
-    home: (Location, u32),
+    index: LogIndex,
+    pointer: (Location, u32),
     time_ms: u64,
     store: &mut Store,
 ) -> bool {
     match *operation {
         Operation::Put { key, value, expires_at_ms } => {
-            store.put(slots::slot(key), key, value, slot.0, expires_at_ms, Some(home));
+            store.put(slots::slot(key), key, value, index.0, expires_at_ms, Some(pointer));
             false
         }
         Operation::Delete { key } => store.remove_expired(slots::slot(key), key, time_ms),

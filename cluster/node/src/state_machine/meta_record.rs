@@ -1,20 +1,24 @@
-//! What a node must not forget beside its entries: the payloads of the log's `MetaRecord` records.
+//! The durable state of a group other than its entries: the payloads of the log's metadata records.
 //!
 //! ```text
 //! size  field
-//!    1  kind        1 promised, 2 snapshot, 3 met, 4 genesis, 5 checkpoint, 6 part
+//!    1  kind        1 promised, 2 snapshot, 3 known member, 4 bootstrap, 5 checkpoint, 6 part
 //! kind 1:  8 round, 8 replica
-//! kind 2:  8 snapshot id, 8 round, 8 replica, 4 + voters, 4 + machine, 4 + placement map (empty: none)
+//! kind 2:  8 snapshot id, 8 round, 8 replica, 4 + voters, 4 + state machine,
+//!          4 + placement map (empty: none)
 //! kind 3:  8 replica, 4 + name
-//! kind 4:  1 founder, the placement map this node began with
-//! kind 5:  4 index, 4 count, a part of these, put together in order of index:
-//!          8 round, 8 replica, 4 + voters, 4 + machine, 4 + list of pages; in the placement group:
-//!          4 + placement map, 4 + the map it began with, 1 founder, then 8 replica, 4 + name each
-//! kind 6:  4 index, 4 count, a part of the bytes of a `MetaRecord` that is too large for one record
+//! kind 4:  1 is initial member, then the bootstrap placement map
+//! kind 5:  4 index, 4 count, then one part of the following, concatenated in index order:
+//!          8 round, 8 replica, 4 + voters, 4 + state machine, 4 + page list, 4 + placement map,
+//!          4 + bootstrap map, 1 is initial member, then for each known member: 8 replica, 4 + name
+//!          (the fields after the page list are used in the placement group only)
+//! kind 6:  4 index, 4 count, then one part of a `MetaRecord` that is too large for one log record
 //! ```
 //!
-//! Integers are little-endian. A snapshot's record makes its items (which stand before it in the log)
-//! and its hard state valid in one stroke: a crash leaves either all of them or none.
+//! Integers are little-endian. `4 +` is a 32-bit length prefix, or a count for voters.
+//!
+//! **Invariant.** A snapshot record commits the snapshot's items, which precede it in the log,
+//! together with its hard state. After a crash, either all of them are valid or none.
 
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId};
 use evenkeel_engine::Sequence;
@@ -28,24 +32,24 @@ const KIND_PROMISED: u8 = 1;
 
 const KIND_SNAPSHOT: u8 = 2;
 
-const KIND_MET: u8 = 3;
+const KIND_KNOWN_MEMBER: u8 = 3;
 
-const KIND_GENESIS: u8 = 4;
+const KIND_BOOTSTRAP: u8 = 4;
 
 const KIND_CHECKPOINT: u8 = 5;
 
 const KIND_PART: u8 = 6;
 
-/// What a node says of a group is cut into parts of this size at most, in bytes: a record has a bound,
-/// and what is remembered of clients has a larger one.
+/// Maximum size of one part of a group's metadata, in bytes. The session table can be larger than
+/// the largest log record.
 const PART_SIZE_MAX: usize = 512 * 1024;
 
-/// One `MetaRecord` record.
+/// The payload of one metadata record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MetaRecord {
-    /// No ballot below this may be accepted in this group.
+    /// The group must not accept a ballot below this one.
     Promised(Ballot),
-    /// The group's state was replaced by a snapshot; its items stand before this record.
+    /// A snapshot replaced the group's state. Its items precede this record in the log.
     Snapshot {
         id: u64,
         promised: Ballot,
@@ -53,22 +57,23 @@ pub(crate) enum MetaRecord {
         machine: StateMachine,
         map: Option<Vec<u8>>,
     },
-    /// This life of a member has been seen: it may have voted.
+    /// This incarnation of a member has been seen, so it may have voted.
     Met { name: String, replica: ReplicaId },
-    /// The placement map this node began with. A founder votes by it; who came later waits to be added.
+    /// The placement map that this node started with. An initial member votes according to it; a
+    /// node that joined later waits to be added.
     Bootstrap { is_initial_member: bool, map: Vec<u8> },
-    /// A part of a `CheckpointState`; those of one group follow each other.
+    /// One part of a `CheckpointState`. The parts of one group are consecutive.
     Checkpoint { index: u32, count: u32, bytes: Vec<u8> },
-    /// A part of another `MetaRecord`; those of one group follow each other.
+    /// One part of another `MetaRecord`. The parts of one group are consecutive.
     Part { index: u32, count: u32, bytes: Vec<u8> },
 }
 
-/// How large a part may be in a log of such segments, in bytes.
+/// Returns the maximum size of a part for this segment size, in bytes.
 pub(crate) fn part_size(segment_size: u64) -> usize {
     PART_SIZE_MAX.min(segment_size as usize / 4)
 }
 
-/// Parts of something, put together as they are read.
+/// Reassembles a record from its parts during replay.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
     bytes: Vec<u8>,
@@ -76,10 +81,11 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// The whole, with its last part; `None` if this part does not follow the one before.
+    /// Adds a part. Returns `Some(Some(bytes))` after the last part, `Some(None)` if more are
+    /// expected, and `None` if this part is out of sequence.
     pub(crate) fn add(&mut self, index: u32, count: u32, part: &[u8]) -> Option<Option<Vec<u8>>> {
         if index == 0 {
-            *self = Parts::default(); // What came before broke off.
+            *self = Parts::default(); // Discard an incomplete earlier record.
         }
         if index != self.count || count <= index {
             return None;
@@ -90,7 +96,8 @@ impl Parts {
     }
 }
 
-/// Everything that a restart must know of a group, but for its open entries, which follow.
+/// The state of a group that a restart needs, except for its unapplied entries, which follow it in
+/// the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CheckpointState {
     pub(crate) promised: Ballot,
@@ -98,7 +105,7 @@ pub(crate) struct CheckpointState {
     pub(crate) machine: StateMachine,
     /// See `Store::page_list`.
     pub(crate) pages: Vec<u8>,
-    /// These four in the placement group only.
+    /// This field and the following ones are used in the placement group only.
     pub(crate) map: Vec<u8>,
     pub(crate) bootstrap_map: Vec<u8>,
     pub(crate) is_initial_member: bool,
@@ -152,7 +159,7 @@ impl CheckpointState {
 }
 
 impl MetaRecord {
-    /// The payloads of the records that say this: one, or parts of at most `size` bytes.
+    /// Encodes the record as one payload, or as several parts with at most `size` bytes of it each.
     pub(crate) fn payloads(&self, size: usize) -> Vec<Vec<u8>> {
         let bytes = self.encode();
         if bytes.len() <= size {
@@ -182,12 +189,12 @@ impl MetaRecord {
                 put_bytes(&mut target, map.as_deref().unwrap_or_default());
             }
             MetaRecord::Met { name, replica } => {
-                target.push(KIND_MET);
+                target.push(KIND_KNOWN_MEMBER);
                 target.extend_from_slice(&replica.0.to_le_bytes());
                 put_bytes(&mut target, name.as_bytes());
             }
             MetaRecord::Bootstrap { is_initial_member, map } => {
-                target.push(KIND_GENESIS);
+                target.push(KIND_BOOTSTRAP);
                 target.push(u8::from(*is_initial_member));
                 target.extend_from_slice(map);
             }
@@ -215,12 +222,12 @@ impl MetaRecord {
                 let map = Some(reader.sized()?.to_vec()).filter(|map| !map.is_empty());
                 Some(MetaRecord::Snapshot { id, promised, configuration, machine, map })
             }
-            KIND_MET => {
+            KIND_KNOWN_MEMBER => {
                 let replica = ReplicaId(reader.u64()?);
                 let name = String::from_utf8(reader.sized()?.to_vec()).ok()?;
                 Some(MetaRecord::Met { name, replica })
             }
-            KIND_GENESIS => {
+            KIND_BOOTSTRAP => {
                 let is_initial_member = reader.u8()? != 0;
                 Some(MetaRecord::Bootstrap { is_initial_member, map: reader.rest().to_vec() })
             }
@@ -236,7 +243,8 @@ impl MetaRecord {
         }
     }
 
-    /// Appends this record for a group, in parts if it is large. It is valid once all parts are durable.
+    /// Appends this record for a group, in parts if it is large. It is valid once all parts are
+    /// durable.
     pub(crate) fn append(&self, storage: &Storage, group: u32) -> Sequence {
         let payloads = self.payloads(part_size(storage.engine().segment_size()));
         let appended = payloads

@@ -1,12 +1,26 @@
-//! HEADER
+//! The replicated state of a group, and the views of it that commands and snapshots read.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `machine` | applies committed entries to the store |
+//! | `sessions` | deduplicates retried writes |
+//! | `clock` | the time by which a group's keys expire |
+//! | `overlay` | the leader's proposed but unapplied writes |
+//! | `view` | the state on which a command is evaluated |
+//! | `key_scan`, `flushdb`, `range` | commands over many keys, within one group |
+//! | `snapshot_view`, `ingest` | reading and installing a snapshot of a shard |
+//! | `meta_record` | the durable state of a group other than its entries |
+//!
+//! Nothing here waits for I/O. Code that needs data from disk returns `Missing`, and the caller
+//! fetches the data and tries again.
 
 pub(crate) use self::clock::{Clock, Moment};
 pub(crate) use self::ingest::SnapshotItems;
 pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
-pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_OF_NONE, token_of};
+pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_OF_NONE, watch_token};
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
-pub(crate) use self::range::{ANSWER_SIZE_MAX, Part, look, range_from, unordered};
+pub(crate) use self::range::{PAGE_SIZE_MAX, Part, look, range_from, unordered};
 pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, Seen};
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::view::{

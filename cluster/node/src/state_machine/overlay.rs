@@ -1,4 +1,5 @@
-//! HEADER
+//! The writes that a leader has proposed but not yet applied. New writes are evaluated on top of
+//! them, so the leader does not wait for one commit before it proposes the next.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +7,20 @@ use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 
-/// The newest of the leader's uncommitted writes to each key: what it will be once they are applied.
+/// The newest unapplied write to each key.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     keys: BTreeMap<Bytes, PendingWrite>,
-    /// Hash slot → the newest of the uncommitted entries that will take a key of it away; see `token_of`.
-    vanishing: BTreeMap<u16, LogIndex>,
+    /// For each hash slot, the newest unapplied entry that deletes one of its keys; see
+    /// `watch_token`.
+    pending_deletes: BTreeMap<u16, LogIndex>,
 }
 
-/// One uncommitted write of one key.
+/// An unapplied write to one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PendingWrite {
     pub(crate) slot: LogIndex,
-    /// `None`: deleted.
+    /// The value and its expiry time, or `None` for a delete.
     pub(crate) value: Option<(Bytes, u64)>,
 }
 
@@ -27,7 +29,7 @@ impl Overlay {
         self.keys.get(key)
     }
 
-    /// The keys that will have values.
+    /// Returns the keys whose newest pending write is a put.
     pub(crate) fn puts(&self) -> impl Iterator<Item = &[u8]> {
         self.keys.iter().filter(|(_, write)| write.value.is_some()).map(|(key, _)| &key[..])
     }
@@ -36,27 +38,27 @@ impl Overlay {
         if write.value.is_none() {
             self.note_pending_delete(&key, write.slot);
         }
-        // The old key goes too: it shares its memory with the command that it came with.
+        // `insert` would keep the old key, which shares the buffer of its whole command.
         self.keys.remove(&key);
         self.keys.insert(key, write);
     }
 
-    /// An entry at this slot will take the key away.
-    pub(crate) fn note_pending_delete(&mut self, key: &[u8], slot: LogIndex) {
-        self.vanishing.insert(slots::slot(key), slot);
+    /// Records that the entry at `index` will delete the key.
+    pub(crate) fn note_pending_delete(&mut self, key: &[u8], index: LogIndex) {
+        self.pending_deletes.insert(slots::slot(key), index);
     }
 
-    /// The newest uncommitted entry that will take a key of this hash slot away.
-    pub(crate) fn vanishing(&self, slot: u16) -> Option<LogIndex> {
-        self.vanishing.get(&slot).copied()
+    /// Returns the newest unapplied entry that deletes a key in this hash slot.
+    pub(crate) fn pending_delete(&self, slot: u16) -> Option<LogIndex> {
+        self.pending_deletes.get(&slot).copied()
     }
 
-    /// Forgets what has been applied, or never will be.
+    /// Forgets the key's pending writes up to `upto`, which have been applied or never will be.
     pub(crate) fn settle(&mut self, key: &[u8], upto: LogIndex) {
-        if !self.vanishing.is_empty() {
+        if !self.pending_deletes.is_empty() {
             let slot = slots::slot(key);
-            if self.vanishing(slot).is_some_and(|last| last <= upto) {
-                self.vanishing.remove(&slot);
+            if self.pending_delete(slot).is_some_and(|last| last <= upto) {
+                self.pending_deletes.remove(&slot);
             }
         }
         if self.keys.get(key).is_some_and(|write| write.slot <= upto) {
@@ -66,6 +68,6 @@ impl Overlay {
 
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
-        self.vanishing.clear();
+        self.pending_deletes.clear();
     }
 }

@@ -1,18 +1,22 @@
-//! `KEYRANGE`: keys in byte order, though every shard has some anywhere between two others.
+//! `KEYRANGE`: returns keys in byte order. Keys are distributed by hash, so every range spans all
+//! shards.
 //!
 //! ```text
-//!   asked node ──▶ each leader, once, for all of its shards ──▶ a part each ──▶ merged, as far as all go
-//!              ──▶ shards that no part spoke for: each by itself, until it is answered
+//!   coordinator ──▶ each leader once, for all its shards ──▶ one part each ──▶ merged
+//!               ──▶ each shard that no part covered, separately, until it is answered
 //! ```
 //!
-//! A leader's part has the first keys of the range in those shards that it may answer for at that moment:
-//! its lease holds, or a quorum has just confirmed it. The part names them, and says how far it goes. So a
-//! shard without a leader, or with another one meanwhile, makes the answer late, or an error, never wrong.
+//! A leader's part holds the first keys of the range from the shards that it may serve at that
+//! moment, because its lease holds or a quorum has just confirmed it. The part lists those shards
+//! and the key at which it stops, and the merged result stops at the earliest such key. A missing
+//! or changing leader can therefore delay the reply or cause an error, but cannot make the reply
+//! wrong.
 //!
-//! Nothing is kept between two calls: the next page begins behind the last key of this one.
+//! No state is kept between calls: the next page starts after the last key of this one.
 //!
-//! **Invariant.** As far as a part goes, it has every key of its shards, each shard as it was at one moment
-//! between question and answer. A reply without keys says that there are none left in the range.
+//! **Invariant.** Up to the key at which it stops, a part has every key of its shards, each shard
+//! as of one moment between request and reply. An empty reply means that the range has no more
+//! keys.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -27,62 +31,64 @@ use crate::api::KEYSPACE_NAMES;
 use crate::command::REPLY_SIZE_MAX;
 use crate::state_machine::view::{Fetched, is_over};
 
-/// Keys and values of one answer, in bytes, unless the first key has more.
-pub(crate) const ANSWER_SIZE_MAX: usize = 1024 * 1024;
+/// Maximum size of the keys and values in one page, in bytes. The first key may exceed it.
+pub(crate) const PAGE_SIZE_MAX: usize = 1024 * 1024;
 
-const _: () = assert!(ANSWER_SIZE_MAX + KEY_SIZE_MAX + VALUE_SIZE_MAX < REPLY_SIZE_MAX);
+const _: () = assert!(PAGE_SIZE_MAX + KEY_SIZE_MAX + VALUE_SIZE_MAX < REPLY_SIZE_MAX);
 
-/// The beginning of a range, as somebody knows it.
+/// A prefix of a range, for some or all shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// With their values, if they were asked for.
+    /// The keys, with their values if those were requested.
     items: BTreeMap<Bytes, Option<Bytes>>,
-    /// From this key on there may be more; `None`: that was all.
-    rest: Option<Bytes>,
+    /// The first key that this part does not cover, or `None` if it reaches the end of the range.
+    resume_key: Option<Bytes>,
 }
 
 impl Part {
-    /// Takes over what another one has of other shards. Where one does not know all, the whole does not.
+    /// Merges a part from other shards. The result covers only the prefix that both parts cover,
+    /// and is trimmed to the count and size limits.
     pub(crate) fn merge(&mut self, other: Part, range: &KeyRange<'_>) {
         self.items.extend(other.items);
         let nearer = if range.reverse { Bytes::max } else { Bytes::min };
-        self.rest = match (self.rest.take(), other.rest) {
+        self.resume_key = match (self.resume_key.take(), other.resume_key) {
             (Some(one), Some(other)) => Some(nearer(one, other)),
             (one, other) => one.or(other),
         };
-        if let Some(rest) = &self.rest {
-            self.items.retain(|key, _| if range.reverse { rest < key } else { key < rest });
+        if let Some(resume_key) = &self.resume_key {
+            self.items
+                .retain(|key, _| if range.reverse { resume_key < key } else { key < resume_key });
         }
         let mut bytes: usize = self.items.iter().map(size).sum();
-        while range.count < self.items.len() || (ANSWER_SIZE_MAX < bytes && 1 < self.items.len()) {
+        while range.count < self.items.len() || (PAGE_SIZE_MAX < bytes && 1 < self.items.len()) {
             let last = if range.reverse { self.items.pop_first() } else { self.items.pop_last() };
-            let (key, value) = last.expect("there is more than one");
+            let (key, value) = last.expect("the part is not empty");
             bytes -= size((&key, &value));
-            self.rest = Some(key);
+            self.resume_key = Some(key);
         }
     }
 
-    /// What the client gets.
+    /// Converts the part to the reply for the client.
     pub(crate) fn reply(self, range: &KeyRange<'_>) -> Reply {
         let mut items: Vec<_> = self.items.into_iter().collect();
         if range.reverse {
             items.reverse();
         }
-        let words = items.into_iter().flat_map(|(key, value)| [Some(key), value]);
-        Reply::Array(words.flatten().map(Reply::Bulk).collect())
+        let elements = items.into_iter().flat_map(|(key, value)| [Some(key), value]);
+        Reply::Array(elements.flatten().map(Reply::Bulk).collect())
     }
 
-    /// For the node that asked, with the groups that it is about.
+    /// Encodes the part for the coordinator, with the groups that it covers.
     pub(crate) fn encode(self, groups: impl Iterator<Item = u32>, range: &KeyRange<'_>) -> Reply {
         let groups = groups.map(|group| Reply::Integer(i64::from(group))).collect();
-        let rest = self.rest.clone().map_or(Reply::Null, Reply::Bulk);
-        Reply::Array(vec![Reply::Array(groups), rest, self.reply(range)])
+        let resume_key = self.resume_key.clone().map_or(Reply::Null, Reply::Bulk);
+        Reply::Array(vec![Reply::Array(groups), resume_key, self.reply(range)])
     }
 
-    /// `None`: that is no such answer.
+    /// Decodes the result of `encode`. Returns `None` if the reply is malformed.
     pub(crate) fn decode(reply: Reply, range: &KeyRange<'_>) -> Option<(Vec<u32>, Part)> {
         let Reply::Array(parts) = reply else { return None };
-        let [Reply::Array(groups), rest, Reply::Array(words)] =
+        let [Reply::Array(groups), resume_key, Reply::Array(elements)] =
             <[Reply; 3]>::try_from(parts).ok()?
         else {
             return None;
@@ -91,48 +97,51 @@ impl Part {
             Reply::Integer(group) => u32::try_from(*group).ok(),
             _ => None,
         };
-        let mut words = words.into_iter().map(bulk);
+        let mut elements = elements.into_iter().map(bulk);
         let mut items = BTreeMap::new();
-        while let Some(key) = words.next() {
-            let value = if range.with_values { Some(words.next()??) } else { None };
+        while let Some(key) = elements.next() {
+            let value = if range.with_values { Some(elements.next()??) } else { None };
             items.insert(key?, value);
         }
-        let rest = if rest == Reply::Null { None } else { Some(bulk(rest)?) };
-        Some((groups.iter().map(group).collect::<Option<_>>()?, Part { items, rest }))
+        let resume_key = if resume_key == Reply::Null { None } else { Some(bulk(resume_key)?) };
+        Some((groups.iter().map(group).collect::<Option<_>>()?, Part { items, resume_key }))
     }
 
-    /// Where to go on if every key examined has expired. An empty reply would mean the end of the range.
+    /// Returns the key to continue from if the part is empty but incomplete, for example because
+    /// all examined keys had expired. An empty reply would mean the end of the range.
     pub(crate) fn continuation(&self) -> Option<&Bytes> {
-        self.rest.as_ref().filter(|_| self.items.is_empty())
+        self.resume_key.as_ref().filter(|_| self.items.is_empty())
     }
 }
 
-/// The beginning of a range in a store, of those slots for which `time_of` has a time, after a look at
-/// `looked_count_max` keys at most. `Err`: the values of these keys have to be fetched first.
+/// Reads a prefix of a range from the store, examining at most `examined_max` keys.
+///
+/// `time_of` returns the current time of a hash slot's shard, or `None` to skip that slot. Fails
+/// with the keys whose values must be fetched from the log first.
 pub(crate) fn look(
     store: &Store,
     range: &KeyRange<'_>,
-    looked_count_max: usize,
+    examined_max: usize,
     fetched: &Fetched,
     time_of: impl Fn(u16) -> Option<u64>,
 ) -> Result<Part, Vec<Bytes>> {
     let (mut part, mut missing) = (Part::default(), Vec::new());
-    let (mut looked_count, mut bytes) = (0, 0);
+    let (mut examined, mut bytes) = (0, 0);
     store.walk_range((range.min, range.max), range.reverse, |slot, key| {
-        if part.items.len() == range.count || looked_count == looked_count_max {
-            part.rest = Some(Bytes::copy_from_slice(key));
+        if part.items.len() == range.count || examined == examined_max {
+            part.resume_key = Some(Bytes::copy_from_slice(key));
             return ControlFlow::Break(());
         }
-        looked_count += 1;
+        examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
-        let found = store.peek(slot, key).expect("what is in order is in the index");
+        let found = store.peek(slot, key).expect("a key in the ordered index is in the store");
         if is_over(found.expires_at_ms, now_ms) {
             return ControlFlow::Continue(());
         }
         let key = Bytes::copy_from_slice(key);
         bytes += key.len() + if range.with_values { found.size as usize } else { 0 };
-        if ANSWER_SIZE_MAX < bytes && !part.items.is_empty() {
-            part.rest = Some(key);
+        if PAGE_SIZE_MAX < bytes && !part.items.is_empty() {
+            part.resume_key = Some(key);
             return ControlFlow::Break(());
         }
         let value =
@@ -146,7 +155,7 @@ pub(crate) fn look(
     if missing.is_empty() { Ok(part) } else { Err(missing) }
 }
 
-/// `None`: it is neither in memory nor fetched.
+/// Returns the value if it is in memory or has been fetched at this version.
 fn value_of(found: &Found<'_>, fetched: Option<&(u64, Bytes)>) -> Option<Bytes> {
     match found.value {
         Value::Memory(value) => Some(Bytes::copy_from_slice(value)),
@@ -168,7 +177,7 @@ fn bulk(reply: Reply) -> Option<Bytes> {
     }
 }
 
-/// Nobody has asked for an order of these keys.
+/// Returns the error for `KEYRANGE` on a keyspace without an ordered index.
 pub(crate) fn unordered(keyspace: u8, node: &str) -> Reply {
     let name = KEYSPACE_NAMES[usize::from(keyspace)];
     Reply::error(format!(
@@ -177,20 +186,20 @@ pub(crate) fn unordered(keyspace: u8, node: &str) -> Reply {
     ))
 }
 
-/// The same range without what lies before `rest`.
-pub(crate) fn range_from(range: &KeyRange<'_>, rest: &[u8]) -> OwnedCommand {
+/// Returns the `KEYRANGE` command for the remainder of `range`, starting at `resume_key`.
+pub(crate) fn range_from(range: &KeyRange<'_>, resume_key: &[u8]) -> OwnedCommand {
     let end = |bound: Bound<&[u8]>, open: &[u8]| match bound {
         Bound::Included(key) => [b"[", key].concat(),
         Bound::Excluded(key) => [b"(", key].concat(),
         Bound::Unbounded => open.to_vec(),
     };
-    let rest = Bound::Included(rest);
-    let (min, max) = if range.reverse { (range.min, rest) } else { (rest, range.max) };
+    let resume_key = Bound::Included(resume_key);
+    let (min, max) = if range.reverse { (range.min, resume_key) } else { (resume_key, range.max) };
     let (min, max, count) = (end(min, b"-"), end(max, b"+"), range.count.to_string());
-    let mut words: Vec<&[u8]> = vec![b"KEYRANGE", &min, &max, b"COUNT", count.as_bytes()];
-    words.extend(range.reverse.then_some(&b"REV"[..]));
-    words.extend(range.with_values.then_some(&b"WITHVALUES"[..]));
-    OwnedCommand::of(&words)
+    let mut elements: Vec<&[u8]> = vec![b"KEYRANGE", &min, &max, b"COUNT", count.as_bytes()];
+    elements.extend(range.reverse.then_some(&b"REV"[..]));
+    elements.extend(range.with_values.then_some(&b"WITHVALUES"[..]));
+    OwnedCommand::of(&elements)
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Exactly once: which writes of which session a group has already applied.
+//! The session table, which deduplicates retried writes (Ongaro 2014, §6.3).
 //!
-//! A session is opened through the log and named by the slot that opened it, so no two are ever the
-//! same. A write carries its session and a sequence; applying it twice is then impossible, however
-//! often a node repeats it after a lost answer (Ongaro 2014, §6.3). The table is part of the replicated
-//! state: every replica evicts the same session at the same slot.
+//! A session is opened by a log entry, and the index of that entry is its unique id. Each write
+//! carries a session and a sequence number, and the table records which of them have been applied.
+//!
+//! **Invariant.** A write with a session is applied at most once, however often it is retried. The
+//! table is replicated state, so every replica evicts the same session at the same log index.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -13,20 +14,21 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::Reader;
 use crate::encoding::entry::{RequestId, put_bytes};
 
-/// The most sessions a group remembers; beyond it the one idle for longest is forgotten.
-pub(crate) const SESSION_COUNT_MAX: usize = 1024;
+/// Maximum number of sessions in a group. Beyond it, the least recently used one is evicted.
+const SESSION_COUNT_MAX: usize = 1024;
 
-/// So many of those that have replies keep them: more than there are nodes. Every life of a process leaves one behind, with what
-/// it had under way, and every checkpoint writes all of that again.
-const REPLYING_COUNT_MAX: usize = 8;
+/// Number of sessions that keep their saved replies, which is more than a cluster has nodes. Each
+/// process run leaves a session behind with the replies that were in flight, and every checkpoint
+/// would write all of those again.
+const SESSIONS_WITH_REPLIES_MAX: usize = 8;
 
-/// The most unacknowledged writes remembered of one session.
+/// Maximum number of unacknowledged writes that one session remembers.
 pub(crate) const SESSION_WINDOW_MAX: usize = 65_536;
 
-/// A longer reply is not kept: a repeated request then hears that it was applied, without the reply.
+/// A longer reply is not saved. A retry then gets an error that says the write was applied.
 pub(crate) const SAVED_REPLY_SIZE_MAX: usize = 1024;
 
-/// The table of one group.
+/// The session table of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Sessions {
     sessions: BTreeMap<u64, Session>,
@@ -34,14 +36,14 @@ pub(crate) struct Sessions {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Session {
-    /// The slot that last used it.
-    used: u64,
+    /// The log index of the last entry that used the session.
+    last_used: u64,
     acknowledged_below: u64,
-    /// Applied and not yet acknowledged, in order: sequence, reply.
+    /// The sequences and replies of applied but unacknowledged writes, sorted by sequence.
     applied: VecDeque<(u64, SavedReply)>,
 }
 
-/// Most replies are the same.
+/// A saved reply. The most common one, `OK`, is not allocated.
 type SavedReply = Cow<'static, [u8]>;
 
 const OK: &[u8] = b"+OK\r\n";
@@ -51,12 +53,12 @@ fn saved(reply: &[u8]) -> SavedReply {
 }
 
 impl Session {
-    /// Where a sequence is, or would be.
-    fn place_of(&self, sequence: u64) -> Result<usize, usize> {
+    /// Finds a sequence in `applied`, with the result of a binary search.
+    fn position_of(&self, sequence: u64) -> Result<usize, usize> {
         self.applied.binary_search_by_key(&sequence, |(applied, _)| *applied)
     }
 
-    /// Everything below is acknowledged: its replies are forgotten.
+    /// Marks all sequences below `below` as acknowledged and drops their replies.
     fn acknowledge(&mut self, below: u64) {
         self.acknowledged_below = self.acknowledged_below.max(below);
         while self.applied.front().is_some_and(|(sequence, _)| *sequence < below) {
@@ -64,7 +66,7 @@ impl Session {
         }
     }
 
-    /// It is known from now on which writes were applied, and not what they were told.
+    /// Drops the saved replies, but still remembers which writes were applied.
     fn forget_replies(&mut self) {
         while self.applied.front().is_some_and(|(first, _)| *first == self.acknowledged_below) {
             self.acknowledge(self.acknowledged_below + 1);
@@ -74,61 +76,65 @@ impl Session {
     }
 }
 
-/// What the table says of a write.
+/// The result of looking up a write in the session table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// Apply it.
+    /// The write has not been applied.
     New,
-    /// It has been applied; this was the reply.
+    /// The write has been applied. Holds its reply, which is empty if it was not kept.
     Applied(Vec<u8>),
-    /// No such session (any more): whether the write was applied is unknown.
+    /// The session does not exist or was evicted, so it is unknown whether the write was applied.
     NoSession,
 }
 
 impl Sessions {
-    pub(crate) fn open(&mut self, slot: u64) {
+    /// Opens the session whose id is the log index `index`.
+    pub(crate) fn open(&mut self, index: u64) {
         let count_max = if buggify(BuggifyPoint::FewSessions) { 6 } else { SESSION_COUNT_MAX };
         if self.sessions.len() == count_max {
-            let idle = self.sessions.iter().min_by_key(|(id, session)| (session.used, **id));
+            let idle = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
             let idle = *idle.expect("the table is full, so not empty").0;
             self.sessions.remove(&idle);
         }
-        self.sessions.insert(slot, Session { used: slot, ..Session::default() });
-        let replying = self.sessions.values_mut().filter(|session| !session.applied.is_empty());
-        let mut by_use: Vec<&mut Session> = replying.collect();
-        by_use.sort_unstable_by_key(|session| Reverse(session.used));
-        by_use.into_iter().skip(REPLYING_COUNT_MAX).for_each(Session::forget_replies);
+        self.sessions.insert(index, Session { last_used: index, ..Session::default() });
+        let with_replies = self.sessions.values_mut().filter(|session| !session.applied.is_empty());
+        let mut by_use: Vec<&mut Session> = with_replies.collect();
+        by_use.sort_unstable_by_key(|session| Reverse(session.last_used));
+        by_use.into_iter().skip(SESSIONS_WITH_REPLIES_MAX).for_each(Session::forget_replies);
     }
 
-    pub(crate) fn look(&self, stamp: RequestId) -> Seen {
-        if stamp.session == 0 {
+    /// Returns whether a write has been applied.
+    pub(crate) fn look(&self, request_id: RequestId) -> Seen {
+        if request_id.session == 0 {
             return Seen::New;
         }
-        let Some(session) = self.sessions.get(&stamp.session) else { return Seen::NoSession };
-        if stamp.sequence < session.acknowledged_below {
-            return Seen::Applied(Vec::new()); // Its sender has had the answer.
+        let Some(session) = self.sessions.get(&request_id.session) else { return Seen::NoSession };
+        if request_id.sequence < session.acknowledged_below {
+            return Seen::Applied(Vec::new()); // The sender already has the reply.
         }
-        match session.place_of(stamp.sequence) {
+        match session.position_of(request_id.sequence) {
             Ok(at) => Seen::Applied(session.applied[at].1.to_vec()),
             Err(_) => Seen::New,
         }
     }
 
-    /// Notes that the write was applied at `slot`, with this reply.
-    pub(crate) fn applied(&mut self, stamp: RequestId, slot: u64, reply: &[u8]) {
-        if stamp.session == 0 {
+    /// Records that the write was applied at the log index `index`, with this reply.
+    pub(crate) fn applied(&mut self, request_id: RequestId, index: u64, reply: &[u8]) {
+        if request_id.session == 0 {
             return;
         }
-        let session = self.sessions.get_mut(&stamp.session).expect("looked up before applying");
-        session.used = slot;
-        session.acknowledge(stamp.acknowledged_below);
-        let kept = if reply.len() <= SAVED_REPLY_SIZE_MAX { saved(reply) } else { saved(&[]) };
-        match session.place_of(stamp.sequence) {
-            Ok(at) => session.applied[at].1 = kept,
-            Err(at) => session.applied.insert(at, (stamp.sequence, kept)),
+        let session =
+            self.sessions.get_mut(&request_id.session).expect("the session was looked up before");
+        session.last_used = index;
+        session.acknowledge(request_id.acknowledged_below);
+        let reply_to_save =
+            if reply.len() <= SAVED_REPLY_SIZE_MAX { saved(reply) } else { saved(&[]) };
+        match session.position_of(request_id.sequence) {
+            Ok(at) => session.applied[at].1 = reply_to_save,
+            Err(at) => session.applied.insert(at, (request_id.sequence, reply_to_save)),
         }
         if SESSION_WINDOW_MAX < session.applied.len() {
-            // Counts as acknowledged: forgetting it must not make it look new.
+            // Treat the oldest write as acknowledged, so that it does not look new once dropped.
             let oldest = session.applied.front().expect("longer than the window").0;
             session.acknowledge(oldest + 1);
         }
@@ -138,7 +144,7 @@ impl Sessions {
         target.extend_from_slice(&(self.sessions.len() as u32).to_le_bytes());
         for (id, session) in &self.sessions {
             target.extend_from_slice(&id.to_le_bytes());
-            target.extend_from_slice(&session.used.to_le_bytes());
+            target.extend_from_slice(&session.last_used.to_le_bytes());
             target.extend_from_slice(&session.acknowledged_below.to_le_bytes());
             target.extend_from_slice(&(session.applied.len() as u32).to_le_bytes());
             for (sequence, reply) in &session.applied {
@@ -152,12 +158,12 @@ impl Sessions {
         let mut sessions = BTreeMap::new();
         for _ in 0..reader.u32()? {
             let id = reader.u64()?;
-            let (used, acknowledged_below) = (reader.u64()?, reader.u64()?);
-            let mut session = Session { used, acknowledged_below, ..Session::default() };
+            let (last_used, acknowledged_below) = (reader.u64()?, reader.u64()?);
+            let mut session = Session { last_used, acknowledged_below, ..Session::default() };
             for _ in 0..reader.u32()? {
                 let sequence = reader.u64()?;
                 if session.applied.back().is_some_and(|(last, _)| sequence <= *last) {
-                    return None; // Nobody writes them so, and a search would miss them.
+                    return None; // The binary search needs ascending sequences.
                 }
                 session.applied.push_back((sequence, saved(reader.sized()?)));
             }

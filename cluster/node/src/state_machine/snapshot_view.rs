@@ -1,20 +1,19 @@
-//! A shard's keys as they were at one slot of its log, given out while writes go on.
+//! A copy-on-write view of a shard's keys at one log index, which is read while writes continue.
+//! Snapshots for lagging followers and backups both use it.
 //!
 //! ```text
 //!  hash slots of the shard
-//!  ├──── given out ────┼──────────────── left ────────────────┤
-//!                      ▲ a write here first notes what its keys were
+//!  ├──── returned ─────┼────────────── remaining ─────────────┤
+//!                      ▲ a write here first saves the key's pre-image
 //! ```
 //!
-//! Nothing is copied beforehand: keys are read from the index slot by slot, a large one in slices, and a
-//! key that is about to change where something is still left is noted as it was, name, version, deadline and where the log
-//! keeps its value. The log never changes, so the value itself can be read at leisure, as long as
-//! whoever took the cut holds an engine's pin. Replicas that lag get their snapshot this way, and so
-//! do backups.
+//! Nothing is copied up front. Keys are read from the index one hash slot at a time, and a large
+//! slot in slices. Before a write changes a key in the remaining range, the view saves its
+//! pre-image: the key, version, expiry and value pointer. Log records are immutable, so the value
+//! can be read later, as long as the view's owner pins the log.
 //!
-//! **Invariant.** What is given out, all together, is every key of the shard at the slot at which the
-//! cut was taken, and nothing of any later one. A cut for which that cannot be kept up is broken, and
-//! gives out nothing more.
+//! **Invariant.** The view returns exactly the keys that the shard had at its log index. If that
+//! can no longer be guaranteed, the view is invalidated and returns nothing more.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -32,52 +31,56 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::storage::Hold;
 
-/// What a key takes beside its name and value, in bytes, at most, in anything that carries it.
+/// Upper bound on the bytes that any encoding of an entry needs in addition to its key and value.
 const ENTRY_OVERHEAD: usize = 32;
 
-/// What a note about a key takes beside the key's name, in bytes, about.
-const NOTE_OVERHEAD: usize = 160;
+/// Approximate memory use of a pre-image in addition to its key, in bytes.
+const PRE_IMAGE_OVERHEAD: usize = 160;
 
-/// So many keys of one hash slot are taken from the index at a time: a `{tag}` may have millions.
+/// Number of keys of one hash slot that are read from the index at a time. A `{tag}` may have
+/// millions.
 const SLICE_COUNT_MAX: usize = 4_096;
 
-/// So many slices' worth are looked at for one part, though nothing in them is old enough to be given out.
+/// Maximum number of slices that one call of `next` examines, even if all their keys are newer than
+/// the view.
 const PART_SLICES_MAX: usize = 16;
 
-/// One key, as it was when the cut was taken.
+/// One key as it was at the view's log index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ViewEntry {
     pub(crate) slot: u16,
     pub(crate) key: Bytes,
     pub(crate) version: u64,
     pub(crate) expires_at_ms: u64,
-    /// Of the value, in bytes.
+    /// The size of the value, in bytes.
     pub(crate) size: u32,
     pub(crate) home: (Location, u32),
 }
 
-/// See the module's text.
+/// An iterator over the keys that a shard had at one log index.
 #[derive(Debug)]
 pub(crate) struct SnapshotView {
-    /// The last slot of the log that counts.
-    position: LogIndex,
-    /// Hash slots; of the first one, the keys from `rank` on.
-    left: RefCell<Range<u16>>,
+    /// The log index of the last entry that the view includes.
+    index: LogIndex,
+    /// The hash slots that have not been read. In the first one, only the keys from `rank` on
+    /// remain.
+    remaining: RefCell<Range<u16>>,
     rank: Cell<Rank>,
     slice_count: usize,
-    /// Taken from the index and not given out yet: the rest of one slice.
-    rest: RefCell<VecDeque<ViewEntry>>,
-    /// Of what is left, by hash slot and rank, what keys were that have changed since. Keys that were not there need no
-    /// note: what a later slot of the log wrote is not given out.
-    notes: RefCell<BTreeMap<(u16, Rank), Vec<ViewEntry>>>,
-    note_bytes: Cell<usize>,
-    note_bytes_max: usize,
+    /// Entries of the current slice that have not been returned yet.
+    buffered: RefCell<VecDeque<ViewEntry>>,
+    /// The pre-images of changed keys in the remaining range, by hash slot and rank. A newly
+    /// created key needs none, because versions above `index` are skipped.
+    pre_images: RefCell<BTreeMap<(u16, Rank), Vec<ViewEntry>>>,
+    pre_image_bytes: Cell<usize>,
+    pre_image_bytes_max: usize,
     is_broken: Cell<bool>,
-    /// Of the bucket that it has last waited for.
+    /// Keeps the bucket that was last reloaded for this view in memory.
     hold: RefCell<Hold>,
 }
 
 impl ViewEntry {
+    /// Describes this entry's value for a repair from another replica.
     pub(crate) fn wanted(&self) -> Lost {
         let ViewEntry { slot, key, version, home, .. } = self;
         Lost { slot: *slot, key: key[..].into(), version: *version, home: *home }
@@ -85,118 +88,101 @@ impl ViewEntry {
 }
 
 impl SnapshotView {
-    /// As of now, of these hash slots; `position` is the last slot of the log that was applied.
-    /// `Group::views` must know it before the next write is applied.
+    /// Creates a view of these hash slots at `index`, which must be the last applied log index. The
+    /// view must be added to `Group::views` before the next write is applied.
     pub(crate) fn new(
-        position: LogIndex,
+        index: LogIndex,
         slots: Range<u16>,
-        note_bytes_max: usize,
+        pre_image_bytes_max: usize,
     ) -> SnapshotView {
         SnapshotView {
-            position,
-            left: RefCell::new(slots),
+            index,
+            remaining: RefCell::new(slots),
             rank: Cell::default(),
             slice_count: if buggify(BuggifyPoint::KeyByKey) { 1 } else { SLICE_COUNT_MAX },
-            rest: RefCell::default(),
-            notes: RefCell::default(),
-            note_bytes: Cell::new(0),
-            note_bytes_max,
+            buffered: RefCell::default(),
+            pre_images: RefCell::default(),
+            pre_image_bytes: Cell::new(0),
+            pre_image_bytes_max,
             is_broken: Cell::new(false),
             hold: RefCell::default(),
         }
     }
 
-    /// The next keys: as many as fit into so many bytes with their values, or one that does not. There may be none
-    /// before it `is_over`: let others have their turn then. `None`: it is broken.
+    /// Returns the next entries: as many as fit into `bytes_max` with their values, or a single
+    /// larger one. Returns `None` if the view was invalidated.
+    ///
+    /// The result can be empty before the view `is_over`. The caller should then yield to other
+    /// tasks, reload `spilled_slot` if there is one, and call again.
     pub(crate) fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<ViewEntry>> {
         if self.is_broken.get() {
             return None;
         }
-        let (mut taken, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-        let mut rest = self.rest.borrow_mut();
+        let (mut entries, mut bytes, mut examined) = (Vec::new(), 0, 0);
+        let mut buffered = self.buffered.borrow_mut();
         loop {
-            while rest.is_empty()
-                && !self.left.borrow().is_empty()
+            while buffered.is_empty()
+                && !self.remaining.borrow().is_empty()
                 && self.spilled_slot(store).is_none()
-                && looked_at < PART_SLICES_MAX * self.slice_count
+                && examined < PART_SLICES_MAX * self.slice_count
             {
-                looked_at += self.refill(&mut rest, store);
+                examined += self.refill(&mut buffered, store);
             }
-            let Some(front) = rest.front() else { return Some(taken) };
+            let Some(front) = buffered.front() else { return Some(entries) };
             bytes += ENTRY_OVERHEAD + front.key.len() + front.size as usize;
-            if bytes_max < bytes && !taken.is_empty() {
-                return Some(taken);
+            if bytes_max < bytes && !entries.is_empty() {
+                return Some(entries);
             }
-            taken.extend(rest.pop_front());
+            entries.extend(buffered.pop_front());
         }
     }
 
-    /// The slot that comes next, if it cannot be walked through.
+    /// Returns the next hash slot if its bucket has spilled keys, which must be reloaded first.
     pub(crate) fn spilled_slot(&self, store: &Store) -> Option<u16> {
-        self.left.borrow().clone().next().filter(|slot| store.spilled_in_bucket(*slot) != 0)
+        self.remaining.borrow().clone().next().filter(|slot| store.spilled_in_bucket(*slot) != 0)
     }
 
-    /// Whether all of it has been given out.
+    /// Returns whether all entries have been returned.
     pub(crate) fn is_over(&self) -> bool {
-        !self.is_broken.get() && self.left.borrow().is_empty() && self.rest.borrow().is_empty()
+        !self.is_broken.get()
+            && self.remaining.borrow().is_empty()
+            && self.buffered.borrow().is_empty()
     }
 
-    /// Takes the next slice, of keys and of notes. How many keys it has looked at.
-    fn refill(&self, rest: &mut VecDeque<ViewEntry>, store: &Store) -> usize {
-        let (mut left, mut notes) = (self.left.borrow_mut(), self.notes.borrow_mut());
-        let slot = left.start;
-        let mut end = (slot + 1, Rank::default());
-        end = notes.range(..end).nth(self.slice_count).map_or(end, |(place, _)| *place);
-        let (mut last, mut count) = (None, 0);
-        for (rank, key, found) in store.keys_from(slot, self.rank.get()) {
-            if end <= (slot, rank) || self.slice_count <= count && last != Some(rank) {
-                end = end.min((slot, rank));
-                break;
-            }
-            (last, count) = (Some(rank), count + 1);
-            let is_noted = || notes.get(&(slot, rank)).is_some_and(|noted| has(noted, key));
-            if found.version <= self.position.0 && !is_noted() {
-                rest.push_back(freeze(slot, key, &found, store));
-            }
-        }
-        for was in notes.extract_if(..end, |_, _| true).flat_map(|(_, noted)| noted) {
-            self.note_bytes.set(self.note_bytes.get() - note_size(&was.key));
-            rest.push_back(was);
-        }
-        left.start = end.0;
-        self.rank.set(end.1);
-        count
-    }
-
-    /// Notes what the keys are that this batch is about to change.
+    /// Saves the pre-images of the keys that `batch` is about to change. Invalidates the view if
+    /// the pre-images exceed their memory limit.
     pub(crate) fn note(&self, batch: &Batch<'_>, store: &Store) {
-        let (left, mut notes) = (self.left.borrow(), self.notes.borrow_mut());
+        let (remaining, mut pre_images) = (self.remaining.borrow(), self.pre_images.borrow_mut());
         for operation in batch.operations() {
             let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-            let place @ (slot, _) = (slots::slot(key), store.rank(key));
-            let is_left = slot < left.end && (left.start, self.rank.get()) <= place;
-            let is_noted = || notes.get(&place).is_some_and(|noted| has(noted, key));
-            if !is_left || is_noted() || planted(Bug::CutMovesOn) {
+            let position @ (slot, _) = (slots::slot(key), store.rank(key));
+            let is_remaining =
+                slot < remaining.end && (remaining.start, self.rank.get()) <= position;
+            let is_saved =
+                || pre_images.get(&position).is_some_and(|saved| contains_key(saved, key));
+            if !is_remaining || is_saved() || planted(Bug::CutMovesOn) {
                 continue;
             }
-            let was = store.peek(slot, key).filter(|found| found.version <= self.position.0);
-            let Some(was) = was.map(|found| freeze(slot, key, &found, store)) else { continue };
-            self.note_bytes.set(self.note_bytes.get() + note_size(&was.key));
-            notes.entry(place).or_insert_with(|| Vec::with_capacity(1)).push(was);
+            let pre_image = store.peek(slot, key).filter(|found| found.version <= self.index.0);
+            let Some(pre_image) = pre_image.map(|found| capture(slot, key, &found, store)) else {
+                continue;
+            };
+            self.pre_image_bytes.set(self.pre_image_bytes.get() + pre_image_size(&pre_image.key));
+            pre_images.entry(position).or_insert_with(|| Vec::with_capacity(1)).push(pre_image);
         }
-        if self.note_bytes_max < self.note_bytes.get() {
-            drop((left, notes));
+        if self.pre_image_bytes_max < self.pre_image_bytes.get() {
+            drop((remaining, pre_images));
             self.invalidate();
         }
     }
 
-    /// Nothing can be said any more of what the keys were.
+    /// Makes the view unusable and frees its memory.
     pub(crate) fn invalidate(&self) {
         self.is_broken.set(true);
-        self.rest.take();
-        self.notes.take();
-        self.note_bytes.set(0);
-        self.left.replace(0..0);
+        self.buffered.take();
+        self.pre_images.take();
+        self.pre_image_bytes.set(0);
+        self.remaining.replace(0..0);
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -207,21 +193,49 @@ impl SnapshotView {
     pub(crate) fn set_hold(&self, hold: Hold) {
         self.hold.replace(hold);
     }
+
+    /// Buffers the next slice of keys and pre-images. Returns the number of index keys examined.
+    fn refill(&self, buffered: &mut VecDeque<ViewEntry>, store: &Store) -> usize {
+        let (mut remaining, mut pre_images) =
+            (self.remaining.borrow_mut(), self.pre_images.borrow_mut());
+        let slot = remaining.start;
+        let mut end = (slot + 1, Rank::default());
+        end = pre_images.range(..end).nth(self.slice_count).map_or(end, |(position, _)| *position);
+        let (mut last, mut count) = (None, 0);
+        for (rank, key, found) in store.keys_from(slot, self.rank.get()) {
+            if end <= (slot, rank) || self.slice_count <= count && last != Some(rank) {
+                end = end.min((slot, rank));
+                break;
+            }
+            (last, count) = (Some(rank), count + 1);
+            let is_saved =
+                || pre_images.get(&(slot, rank)).is_some_and(|saved| contains_key(saved, key));
+            if found.version <= self.index.0 && !is_saved() {
+                buffered.push_back(capture(slot, key, &found, store));
+            }
+        }
+        for pre_image in pre_images.extract_if(..end, |_, _| true).flat_map(|(_, saved)| saved) {
+            self.pre_image_bytes.set(self.pre_image_bytes.get() - pre_image_size(&pre_image.key));
+            buffered.push_back(pre_image);
+        }
+        remaining.start = end.0;
+        self.rank.set(end.1);
+        count
+    }
 }
 
-fn freeze(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
+fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
     let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
-    let home =
-        store.value_pointer(slot, key).expect("the log has every value of a replicated keyspace");
+    let home = store.value_pointer(slot, key).expect("every replicated value is in the log");
     ViewEntry { slot, key: Bytes::copy_from_slice(key), version, expires_at_ms, size, home }
 }
 
-fn has(noted: &[ViewEntry], key: &[u8]) -> bool {
-    noted.iter().any(|was| was.key == key)
+fn contains_key(saved: &[ViewEntry], key: &[u8]) -> bool {
+    saved.iter().any(|pre_image| pre_image.key == key)
 }
 
-fn note_size(key: &Bytes) -> usize {
-    NOTE_OVERHEAD + key.len()
+fn pre_image_size(key: &Bytes) -> usize {
+    PRE_IMAGE_OVERHEAD + key.len()
 }
 
 #[cfg(test)]

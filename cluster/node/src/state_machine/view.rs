@@ -1,4 +1,8 @@
-//! What a command sees when it is evaluated: applied state, or the leader's state to be.
+//! The state on which a command is evaluated: the applied state, optionally with the leader's
+//! unapplied writes on top.
+//!
+//! The view also records what the evaluation depended on (unapplied writes, expiries that are not
+//! logged yet, spilled keys), so that the caller can decide whether the reply may be sent.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -12,64 +16,67 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::command::{self, Seen, View};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::state_machine::machine::{ABSENT, DeleteWatermarks, token_of};
+use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
 use crate::storage::Hold;
 
-/// Whoever asks for all keys may be told of one that has been over for so long: it is about to be deleted.
+/// A command over all keys may return a key that expired up to this long ago and is about to be
+/// deleted.
 pub(crate) const EXPIRY_SLACK_MS: u64 = 50;
 
-/// One change to one key, that outlives the command that asked for it.
+/// An owned change to one key, which can outlive its command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Write {
     Put { key: Bytes, value: Bytes, expires_at_ms: u64 },
     Delete { key: Bytes },
 }
 
-/// What has to come from the log before a request can be evaluated.
+/// Data that must be read from the log before a request can be evaluated.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Missing {
     /// The values of these keys.
     Values(Vec<Bytes>),
-    /// Whether there are such keys: they may be shelved.
+    /// These keys, which may be spilled or absent.
     Names(Vec<Bytes>),
-    /// All names in the bucket of this slot.
+    /// All spilled keys in the bucket of this hash slot.
     Bucket(u16),
-    /// That of the key which this random number has drawn.
+    /// The spilled key that `RANDOMKEY` picked with this random number.
     Drawn { random: u64, slot: u16, rank: Rank },
 }
 
-/// What has come for it.
+/// Data that has been read from the log for a request.
 #[derive(Default)]
 pub(crate) struct Fetched {
-    /// By key, with the version they belong to.
+    /// The values by key, each with its version.
     pub(crate) values: BTreeMap<Bytes, (u64, Bytes)>,
-    /// Names are in the store, and stay.
+    /// Keeps the reloaded keys from being spilled again.
     pub(crate) hold: Hold,
-    /// See `Missing::Drawn`.
+    /// The number from `Missing::Drawn`, so that the next attempt picks the same key.
     pub(crate) random: Option<u64>,
 }
 
-/// The state as applied here, with the writes of the same transaction on top.
+/// A group's applied state, with the writes of the current transaction on top.
 ///
-/// With an overlay it is the state to be: what is proposed counts as done. The version of a key that
-/// an earlier command of the same transaction wrote is the one it had before the transaction.
+/// With an overlay, proposed writes are visible too. A key that an earlier command of the
+/// transaction wrote keeps the version that it had before the transaction.
 pub(crate) struct GroupView<'a> {
     store: &'a Store,
     overlay: Option<&'a Overlay>,
     /// Values that were read from the log for this evaluation.
     fetched: &'a Fetched,
     scratch: BTreeMap<Bytes, Scratch>,
-    /// Whether anything uncommitted was seen: the reply must then wait for it.
+    /// The evaluation saw an unapplied write, so its reply must wait for that write to commit.
     speculative: Cell<bool>,
     ttl_jitter_percent: u8,
-    /// How late it is, and how late the applied entries say that it is.
+    /// The group's current time.
     now_ms: u64,
-    said_ms: u64,
-    /// Whether a key was seen that is over by now, and not by what the entries say.
-    ends: Cell<bool>,
-    /// Keys that may be shelved, and were taken for absent: unless there are none, what was seen means nothing.
-    unknown: RefCell<Vec<Bytes>>,
+    /// The highest time in the applied entries.
+    logged_ms: u64,
+    /// The evaluation saw a key that has expired at `now_ms` but not at `logged_ms`.
+    unlogged_expiry: Cell<bool>,
+    /// Keys that may be spilled and were treated as absent. If there are any, the result of the
+    /// evaluation is invalid.
+    maybe_spilled: RefCell<Vec<Bytes>>,
 }
 
 struct Scratch {
@@ -78,7 +85,7 @@ struct Scratch {
 }
 
 impl Write {
-    /// What the evaluation of `command` came to.
+    /// Converts a write that borrows from `command` into an owned one that shares its buffers.
     pub(crate) fn keep(write: command::Write<'_>, command: &OwnedCommand) -> Write {
         match write {
             command::Write::Put { key, value, expires_at_ms } => {
@@ -98,7 +105,7 @@ impl Write {
         }
     }
 
-    /// The value and its deadline; `None`: deleted.
+    /// Returns the value and its expiry time, or `None` for a delete.
     pub(crate) fn value(&self) -> Option<(Bytes, u64)> {
         match self {
             Write::Put { value, expires_at_ms, .. } => Some((value.clone(), *expires_at_ms)),
@@ -108,7 +115,7 @@ impl Write {
 }
 
 impl Fetched {
-    /// Of the values.
+    /// Returns the total size of the values, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.values.values().map(|(_, value)| value.len()).sum()
     }
@@ -128,62 +135,51 @@ impl<'a> GroupView<'a> {
             speculative: Cell::new(false),
             ttl_jitter_percent: 0,
             now_ms: 0,
-            said_ms: 0,
-            ends: Cell::new(false),
-            unknown: RefCell::default(),
+            logged_ms: 0,
+            unlogged_expiry: Cell::new(false),
+            maybe_spilled: RefCell::default(),
         }
     }
 
-    /// With times to live that are shorter than asked for by up to so many percent.
+    /// Shortens TTLs by up to this percentage.
     pub(crate) fn with_ttl_jitter(self, ttl_jitter_percent: u8) -> GroupView<'a> {
         GroupView { ttl_jitter_percent, ..self }
     }
 
-    /// As of a time, and of the time that the applied entries say.
-    pub(crate) fn at(self, now_ms: u64, said_ms: u64) -> GroupView<'a> {
-        GroupView { now_ms, said_ms, ..self }
+    /// Sets the group's current time and the highest time in its applied entries.
+    pub(crate) fn at(self, now_ms: u64, logged_ms: u64) -> GroupView<'a> {
+        GroupView { now_ms, logged_ms, ..self }
     }
 
-    /// The time by which a reply about all keys in these slots leaves out those that are over.
+    /// Returns the time by which a command over all keys in `slots` omits expired keys.
     ///
-    /// It is the one that the entries say, if that is fresh enough: where keys end all the time, a reply by this
-    /// node's clock would always be news, and never get out.
+    /// This is the logged time. With the current time, a shard whose keys expire continuously would
+    /// always have an unlogged expiry, and the reply could never be sent. An expiry counts as
+    /// unlogged here only if it is more than `EXPIRY_SLACK_MS` old.
     pub(crate) fn time_for_all(&self, slots: &Range<u16>) -> u64 {
-        let lately_ms = self.now_ms.saturating_sub(EXPIRY_SLACK_MS);
-        let has_changed_since = self.store.has_expiries_between(slots, self.said_ms, lately_ms);
-        self.ends.set(self.ends.get() || has_changed_since);
-        self.said_ms
+        let cutoff_ms = self.now_ms.saturating_sub(EXPIRY_SLACK_MS);
+        let has_old_expiry = self.store.has_expiries_between(slots, self.logged_ms, cutoff_ms);
+        self.unlogged_expiry.set(self.unlogged_expiry.get() || has_old_expiry);
+        self.logged_ms
     }
 
-    /// Whether the reply rests on a key's end that only this node's clock knows of.
+    /// Returns whether the reply depends on an expiry that no applied entry's time has reached.
     pub(crate) fn saw_unlogged_expiry(&self) -> bool {
-        self.ends.get()
+        self.unlogged_expiry.get()
     }
 
-    /// `Err`: what it was asked, it could not know.
+    /// Fails with the possibly spilled keys that the evaluation accessed, if any.
     pub(crate) fn check(&self) -> Result<(), Missing> {
-        let unknown = self.unknown.take();
-        if unknown.is_empty() { Ok(()) } else { Err(Missing::Names(unknown)) }
+        let maybe_spilled = self.maybe_spilled.take();
+        if maybe_spilled.is_empty() { Ok(()) } else { Err(Missing::Names(maybe_spilled)) }
     }
 
-    fn knows(&self, key: &[u8]) -> bool {
-        let knows =
-            self.store.spilled_len() == 0 || !self.store.may_be_spilled(slots::slot(key), key);
-        if !knows && !planted(Bug::ShelvedTakenForAbsent) {
-            self.unknown.borrow_mut().push(Bytes::copy_from_slice(key));
-        }
-        knows
-    }
-
-    fn peek(&self, key: &[u8]) -> Option<Found<'a>> {
-        self.knows(key).then(|| self.store.peek(slots::slot(key), key))?
-    }
-
+    /// Returns whether the evaluation saw an unapplied write.
     pub(crate) fn was_speculative(&self) -> bool {
         self.speculative.get()
     }
 
-    /// Lets later commands of the transaction see this one's writes.
+    /// Makes a command's writes visible to the later commands of the transaction.
     pub(crate) fn write(&mut self, writes: &[Write], now_ms: u64) {
         for write in writes {
             let version = self.version(write.key(), now_ms);
@@ -192,18 +188,25 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// What `WATCH` remembers of a key; see `token_of`. For a transaction's first look.
-    pub(crate) fn token(&self, vanished: &DeleteWatermarks, key: &[u8], now_ms: u64) -> u64 {
-        assert!(self.scratch.is_empty(), "what is watched is looked at before anything is written");
+    /// Returns the `WATCH` token of a key (see `watch_token`), including unapplied writes. Must be
+    /// called before the transaction writes anything.
+    pub(crate) fn token(
+        &self,
+        delete_watermarks: &DeleteWatermarks,
+        key: &[u8],
+        now_ms: u64,
+    ) -> u64 {
+        assert!(self.scratch.is_empty(), "watched keys are checked before any write");
         match self.overlay.and_then(|overlay| overlay.newest(key)) {
-            None if !self.knows(key) => ABSENT,
+            None if !self.is_resident(key) => ABSENT,
             None => {
-                let token = token_of(self.store, vanished, key, now_ms);
-                let vanishing = self.overlay.and_then(|all| all.vanishing(slots::slot(key)));
-                match vanishing.filter(|_| token & ABSENT != 0) {
-                    Some(slot) => {
+                let token = watch_token(self.store, delete_watermarks, key, now_ms);
+                let pending_delete =
+                    self.overlay.and_then(|overlay| overlay.pending_delete(slots::slot(key)));
+                match pending_delete.filter(|_| token & ABSENT != 0) {
+                    Some(index) => {
                         self.speculative.set(true);
-                        ABSENT | slot.0
+                        ABSENT | index.0
                     }
                     None => token,
                 }
@@ -218,7 +221,7 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// The version a condition must name; 0 if the key is absent or has expired.
+    /// Returns the version to use in a condition on this key; 0 if it is absent or has expired.
     pub(crate) fn version(&self, key: &[u8], now_ms: u64) -> u64 {
         if let Some(scratch) = self.scratch.get(key) {
             return scratch.version;
@@ -237,6 +240,20 @@ impl<'a> GroupView<'a> {
             None => 0,
         }
     }
+
+    fn peek(&self, key: &[u8]) -> Option<Found<'a>> {
+        self.is_resident(key).then(|| self.store.peek(slots::slot(key), key))?
+    }
+
+    /// Returns `false` if the key may be spilled, and records it for `check`.
+    fn is_resident(&self, key: &[u8]) -> bool {
+        let is_resident =
+            self.store.spilled_len() == 0 || !self.store.may_be_spilled(slots::slot(key), key);
+        if !is_resident && !planted(Bug::ShelvedTakenForAbsent) {
+            self.maybe_spilled.borrow_mut().push(Bytes::copy_from_slice(key));
+        }
+        is_resident
+    }
 }
 
 impl View for GroupView<'_> {
@@ -254,8 +271,8 @@ impl View for GroupView<'_> {
         }
         let Some(found) = self.peek(key) else { return Seen::Absent };
         let (version, expires_at_ms) = (found.version, found.expires_at_ms);
-        if is_over(expires_at_ms, self.now_ms) && !is_over(expires_at_ms, self.said_ms) {
-            self.ends.set(true);
+        if is_over(expires_at_ms, self.now_ms) && !is_over(expires_at_ms, self.logged_ms) {
+            self.unlogged_expiry.set(true);
         }
         match found.value {
             Value::Memory(value) => Seen::Present { version, expires_at_ms, value },
@@ -269,7 +286,8 @@ impl View for GroupView<'_> {
     }
 }
 
-/// Notes that the values of a command's keys were asked for, and whether they were there.
+/// Records an access to each key of a command, for the eviction policy and the hit and miss
+/// counters.
 pub(crate) fn touch_keys(store: &mut Store, command: &Command<'_>) {
     for key in command::keys(command) {
         let slot = slots::slot(key);
@@ -279,6 +297,7 @@ pub(crate) fn touch_keys(store: &mut Store, command: &Command<'_>) {
     }
 }
 
+/// Returns whether a key with this expiry time has expired. 0 means no expiry.
 pub(crate) fn is_over(expires_at_ms: u64, now_ms: u64) -> bool {
     expires_at_ms != 0 && expires_at_ms <= now_ms
 }

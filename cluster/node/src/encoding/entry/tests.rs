@@ -16,20 +16,19 @@ fn write() -> WriteContext<'static> {
     }
 }
 
-/// Goal: a context cut short anywhere is refused, never misread and never a panic.
 #[test]
-fn a_context_cut_anywhere_is_refused() {
+fn a_truncated_context_is_rejected() {
     let full = write();
     let bytes = full.encode();
     assert_eq!(context(&bytes), Some(Context::Write(full)));
-    for view in 0..bytes.len() {
-        assert_eq!(context(&bytes[..view]), None, "cut at byte {view}");
+    for len in 0..bytes.len() {
+        assert_eq!(context(&bytes[..len]), None, "truncated at byte {len}");
     }
 }
 
-/// Goal: a log of an earlier release reads on. Method: its kind of write is today's without the ballot.
+/// Earlier releases wrote `KIND_WRITE`, which has the same layout without the leader's term.
 #[test]
-fn a_write_of_an_earlier_release_reads_as_of_no_ballot() {
+fn a_write_from_an_earlier_release_decodes_with_the_default_term() {
     let new = write();
     let mut bytes = new.encode();
     bytes.drain(1..25);
@@ -39,7 +38,7 @@ fn a_write_of_an_earlier_release_reads_as_of_no_ballot() {
 }
 
 #[test]
-fn every_payload_of_the_core_comes_back() {
+fn every_consensus_payload_round_trips() {
     let voters = Configuration { voters: vec![ReplicaId(3), ReplicaId(9)] };
     for payload in [
         Payload::Noop,
@@ -52,7 +51,7 @@ fn every_payload_of_the_core_comes_back() {
 }
 
 #[test]
-fn voters_out_of_order_are_refused() {
+fn unsorted_voters_are_rejected() {
     let mut bytes = Vec::new();
     put_voters(&mut bytes, &Configuration { voters: vec![ReplicaId(9), ReplicaId(3)] });
     assert_eq!(voters(&mut Reader::new(&bytes)), None);

@@ -1,11 +1,15 @@
-//! HEADER
+//! Commands that visit every shard of `default` in turn: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`,
+//! `FLUSHALL` and `KEYS`.
+//!
+//! They are not atomic across shards. `state_machine::key_scan` and `state_machine::flushdb`
+//! evaluate them within one shard.
 
-use evenkeel_wire::error::ErrorKind;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Place};
@@ -17,43 +21,19 @@ use crate::router::dispatch::{Router, combine_outcome};
 use crate::router::group_client::retry::RetryLoop;
 use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
 
+/// How a command that visits every shard combines their replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sweep {
+    /// `DBSIZE`: adds the counts.
     Sum,
+    /// `RANDOMKEY`: stops at the first key.
     FirstKey,
-    Flush,
+    /// `FLUSHDB` and `FLUSHALL`: succeeds if every shard does.
+    FlushDb,
 }
 
 impl Router {
-    /// Deletes what a group has, in as many steps as it takes. `is_begun`: some keys are gone.
-    pub(crate) async fn flush(&self, group: u32, caller: &Caller, is_begun: &mut bool) -> Reply {
-        let told = self.call_shard(group, Task::Progress, caller).await;
-        let upto = match (ReadIndex::read(&told), told) {
-            (Some(told), _) => told.chosen,
-            (None, Reply::Error(error)) if ErrorKind::of(&error) != ErrorKind::Rejected => {
-                return Reply::Error(error);
-            }
-            (None, _) => LogIndex(u64::MAX), // An older release does not say.
-        };
-        let mut from = Some(0);
-        while from.is_some() {
-            let count;
-            (count, from) = match self.call_shard(group, Task::Flush { upto, from }, caller).await {
-                error @ Reply::Error(_) => return error,
-                // An older release knows no cursor.
-                Reply::Integer(count) => (count, from.filter(|_| count != 0)),
-                Reply::Array(said) => match said[..] {
-                    [Reply::Integer(count)] => (count, None),
-                    [Reply::Integer(count), Reply::Integer(next)] => (count, Some(next as u64)),
-                    _ => return strange(),
-                },
-                _ => return strange(),
-            };
-            *is_begun |= count != 0;
-        }
-        Reply::OK
-    }
-
+    /// Runs a command in each shard, beginning at a random one, and combines the replies.
     pub(super) async fn sweep(
         self: Rc<Self>,
         command: OwnedCommand,
@@ -63,89 +43,123 @@ impl Router {
         let mut groups = self.groups_to_visit();
         let start = runtime::random_u64() as usize % groups.len().max(1);
         groups.rotate_left(start);
-        let (mut sum, mut is_begun) = (0, false);
+        let (mut sum, mut has_deleted) = (0, false);
         for group in groups {
             let reply = match sweep {
-                Sweep::Flush => self.flush(group, &caller, &mut is_begun).await,
+                Sweep::FlushDb => self.flush_group(group, &caller, &mut has_deleted).await,
                 _ => self.call_shard(group, Task::Command(command.clone()), &caller).await,
             };
             match (sweep, reply) {
-                (_, error @ Reply::Error(_)) => return combine_outcome(error, is_begun),
+                (_, error @ Reply::Error(_)) => return combine_outcome(error, has_deleted),
                 (Sweep::Sum, Reply::Integer(count)) => sum += count,
                 (Sweep::FirstKey, key @ Reply::Bulk(_)) => return key,
                 _ => (),
             }
         }
-        if sweep == Sweep::Flush && self.flushes_everything(&command) {
+        if sweep == Sweep::FlushDb && self.is_flushall(&command) {
             self.cache.flushdb().await;
         }
         match sweep {
             Sweep::Sum => Reply::Integer(sum),
             Sweep::FirstKey => Reply::Null,
-            Sweep::Flush => Reply::OK,
+            Sweep::FlushDb => Reply::OK,
         }
     }
 
-    pub(crate) async fn call_shard(&self, group: u32, task: Task, caller: &Caller) -> Reply {
-        let request = Request::new(group, task);
-        let writes = request.needs_session();
-        RetryLoop::new(&self.client, request, writes).of(caller.clone()).run().await
-    }
-
-    fn flushes_everything(&self, command: &OwnedCommand) -> bool {
-        let arguments = command.arguments();
-        matches!(evenkeel_wire::command::parse(&arguments), Ok(Command::FlushAll))
-    }
-
-    /// The groups that a command about all keys is about: every shard, or, where clients follow the
-    /// leaders themselves and ask each of them, the shards led here.
-    pub(crate) fn groups_to_visit(&self) -> Vec<u32> {
-        (1..=self.context.config().cluster.shard_count)
-            .filter(|group| self.sweeps(*group))
-            .collect()
-    }
-
-    /// The group in which a scan goes on that has come to a slot; `None`: there is nothing behind it.
-    pub(crate) fn scanned_group(&self, slot: u16) -> Option<u32> {
-        (self.context.group_of(slot)..=self.context.config().cluster.shard_count)
-            .find(|group| self.sweeps(*group))
-    }
-
-    fn sweeps(&self, group: u32) -> bool {
-        self.context.config().mode == ClusterMode::Proxy || self.groups.get(group).is_leader()
-    }
-
-    /// All keys like a pattern. It is a scan from one end to the other, so that nobody waits for all of it.
-    pub(crate) async fn keys(&self, pattern: &[u8], caller: &Caller) -> Reply {
+    /// Runs `KEYS` as a series of `SCAN` calls, so that it does not block a node for the whole
+    /// keyspace.
+    pub(super) async fn keys(&self, pattern: &[u8], caller: &Caller) -> Reply {
         let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
         loop {
             let Some(place) = Place::of(cursor) else { return invalid_cursor() };
             let Some(group) = self.scanned_group(place.slot) else { break };
             let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
-            let words = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-            let task = Task::Command(OwnedCommand::of(&words));
+            let arguments =
+                [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
+            let task = Task::Command(OwnedCommand::of(&arguments));
             let reply = self.call_shard(group, task, caller).await;
             if let Reply::Error(_) = reply {
                 return reply;
             }
-            let Some((next, more)) = scan::parts(reply) else {
+            let Some((next, page)) = scan::parts(reply) else {
                 return ErrorKind::InvalidPeerReply.reply("a strange answer to a scan");
             };
-            size += more.iter().map(value_size).sum::<usize>();
+            size += page.iter().map(value_size).sum::<usize>();
             if REPLY_SIZE_MAX < size {
                 return too_many_keys();
             }
-            keys.extend(more);
+            keys.extend(page);
             cursor = next;
             if cursor == 0 {
                 break;
             }
-            runtime::yield_now().await; // This node may lead all of them.
+            runtime::yield_now().await; // If this node leads every shard, nothing else here yields.
         }
         Reply::Array(keys)
     }
+
+    /// Returns the group in which a scan continues from `slot`, or `None` if no group remains.
+    pub(super) fn scanned_group(&self, slot: u16) -> Option<u32> {
+        (self.context.group_of(slot)..=self.context.config().cluster.shard_count)
+            .find(|group| self.covers_group(*group))
+    }
+
+    /// Deletes all keys of a group, in as many log entries as needed. Sets `has_deleted` once any
+    /// key is deleted.
+    async fn flush_group(&self, group: u32, caller: &Caller, has_deleted: &mut bool) -> Reply {
+        let read_index = self.call_shard(group, Task::Progress, caller).await;
+        let upto = match (ReadIndex::read(&read_index), read_index) {
+            (Some(read_index), _) => read_index.chosen,
+            (None, Reply::Error(error)) if ErrorKind::of(&error) != ErrorKind::Rejected => {
+                return Reply::Error(error);
+            }
+            (None, _) => LogIndex(u64::MAX), // An older release rejects the task.
+        };
+        let mut from = Some(0);
+        while from.is_some() {
+            let count;
+            (count, from) = match self.call_shard(group, Task::Flush { upto, from }, caller).await {
+                error @ Reply::Error(_) => return error,
+                // An older release returns no cursor. Repeat until it deletes nothing.
+                Reply::Integer(count) => (count, from.filter(|_| count != 0)),
+                Reply::Array(parts) => match parts[..] {
+                    [Reply::Integer(count)] => (count, None),
+                    [Reply::Integer(count), Reply::Integer(next)] => (count, Some(next as u64)),
+                    _ => return invalid_flushdb_reply(),
+                },
+                _ => return invalid_flushdb_reply(),
+            };
+            *has_deleted |= count != 0;
+        }
+        Reply::OK
+    }
+
+    /// Sends a task to a group's leader on behalf of a client, with retries.
+    async fn call_shard(&self, group: u32, task: Task, caller: &Caller) -> Reply {
+        let request = Request::new(group, task);
+        let writes = request.needs_session();
+        RetryLoop::new(&self.client, request, writes).with_caller(caller.clone()).run().await
+    }
+
+    fn is_flushall(&self, command: &OwnedCommand) -> bool {
+        let arguments = command.arguments();
+        matches!(evenkeel_wire::command::parse(&arguments), Ok(Command::FlushAll))
+    }
+
+    /// Returns the groups that a command over all keys covers. In proxy mode these are all shards.
+    /// In redirect mode they are the shards that this node leads, because the client asks every
+    /// leader itself.
+    fn groups_to_visit(&self) -> Vec<u32> {
+        (1..=self.context.config().cluster.shard_count)
+            .filter(|group| self.covers_group(*group))
+            .collect()
+    }
+
+    fn covers_group(&self, group: u32) -> bool {
+        self.context.config().mode == ClusterMode::Proxy || self.groups.get(group).is_leader()
+    }
 }
 
-fn strange() -> Reply {
+fn invalid_flushdb_reply() -> Reply {
     ErrorKind::InvalidPeerReply.reply("a strange answer to a flush")
 }

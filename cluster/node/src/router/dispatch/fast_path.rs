@@ -1,4 +1,5 @@
-//! HEADER
+//! Shortcuts for the gateway: `GET` without allocating a reply, and prefetching keys into the CPU
+//! cache.
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::{self, Value};
@@ -10,8 +11,11 @@ use crate::router::dispatch::Router;
 use crate::state_machine::{Moment, is_over};
 
 impl Router {
-    /// `GET` without a `Reply` in between: hands the value of a key in `default` to `take`, if this node
-    /// may answer at once and has the bytes in memory. `None`: go the long way.
+    /// Serves `GET` in `default` without building a `Reply`: passes the value, or `None` for an
+    /// absent key, to `take`.
+    ///
+    /// Returns `None` unless this node may serve the read at once and the value is in memory. The
+    /// caller then uses `execute`.
     pub(crate) fn get_now<T>(
         &self,
         key: &[u8],
@@ -19,13 +23,13 @@ impl Router {
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
         if !order.is_idle() {
-            return None; // An earlier read may be asked again, and this one has to wait for that.
+            return None; // This read must finish after earlier commands, which may be retried.
         }
         let slot = slots::slot(key);
         let group = self.groups.get(self.context.group_of(slot));
         let now = Moment::now();
-        let leads = group.lease_holds(now.micros());
-        let now_ms = match leads {
+        let has_lease = group.lease_holds(now.micros());
+        let now_ms = match has_lease {
             true => group.time_ms_at(now),
             false => self.follower_reads.time_as_replica(&group, order)?,
         };
@@ -39,14 +43,14 @@ impl Router {
             Some(found)
                 if is_over(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>
             {
-                return None; // See `propose_time_advance`.
+                return None; // The expiry must be logged first; see `Leader::propose_time_advance`.
             }
             Some(found) => match found.value {
                 Value::Memory(value) => Some(value),
                 Value::Log(..) => return None,
             },
         };
-        if leads {
+        if has_lease {
             self.leader.observe_lease(&group);
         } else {
             self.follower_reads.count_local_read();
@@ -54,25 +58,26 @@ impl Router {
         Some(take(value))
     }
 
-    /// What `warm` needs to know of a key; `None` if its commands will not be carried out here.
+    /// Returns the prefetch hint for a key, or `None` if this node does not execute commands for
+    /// it.
     #[inline]
     pub(crate) fn hint(&self, keyspace: u8, key: &[u8]) -> Option<Hint> {
         let slot = slots::slot(key);
-        let here = match keyspace {
+        let is_local = match keyspace {
             KEYSPACE_CACHE => true,
             KEYSPACE_DEFAULT => self.groups.get(self.context.group_of(slot)).is_leader(),
             _ => false,
         };
-        here.then(|| Hint { keyspace, hint: store::Hint::new(slot, key) })
+        is_local.then(|| Hint { keyspace, hint: store::Hint::new(slot, key) })
     }
 
-    /// Fetches what commands about these keys will read. Changes nothing.
+    /// Prefetches the hinted keys into the CPU cache. Changes no state.
     pub(crate) fn warm(&self, hints: &[Hint]) {
         for (keyspace, store) in
             [(KEYSPACE_CACHE, self.cache.store()), (KEYSPACE_DEFAULT, self.storage.store())]
         {
-            let of_store = hints.iter().filter(|hint| hint.keyspace == keyspace);
-            store.prefetch(of_store.map(|hint| hint.hint));
+            let in_keyspace = hints.iter().filter(|hint| hint.keyspace == keyspace);
+            store.prefetch(in_keyspace.map(|hint| hint.hint));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! HEADER
+//! Runs a cross-shard `MGET` in batches if its reply may exceed the size limit, so that the node
+//! never holds much more than the limit in memory.
 
 use std::rc::Rc;
 
@@ -13,66 +14,69 @@ use crate::config::ClusterMode;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::router::dispatch::Router;
 
-/// Values that `MGET` reads at a time if all together may be too large, in bytes.
-const PIECE_SIZE: usize = REPLY_SIZE_MAX / 4;
+/// Maximum estimated size of the values in one batch, in bytes.
+const BATCH_SIZE_MAX: usize = REPLY_SIZE_MAX / 4;
 
-/// What is assumed of a value of which this node has no replica: with the most that is possible, every large
-/// `MGET` in a cluster of more than three nodes would be read piece by piece.
-const VALUE_SIZE_USUAL: usize = 64 * 1024;
+/// Assumed size of a value that this node has no replica of. Assuming the maximum would make every
+/// large `MGET` run in batches in a cluster of more than three nodes.
+const VALUE_SIZE_ASSUMED: usize = 64 * 1024;
 
 impl Router {
-    /// An `MGET` in `default` whose parts together may be too large: they are not all had at once. `None`: it is
-    /// no such command.
+    /// Starts an `MGET` in `default` in batches if its reply may be too large. Returns `None` for
+    /// any other command, which the caller passes to `execute`.
     pub(crate) fn mget_in_pieces(
         self: &Rc<Self>,
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Option<Execution> {
         let Command::MGet { keys } = command else { return None };
-        // Where clients follow the leaders, all keys are in one shard.
+        // In redirect mode, all keys of a command are in one shard.
         if keys.count() <= VALUE_COUNT_SAFE || self.context.config().mode == ClusterMode::Redirect {
             return None;
         }
         let mut groups = keys.iter().map(|key| self.context.group_of(slots::slot(key)));
         let first = groups.next();
         if groups.all(|group| Some(group) == first) {
-            return None; // Its leader reads them as of one moment, and knows how large they are.
+            return None; // One leader reads all keys atomically and checks the size itself.
         }
         let size =
-            |key| self.reply_sizes.value_size(KEYSPACE_DEFAULT, key).unwrap_or(VALUE_SIZE_USUAL);
+            |key| self.reply_sizes.value_size(KEYSPACE_DEFAULT, key).unwrap_or(VALUE_SIZE_ASSUMED);
         let sizes: Vec<usize> = keys.iter().map(size).collect();
         if sizes.iter().sum::<usize>() <= REPLY_SIZE_MAX {
             return None;
         }
         let keys: Vec<(Bytes, usize)> =
             keys.iter().map(Bytes::copy_from_slice).zip(sizes).collect();
-        // Read piece by piece, it would not be known as of when it is.
+        // The batches record no read intervals, so the command cannot be ordered against concurrent
+        // reads and must run exclusively.
         let (this, entry) = (Rc::clone(self), order.enter(Kind::Alone, Slots::None));
         let order = order.clone();
         Some(Execution::Pending(Box::pin(async move {
-            let _turn = match entry {
-                Entry::Now(turn) => Some(turn),
+            let _permit = match entry {
+                Entry::Now(permit) => Some(permit),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
-            let reply = this.gather(&keys).await;
-            order.hear(); // What leaders have said meanwhile, no replica may unsay.
+            let reply = this.read_in_batches(&keys).await;
+            order.record_remote_reply(); // Remote leaders may have served the batches.
             reply
         })))
     }
 
-    /// Reads keys, with the sizes that they may have, until it is certain that they are too large.
-    async fn gather(self: &Rc<Self>, mut keys: &[(Bytes, usize)]) -> Reply {
+    /// Reads the keys in batches, using their estimated sizes. Stops with an error as soon as the
+    /// values exceed the reply limit.
+    async fn read_in_batches(self: &Rc<Self>, mut keys: &[(Bytes, usize)]) -> Reply {
         let (mut values, mut size) = (Vec::with_capacity(keys.len()), 0);
         while !keys.is_empty() {
-            let (mut count, mut piece_size) = (0, 0);
-            while count < keys.len() && (count == 0 || piece_size + keys[count].1 <= PIECE_SIZE) {
-                piece_size += keys[count].1;
+            let (mut count, mut batch_size) = (0, 0);
+            while count < keys.len() && (count == 0 || batch_size + keys[count].1 <= BATCH_SIZE_MAX)
+            {
+                batch_size += keys[count].1;
                 count += 1;
             }
-            let (piece, rest) = keys.split_at(count);
+            let (batch, rest) = keys.split_at(count);
             keys = rest;
-            match self.mget(piece.iter().map(|(key, _)| key)).await {
-                Reply::Array(more) => values.extend(more),
+            match self.mget(batch.iter().map(|(key, _)| key)).await {
+                Reply::Array(batch_values) => values.extend(batch_values),
                 error => return error,
             }
             size += values[values.len() - count..].iter().map(value_size).sum::<usize>();
@@ -88,8 +92,8 @@ impl Router {
         let owned = OwnedCommand { arguments: name.chain(keys.cloned()).collect() };
         let execution = {
             let arguments = owned.arguments();
-            let command = parse(&arguments).expect("its keys were read before");
-            // Its turn is the whole command's.
+            let command = parse(&arguments).expect("the keys were parsed before");
+            // The whole command already holds the connection's permit.
             self.execute(KEYSPACE_DEFAULT, &arguments, &command, &PipelineOrder::new())
         };
         match execution {

@@ -1,33 +1,34 @@
-//! HEADER
+//! The coordinator's side of `KEYRANGE`: asks the leaders of all shards and merges their partial
+//! results. `state_machine::range` describes the protocol.
 
-use evenkeel_wire::error::ErrorKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{Request, Task};
 use crate::pipeline::Caller;
-use crate::router::dispatch::{Router, gone};
+use crate::router::dispatch::{Router, stopping_error};
 use crate::router::group_client::retry::RetryLoop;
 use crate::state_machine::{Part, range_from};
 
-/// So many questions about one range are under way at a time.
-const ASKED_COUNT_MAX: usize = 16;
+/// Maximum number of concurrent requests for one range.
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 impl Router {
-    /// The asked node's side: the beginning of a range in all shards.
-    pub(crate) async fn range(self: Rc<Self>, mut command: OwnedCommand, caller: Caller) -> Reply {
+    /// Returns the first page of a range, across all shards.
+    pub(super) async fn range(self: Rc<Self>, mut command: OwnedCommand, caller: Caller) -> Reply {
         loop {
             let next = {
                 let arguments = command.arguments();
                 let Ok(Command::KeyRange(range)) = parse(&arguments) else {
                     return Reply::error("ERR this is no range of keys");
                 };
-                let part = match self.ask_all(&command, &range, &caller).await {
+                let part = match self.query_all_shards(&command, &range, &caller).await {
                     Ok(part) => part,
                     Err(error) => return error,
                 };
@@ -40,54 +41,58 @@ impl Router {
         }
     }
 
-    async fn ask_all(
+    /// Collects and merges one partial result for every shard.
+    async fn query_all_shards(
         &self,
         command: &OwnedCommand,
         range: &KeyRange<'_>,
         caller: &Caller,
     ) -> Result<Part, Reply> {
-        let mut whole = Part::default();
-        let mut left: BTreeSet<u32> = (1..=self.context.config().cluster.shard_count).collect();
-        let mut parties = self.by_leader(&left);
-        while !left.is_empty() {
-            for some in parties.chunks(ASKED_COUNT_MAX) {
-                let ask = |groups: &Vec<u32>| {
+        let mut merged = Part::default();
+        let mut remaining: BTreeSet<u32> =
+            (1..=self.context.config().cluster.shard_count).collect();
+        let mut group_sets = self.by_leader(&remaining);
+        while !remaining.is_empty() {
+            for chunk in group_sets.chunks(CONCURRENT_REQUESTS_MAX) {
+                let send = |groups: &Vec<u32>| {
                     let task = Task::Range { command: command.clone(), groups: groups.clone() };
                     let request = Request::new(groups[0], task);
                     let retry_loop =
-                        RetryLoop::new(&self.client, request, false).of(caller.clone());
+                        RetryLoop::new(&self.client, request, false).with_caller(caller.clone());
                     runtime::spawn(retry_loop.run())
                 };
-                for answer in some.iter().map(ask).collect::<Vec<_>>() {
-                    let reply = answer.await.unwrap_or_else(gone);
+                for task_handle in chunk.iter().map(send).collect::<Vec<_>>() {
+                    let reply = task_handle.await.unwrap_or_else(stopping_error);
                     if reply.is_error() {
                         return Err(reply);
                     }
                     let (groups, part) = Part::decode(reply, range)
                         .ok_or_else(|| ErrorKind::InvalidPeerReply.reply("a strange range"))?;
-                    whole.merge(part, range);
-                    left.retain(|group| !groups.contains(group));
+                    merged.merge(part, range);
+                    remaining.retain(|group| !groups.contains(group));
                 }
             }
-            // Who was asked did not lead these, or may not have been sure of it: a leader answers at least
-            // for the one that it was asked about first.
-            parties = left.iter().map(|group| vec![*group]).collect();
+            // The nodes that were asked do not lead the remaining groups, or could not confirm it.
+            // Ask for each separately: a reply always covers the request's own group.
+            group_sets = remaining.iter().map(|group| vec![*group]).collect();
         }
-        Ok(whole)
+        Ok(merged)
     }
 
-    /// The groups that the same node is thought to lead, together; those of which nobody knows, each alone.
+    /// Partitions the groups by their presumed leader. A group with no known leader forms a set of
+    /// its own.
     fn by_leader(&self, groups: &BTreeSet<u32>) -> Vec<Vec<u32>> {
-        let (mut led, mut others) = (BTreeMap::<ReplicaId, Vec<u32>>::new(), Vec::new());
+        let (mut by_leader_id, mut leaderless) =
+            (BTreeMap::<ReplicaId, Vec<u32>>::new(), Vec::new());
         for number in groups {
             let group = self.groups.get(*number);
             let leader =
                 if group.is_leader() { Some(self.context.replica()) } else { group.leader() };
             match leader.or(self.client.last_leader(*number)) {
-                Some(leader) => led.entry(leader).or_default().push(*number),
-                None => others.push(vec![*number]),
+                Some(leader) => by_leader_id.entry(leader).or_default().push(*number),
+                None => leaderless.push(vec![*number]),
             }
         }
-        led.into_values().chain(others).collect()
+        by_leader_id.into_values().chain(leaderless).collect()
     }
 }

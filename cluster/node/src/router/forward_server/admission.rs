@@ -1,11 +1,12 @@
-//! Requests of other nodes, until somebody works on them.
+//! Admission control for forwarded requests.
 //!
-//! A few bytes may ask for megabytes, and what was done is not undone when there is no room for the answer:
-//! what `GETDEL` returned is gone. So a request is taken up once its answer has room on the way back. Until then
-//! it is held back, and so is what its sender asks for behind it: a shard's log has writes in the order in which
-//! they came.
+//! A small request can have a reply of megabytes, and a reply that does not fit the send queue
+//! cannot be produced again: the value that `GETDEL` returned is already deleted. A request
+//! therefore starts only after space for its reply is reserved in the send queue. Until then it is
+//! queued, and so are the sender's later commands, so that writes enter a shard's log in arrival
+//! order.
 //!
-//! **Invariant.** Nothing has been done for a request that is held back: to refuse it does no harm.
+//! **Invariant.** A queued request has had no effect, so it is always safe to reject it.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -21,116 +22,126 @@ use crate::command::{Request, Task};
 use crate::router::forward_server::ForwardServer;
 use crate::transport::Promise;
 
-/// A request that was held back for longer is refused: its sender soon takes the answer for lost, and must not
-/// do so after the request was carried out.
-const HELD_US_MAX: u64 = 400_000;
+/// A request that has been queued for longer is rejected. Its sender will soon consider the reply
+/// lost, and the request must not be executed after that.
+const QUEUED_US_MAX: u64 = 400_000;
 
-/// Requests of one peer that are held back, in bytes, unless there is only one.
-const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Maximum total size of one peer's queued requests, in bytes. A single request may exceed it.
+const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How often their age is looked at while nothing moves.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a blocked queue is checked for requests that have waited too long.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// An answer has so many bytes beside what was asked for.
-const ANSWER_OVERHEAD: usize = 64;
+/// Bytes reserved for a reply in addition to its values.
+const REPLY_OVERHEAD: usize = 64;
 
-/// What one peer asks for and has to wait for, in the order in which it came.
+/// The queued requests of one peer, in arrival order.
 #[derive(Default)]
 pub(crate) struct Queue {
-    requests: VecDeque<Held>,
+    requests: VecDeque<QueuedRequest>,
     bytes: usize,
 }
 
-struct Held {
+struct QueuedRequest {
     id: u64,
     request: Request,
-    since_us: u64,
+    queued_at_us: u64,
 }
 
-/// What becomes of the first request in a queue.
+/// The result of trying to admit the first request of a queue.
 enum Next {
-    TakenUp(Asked),
-    Waits,
-    /// There is none: the queue is gone.
-    None,
+    Admitted(AdmittedRequest),
+    /// There is no space for its reply yet.
+    Blocked,
+    /// The queue was empty and has been removed.
+    Empty,
 }
 
-/// What another node asked this one to lead.
-pub(crate) struct Asked {
+/// A forwarded request that has space reserved for its reply.
+pub(crate) struct AdmittedRequest {
     pub(crate) id: u64,
     pub(crate) request: Request,
-    /// Room for the answer, on the way to who asked.
-    pub(crate) promise: Promise,
-    /// It had to wait before it was looked up.
+    /// The reserved space in the send queue to the requester.
+    pub(crate) reservation: Promise,
+    /// The read was delayed, and its keys may have changed since it arrived. See
+    /// `ForwardReply::is_late`.
     pub(crate) is_late: bool,
 }
 
 impl ForwardServer {
-    /// Takes a request up as soon as its answer has room.
-    pub(crate) fn admit(self: &Rc<Self>, from: ReplicaId, id: u64, request: Request) {
-        self.served.set(self.served.get() + 1);
-        let is_pressed_by_pins =
-            self.held.borrow().contains_key(&from) && keeps_order(&request.task);
-        if !is_pressed_by_pins
-            && let Some(promise) = self.peers.promise(from, self.answer_size(&request))
+    /// Starts a request if space for its reply can be reserved. Otherwise queues it, or rejects it
+    /// if the queue is full.
+    pub(super) fn admit(self: &Rc<Self>, from: ReplicaId, id: u64, request: Request) {
+        self.in_flight_count.set(self.in_flight_count.get() + 1);
+        let must_queue =
+            self.queues.borrow().contains_key(&from) && is_order_sensitive(&request.task);
+        if !must_queue
+            && let Some(reservation) = self.peers.promise(from, self.reservation_size(&request))
         {
-            return self.serve_admitted(Asked { id, request, promise, is_late: false });
+            return self.serve_admitted(AdmittedRequest {
+                id,
+                request,
+                reservation,
+                is_late: false,
+            });
         }
-        let mut held = self.held.borrow_mut();
-        let is_first = !held.contains_key(&from);
-        let queue = held.entry(from).or_default();
+        let mut queues = self.queues.borrow_mut();
+        let is_first = !queues.contains_key(&from);
+        let queue = queues.entry(from).or_default();
         let bytes = queue.bytes + request.size();
-        if HELD_BYTES_MAX < bytes && !is_first {
-            return self.turn_away(from, id);
+        if QUEUED_BYTES_MAX < bytes && !is_first {
+            return self.reject(from, id);
         }
         queue.bytes = bytes;
-        let since_us = runtime::clock::monotonic_us();
-        queue.requests.push_back(Held { id, request, since_us });
+        let queued_at_us = runtime::clock::monotonic_us();
+        queue.requests.push_back(QueuedRequest { id, request, queued_at_us });
         if is_first {
-            drop(runtime::spawn(Rc::clone(self).serve_held(from)));
+            drop(runtime::spawn(Rc::clone(self).drain_queue(from)));
         }
     }
 
-    /// Takes up what is held back of one peer, as there is room. Ends with the queue.
-    async fn serve_held(self: Rc<Self>, from: ReplicaId) {
+    /// Admits one peer's queued requests as space becomes available, until the queue is empty.
+    async fn drain_queue(self: Rc<Self>, from: ReplicaId) {
         loop {
-            match self.next_held(from) {
-                Next::TakenUp(asked) => self.serve_admitted(asked),
-                Next::Waits => {
-                    let _room = runtime::timeout(LOOK_INTERVAL, self.peers.room(from)).await;
+            match self.admit_next(from) {
+                Next::Admitted(admitted) => self.serve_admitted(admitted),
+                Next::Blocked => {
+                    let _space_or_timeout =
+                        runtime::timeout(CHECK_INTERVAL, self.peers.room(from)).await;
                 }
-                Next::None => return,
+                Next::Empty => return,
             }
         }
     }
 
-    fn next_held(&self, from: ReplicaId) -> Next {
-        let mut held = self.held.borrow_mut();
-        let queue = held.get_mut(&from).expect("it is there as long as its task");
-        let oldest_us = queue.requests.front().map_or(0, |first| first.since_us);
-        if HELD_US_MAX < runtime::clock::monotonic_us().saturating_sub(oldest_us) {
-            // All of them: none may overtake another.
-            queue.requests.drain(..).for_each(|held| self.turn_away(from, held.id));
+    fn admit_next(&self, from: ReplicaId) -> Next {
+        let mut queues = self.queues.borrow_mut();
+        let queue = queues.get_mut(&from).expect("the queue exists while its task runs");
+        let oldest_us = queue.requests.front().map_or(0, |first| first.queued_at_us);
+        if QUEUED_US_MAX < runtime::clock::monotonic_us().saturating_sub(oldest_us) {
+            // Reject all of them, so that no request overtakes an earlier one.
+            queue.requests.drain(..).for_each(|queued| self.reject(from, queued.id));
         }
-        let Some(Held { id, request, since_us }) = queue.requests.pop_front() else {
-            held.remove(&from);
-            return Next::None;
+        let Some(QueuedRequest { id, request, queued_at_us }) = queue.requests.pop_front() else {
+            queues.remove(&from);
+            return Next::Empty;
         };
-        match self.peers.promise(from, self.answer_size(&request)) {
-            Some(promise) => {
+        match self.peers.promise(from, self.reservation_size(&request)) {
+            Some(reservation) => {
                 queue.bytes -= request.size();
-                Next::TakenUp(Asked { id, request, promise, is_late: false })
+                Next::Admitted(AdmittedRequest { id, request, reservation, is_late: false })
             }
             None => {
-                queue.requests.push_front(Held { id, request, since_us });
-                Next::Waits
+                queue.requests.push_front(QueuedRequest { id, request, queued_at_us });
+                Next::Blocked
             }
         }
     }
 
-    /// Has a peer ask again. If that does not arrive, it does so too.
-    fn turn_away(&self, from: ReplicaId, id: u64) {
-        self.served.set(self.served.get() - 1);
+    /// Replies `Busy`, which makes the peer retry. If this reply is lost, the peer retries after a
+    /// timeout.
+    fn reject(&self, from: ReplicaId, id: u64) {
+        self.in_flight_count.set(self.in_flight_count.get() - 1);
         let outcome = Some(ForwardOutcome::Busy(Busy {}));
         self.peers.send(
             from,
@@ -138,8 +149,8 @@ impl ForwardServer {
         );
     }
 
-    fn answer_size(&self, request: &Request) -> usize {
-        ANSWER_OVERHEAD
+    fn reservation_size(&self, request: &Request) -> usize {
+        REPLY_OVERHEAD
             + match &request.task {
                 Task::Command(owned) => self.reply_sizes.reply_size_of(owned),
                 Task::Transaction { commands, .. } => {
@@ -159,8 +170,8 @@ impl ForwardServer {
     }
 }
 
-/// Whether a request must not overtake others of its sender.
-fn keeps_order(task: &Task) -> bool {
+/// Returns whether a task must wait behind the queued requests of its sender.
+fn is_order_sensitive(task: &Task) -> bool {
     matches!(
         task,
         Task::Command(_) | Task::Transaction { .. } | Task::Flush { .. } | Task::Range { .. }

@@ -1,4 +1,5 @@
-//! The sessions this node uses: how it numbers the writes it passes to each group.
+//! This node's client sessions, which assign a request id to each write so that a group applies it
+//! at most once. `state_machine::sessions` is the group's side.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,45 +14,49 @@ use crate::state_machine::SESSION_WINDOW_MAX;
 /// This node's session with one group.
 #[derive(Debug, Default)]
 pub(crate) struct ClientSession {
-    /// The open session, if any.
+    /// The id of the open session, if any.
     pub(crate) session: Option<u64>,
-    /// Somebody is opening one.
-    pub(crate) opening: bool,
-    /// Who led the group when this node last asked; for groups it has no vote in.
+    /// A request is currently opening a session.
+    pub(crate) is_opening: bool,
+    /// The node that served the last forwarded request. It is the leader hint if this node is not a
+    /// voter of the group.
     pub(crate) leader: Option<ReplicaId>,
-    next: u64,
+    last_sequence: u64,
     outstanding: BTreeSet<(u64, u64)>,
 }
 
 impl ClientSession {
-    /// Numbers a write. `None`: open a session first.
-    pub(crate) fn stamp(&mut self) -> Option<RequestId> {
+    /// Assigns the next request id. Returns `None` if a session must be opened first.
+    pub(crate) fn next_request_id(&mut self) -> Option<RequestId> {
         let session = self.session?;
-        // So many writes later the group may take one that was never applied for one that was: see `Sessions`.
+        // The group remembers `SESSION_WINDOW_MAX` writes of a session and treats older ones as
+        // applied. Abandon the session before an outstanding write can fall out of that window.
         let oldest = self.outstanding.range((session, 0)..=(session, u64::MAX)).next();
-        if oldest.is_some_and(|(_, oldest)| oldest + SESSION_WINDOW_MAX as u64 <= self.next) {
+        if oldest
+            .is_some_and(|(_, oldest)| oldest + SESSION_WINDOW_MAX as u64 <= self.last_sequence)
+        {
             self.session = None;
             return None;
         }
-        self.next += 1;
-        let sequence = self.next;
+        self.last_sequence += 1;
+        let sequence = self.last_sequence;
         self.outstanding.insert((session, sequence));
         let oldest = self.outstanding.range((session, 0)..).next();
-        let acknowledged_below = oldest.expect("just inserted").1;
+        let acknowledged_below = oldest.expect("an id was just inserted").1;
         Some(RequestId { session, sequence, acknowledged_below })
     }
 
-    /// The write has its answer, or nobody will ask for it again.
-    pub(crate) fn answered(&mut self, stamp: RequestId) {
-        self.outstanding.remove(&(stamp.session, stamp.sequence));
+    /// Marks a write as complete: it has its reply or will not be retried.
+    pub(crate) fn complete(&mut self, request_id: RequestId) {
+        self.outstanding.remove(&(request_id.session, request_id.sequence));
     }
 
-    /// How many writes have no answer yet.
-    pub(crate) fn awaited(&self) -> usize {
+    /// Returns the number of writes that are not complete.
+    pub(crate) fn in_flight(&self) -> usize {
         self.outstanding.len()
     }
 
-    /// The group does not know this session any more.
+    /// Stops using `session`, which the group no longer knows.
     pub(crate) fn forget(&mut self, session: u64) {
         if self.session == Some(session) {
             self.session = None;
@@ -59,30 +64,30 @@ impl ClientSession {
     }
 }
 
-/// While it lives, somebody is opening this node's session with a group. A client that goes away takes
-/// its request with it, wherever that is: others must be able to open the session then.
-pub(crate) struct Opening {
+/// Marks a group's session as being opened, until dropped. The request that opens it is cancelled
+/// if its client disconnects, and another request must then be able to open the session.
+pub(crate) struct OpeningGuard {
     client: Rc<GroupClient>,
     group: u32,
-    has_answer: bool,
+    is_finished: bool,
 }
 
-impl Opening {
-    pub(crate) fn begin(client: &Rc<GroupClient>, group: u32) -> Opening {
-        client.client_sessions.borrow_mut()[group as usize].opening = true;
-        Opening { client: Rc::clone(client), group, has_answer: false }
+impl OpeningGuard {
+    pub(crate) fn begin(client: &Rc<GroupClient>, group: u32) -> OpeningGuard {
+        client.client_sessions.borrow_mut()[group as usize].is_opening = true;
+        OpeningGuard { client: Rc::clone(client), group, is_finished: false }
     }
 
-    /// The group has answered, or had its time.
-    pub(crate) fn answered(mut self) {
-        self.has_answer = true;
+    /// Ends the attempt after the group has replied or the request has timed out.
+    pub(crate) fn finish(mut self) {
+        self.is_finished = true;
     }
 }
 
-impl Drop for Opening {
+impl Drop for OpeningGuard {
     fn drop(&mut self) {
-        if self.has_answer || !planted(Bug::OpeningLeftOpen) {
-            self.client.client_sessions.borrow_mut()[self.group as usize].opening = false;
+        if self.is_finished || !planted(Bug::OpeningLeftOpen) {
+            self.client.client_sessions.borrow_mut()[self.group as usize].is_opening = false;
         }
     }
 }
@@ -92,39 +97,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_every_earlier_write_has_answered_is_acknowledged() {
+    fn acknowledgement_stops_at_the_oldest_outstanding_write() {
         let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
-        let first = client_session.stamp().expect("a session is open");
-        let second = client_session.stamp().expect("a session is open");
-        client_session.answered(second);
-        let third = client_session.stamp().expect("a session is open");
+        let first = client_session.next_request_id().expect("a session is open");
+        let second = client_session.next_request_id().expect("a session is open");
+        client_session.complete(second);
+        let third = client_session.next_request_id().expect("a session is open");
         assert_eq!((third.sequence, third.acknowledged_below), (3, first.sequence));
-        client_session.answered(first);
-        let fourth = client_session.stamp().expect("a session is open");
+        client_session.complete(first);
+        let fourth = client_session.next_request_id().expect("a session is open");
         assert_eq!(fourth.acknowledged_below, third.sequence);
     }
 
-    /// Goal: a write that waits for long is not overtaken by so many others that it looks like one of them. Method: one
-    /// without an answer, and as many with one as a group remembers.
+    /// One write stays outstanding while a full window of later writes completes. Any further write
+    /// in that session would make the group treat the first one as applied.
     #[test]
-    fn a_session_ends_before_its_oldest_write_is_forgotten() {
+    fn a_session_is_abandoned_before_its_oldest_write_leaves_the_window() {
         let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
-        client_session.stamp().expect("a session is open");
+        client_session.next_request_id().expect("a session is open");
         for _ in 0..SESSION_WINDOW_MAX {
-            let stamp = client_session.stamp().expect("it is remembered");
-            client_session.answered(stamp);
+            let request_id = client_session.next_request_id().expect("the window is not full");
+            client_session.complete(request_id);
         }
-        assert!(client_session.stamp().is_none() && client_session.session.is_none());
+        assert!(client_session.next_request_id().is_none() && client_session.session.is_none());
         client_session.session = Some(10);
-        assert!(client_session.stamp().is_some());
+        assert!(client_session.next_request_id().is_some());
     }
 
     #[test]
     fn a_forgotten_session_is_not_used_again() {
         let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
         client_session.forget(8);
-        assert!(client_session.stamp().is_some());
+        assert!(client_session.next_request_id().is_some());
         client_session.forget(9);
-        assert!(client_session.stamp().is_none());
+        assert!(client_session.next_request_id().is_none());
     }
 }

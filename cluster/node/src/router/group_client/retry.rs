@@ -1,6 +1,10 @@
-//! One request on its way to whoever leads its group: asked, asked again, and answered within its time.
+//! The retry loop of one request: tries this node, forwards to the presumed leader, and repeats
+//! until there is a reply or the request times out.
+//!
+//! **Invariant.** Once a write may be in a log, every retry uses the same request id, so the write
+//! is applied at most once. From then on the client gets the write's reply or "outcome unknown",
+//! never an error that says nothing was changed.
 
-use evenkeel_wire::error::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,6 +12,7 @@ use std::time::Duration;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::slots;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
@@ -16,183 +21,116 @@ use crate::config::ClusterMode;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
-use crate::pipeline::{Caller, Moment, Permit, ReadInterval};
+use crate::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
 use crate::replication::Attempt;
 use crate::router::dispatch::transaction_slot;
 use crate::router::group_client::GroupClient;
-use crate::router::group_client::client_session::Opening;
+use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadSet;
 use crate::transport::Answer;
 
-/// How long to wait before asking again who leads.
+/// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Who will hear of a new leader asks others after so many tries nevertheless.
-const HEARS_WITHIN: usize = 8;
+/// A voter that knows no leader normally waits to learn of one, but asks another node once in this
+/// many attempts.
+const LEADER_PROBE_INTERVAL: usize = 8;
 
-/// How long to wait for a session that somebody else is opening.
+/// Pause while another request is opening the session.
 const SESSION_PAUSE: Duration = Duration::from_millis(2);
 
-/// A request that is being served, and what has become of it so far.
+/// A request in progress, with its retry state.
 ///
-/// However it ends, with an answer, out of time or dropped because its client went away, its write's
-/// number counts as answered from then on: otherwise every replica would keep the reply to it, and to
-/// every later write of the session, for somebody who never asks.
+/// The request id of a write is released however the loop ends: with a reply, by timeout, or by
+/// being dropped when the client disconnects. Otherwise every replica would keep the reply to this
+/// write, and to all later writes of the session, for a retry that never comes.
 pub(crate) struct RetryLoop {
     client: Rc<GroupClient>,
     request: Request,
-    /// It needs a session.
-    writes: bool,
-    /// The try that was made before there was time to wait.
-    first: Option<(Attempt, ReadSet)>,
-    /// Somebody may have put it into a log, with its present stamp: its outcome may be unknown.
-    tried: bool,
-    /// Who was last said to lead.
-    hint: Option<ReplicaId>,
-    tries: u32,
-    /// When it was looked up last, among the reads of its connection.
-    span: ReadInterval,
-    /// It has been asked again before those ahead of it had ended.
-    was_hasty: bool,
-    /// Its place among its connection's commands, if it has one of its own.
-    pub(crate) turn: Option<Permit>,
-    /// Whose it is; nobody's: this node's own.
+    /// The request is a write, which needs a request id.
+    is_write: bool,
+    /// An attempt for the next iteration to continue from: the one made by `try_now`, or a reply
+    /// that waits for earlier reads.
+    pending_attempt: Option<(Attempt, ReadSet)>,
+    /// An earlier attempt may have reached a log under the current request id, so the outcome may
+    /// be unknown.
+    may_be_logged: bool,
+    /// The most recently reported leader.
+    leader_hint: Option<ReplicaId>,
+    attempt_count: u32,
+    /// When the latest attempt looked up its keys, in the connection's logical time.
+    interval: ReadInterval,
+    /// The read has been retried once while earlier reads were still running.
+    retried_early: bool,
+    /// The pipeline permit. `None` for an internal request, and for one part of a command whose
+    /// permit covers all parts.
+    pub(crate) permit: Option<Permit>,
+    /// The client connection. `None` for a request that the node makes itself.
     caller: Option<Caller>,
 }
 
 impl Drop for RetryLoop {
     fn drop(&mut self) {
         if !planted(Bug::GoneClientAwaited) {
-            self.answered();
+            self.release_request_id();
         }
     }
 }
 
 impl RetryLoop {
-    pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, writes: bool) -> RetryLoop {
+    /// Creates the loop. A write gets its request id here if a session is open.
+    pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, is_write: bool) -> RetryLoop {
         let mut client_sessions = client.client_sessions.borrow_mut();
         let client_session = &mut client_sessions[request.group as usize];
-        if writes {
-            request.stamp = client_session.stamp();
+        if is_write {
+            request.stamp = client_session.next_request_id();
         }
-        let hint = client_session.leader;
-        let (client, span) = (Rc::clone(client), ReadInterval::at(request.group, 0));
+        let leader_hint = client_session.leader;
+        let (client, interval) = (Rc::clone(client), ReadInterval::at(request.group, 0));
         RetryLoop {
             client,
             request,
-            writes,
-            first: None,
-            tried: false,
-            hint,
-            tries: 0,
-            span,
-            was_hasty: false,
-            turn: None,
+            is_write,
+            pending_attempt: None,
+            may_be_logged: false,
+            leader_hint,
+            attempt_count: 0,
+            interval,
+            retried_early: false,
+            permit: None,
             caller: None,
         }
     }
 
-    /// The same, for a connection.
-    pub(crate) fn of(mut self, caller: Caller) -> RetryLoop {
+    /// Associates the request with a client connection.
+    pub(crate) fn with_caller(mut self, caller: Caller) -> RetryLoop {
         self.caller = Some(caller);
         self
     }
 
-    /// The first try, without waiting. `None`: `run` goes on from it.
+    /// Makes the first attempt without waiting. If that gives no reply, `run` continues from it.
     pub(crate) fn try_now(&mut self) -> Option<Reply> {
-        if self.writes && self.request.stamp.is_none() {
+        if self.is_write && self.request.stamp.is_none() {
             return None;
         }
         match self.attempt() {
-            Attempt::Answered(reply) if self.writes || !self.has_reads_before() => {
-                self.answered();
+            Attempt::Answered(reply) if self.is_write || !self.has_earlier_reads() => {
+                self.release_request_id();
                 Some(reply)
             }
             attempt => {
-                self.note_place(matches!(attempt, Attempt::Proposed { is_final: true, .. }));
+                self.set_logged(matches!(attempt, Attempt::Proposed { is_final: true, .. }));
                 let read_set = self.client.local.read_set(&self.request, &attempt);
-                self.first = Some((attempt, read_set));
+                self.pending_attempt = Some((attempt, read_set));
                 None
             }
         }
     }
 
-    /// One try at this node.
-    fn attempt(&mut self) -> Attempt {
-        self.note_asked();
-        self.request.is_behind = self.writes && self.is_behind();
-        self.client.local.attempt(&self.request)
-    }
-
-    /// Whether the log of this node has it now: those behind it on its connection want to know.
-    fn note_place(&self, is_logged: bool) {
-        if let Some(turn) = &self.turn {
-            turn.set_logged(is_logged);
-        }
-    }
-
-    fn now(&self) -> Moment {
-        self.caller.as_ref().map_or(0, |caller| caller.order.now())
-    }
-
-    /// It is about to be answered from what is there now.
-    fn note_asked(&mut self) {
-        self.span = ReadInterval::at(self.request.group, self.now());
-    }
-
-    /// Its answer is of any moment from its asking until now.
-    fn note_late(&mut self) {
-        self.span.last = self.now();
-        if planted(Bug::LateTakenForNew) {
-            self.span.first = self.span.last;
-        }
-    }
-
-    /// Whether earlier reads of its connection are still under way.
-    fn has_reads_before(&self) -> bool {
-        self.turn.as_ref().is_some_and(Permit::has_reads_before)
-    }
-
-    /// Comes when they have ended, or one of them is asked again.
-    fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
-        self.turn.as_ref().and_then(Permit::reads_before)
-    }
-
-    /// Whether the answer may be told, now that earlier reads have ended: see `Permit::ends_in_order`.
-    fn ends_in_order(&self) -> bool {
-        // Of a part, the whole sees to that.
-        if let Some(parts) = self.caller.as_ref().and_then(|caller| caller.parts.as_ref()) {
-            let groups = match &self.request.task {
-                Task::Range { groups, .. } => groups.as_slice(),
-                _ => &[self.request.group],
-            };
-            parts
-                .borrow_mut()
-                .extend(groups.iter().map(|&group| ReadInterval { group, ..self.span }));
-        }
-        self.writes || self.turn.as_ref().is_none_or(|turn| turn.ends_in_order(self.span))
-    }
-
-    /// Keeps an answer until earlier reads have ended, unless it is known that it will not do then. That only once: else
-    /// each read of a long pipeline might have all behind it asked again.
-    fn keep_answer(&mut self, reply: Reply) {
-        let is_overtaken = |turn: &Permit| turn.is_overtaken(self.span);
-        if !self.was_hasty && self.turn.as_ref().is_some_and(is_overtaken) {
-            self.was_hasty = true;
-        } else {
-            self.first = Some((Attempt::Answered(reply), ReadSet::Enough));
-        }
-    }
-
-    /// Whether a try could overtake an earlier write of the same connection, which is still to be repeated.
-    fn is_behind(&self) -> bool {
-        self.turn.as_ref().is_some_and(Permit::is_behind)
-    }
-
-    /// Gets the request answered by whoever leads its group, within the request's time.
+    /// Retries until the request has a reply or `request_timeout` has passed.
     #[expect(
         clippy::manual_async_fn,
-        reason = "an async function keeps its argument beside what it makes of it: the errand twice"
+        reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
     pub(crate) fn run(mut self) -> impl Future<Output = Reply> {
         async move {
@@ -202,252 +140,201 @@ impl RetryLoop {
             let deadline = limit
                 + self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
             let reply = loop {
-                let has_answer = matches!(self.first, Some((Attempt::Answered(_), _)));
-                if has_answer && let Some(earlier) = self.reads_before() {
-                    let _ended = earlier.await;
+                let has_reply = matches!(self.pending_attempt, Some((Attempt::Answered(_), _)));
+                if has_reply && let Some(earlier) = self.reads_before() {
+                    let _woken = earlier.await;
                 }
                 let now = runtime::clock::monotonic_us();
-                if deadline <= now && !has_answer {
-                    self.caller.iter().for_each(|caller| caller.order.give_up(group, now));
-                    break timed_out(self.writes && self.tried);
+                if deadline <= now && !has_reply {
+                    self.caller.iter().for_each(|caller| caller.order.record_timeout(group, now));
+                    break timed_out(self.is_write && self.may_be_logged);
                 }
-                if 0 < self.tries && self.is_behind() {
+                if 0 < self.attempt_count && self.has_earlier_write() {
                     runtime::sleep(RETRY_PAUSE).await;
                     continue;
                 }
-                if self.writes
+                if self.is_write
                     && self.request.stamp.is_none()
-                    && !Box::pin(self.number(deadline)).await
+                    && !Box::pin(self.assign_request_id(deadline)).await
                 {
                     continue;
                 }
-                let tried = self.tried;
+                let may_be_logged = self.may_be_logged;
                 match self.try_once(deadline).await {
-                    // It says that nothing was done now; what an earlier try did, nobody knows.
-                    Answer::Reply(reply) if tried && is_refusal(&reply) => break timed_out(true),
-                    Answer::Reply(reply) if self.has_reads_before() => {
-                        self.keep_answer(reply);
+                    // This attempt was rejected, but an earlier one may have taken effect.
+                    Answer::Reply(reply) if may_be_logged && is_refusal(&reply) => {
+                        break timed_out(true);
+                    }
+                    Answer::Reply(reply) if self.has_earlier_reads() => {
+                        self.buffer_reply(reply);
                         continue;
                     }
-                    Answer::Reply(reply) if self.ends_in_order() => break reply,
+                    Answer::Reply(reply) if self.finish_read() => break reply,
                     Answer::Reply(_) => continue,
-                    Answer::Unserved(Unserved::Leader(leader)) => self.hint = leader,
+                    Answer::Unserved(Unserved::Leader(leader)) => self.leader_hint = leader,
                     Answer::Unserved(Unserved::Gone) => break Reply::error(GONE),
                     Answer::Unserved(Unserved::Busy | Unserved::Damaged | Unserved::Unsure)
                     | Answer::Lost => {
-                        self.hint = None;
+                        self.leader_hint = None;
                     }
                     Answer::Unserved(Unserved::NoSession) => {
-                        if let Some(reply) = self.session_gone() {
+                        if let Some(reply) = self.handle_unknown_session() {
                             break reply;
                         }
                     }
                 }
                 if planted(Bug::RepeatedUnderNewNumber) {
-                    self.answered();
+                    self.release_request_id();
                 }
-                self.note_place(false);
+                self.set_logged(false);
                 match self.client.storage.loading().count() {
                     0 => runtime::sleep(RETRY_PAUSE).await,
                     _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
                 }
             };
-            self.answered();
+            self.release_request_id();
             reply
         }
     }
 
-    /// Nobody will ask for the request again under the number that it has.
-    fn answered(&mut self) {
-        if let Some(stamp) = self.request.stamp.take() {
-            self.client.client_sessions.borrow_mut()[self.request.group as usize].answered(stamp);
-        }
-    }
-
-    /// Here if this node leads, else wherever the leader is thought to be.
+    /// Makes one full attempt: as the leader, as a follower if the client allows it, or by
+    /// redirecting or forwarding to the presumed leader.
     async fn try_once(&mut self, deadline: u64) -> Answer {
-        self.tries += 1;
-        self.request.is_copy = self.writes && self.tried;
-        let (attempt, read_set) = self.first.take().unwrap_or_else(|| {
+        self.attempt_count += 1;
+        self.request.is_copy = self.is_write && self.may_be_logged;
+        let (attempt, read_set) = self.pending_attempt.take().unwrap_or_else(|| {
             let attempt = self.attempt();
             let read_set = self.client.local.read_set(&self.request, &attempt);
             (attempt, read_set)
         });
-        // From here on, with this stamp, somebody may have put it into a log.
+        // A proposal may be committed under this request id even if the attempt fails.
         let proposed = matches!(attempt, Attempt::Proposed { .. });
         if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
-            self.note_place(true);
+            self.set_logged(true);
         }
-        let leader = match self.lead_within(attempt, deadline).await {
+        let leader = match self.complete_local_attempt(attempt, deadline).await {
             Ok(reply) => {
-                if !self.writes && self.client.local.has_changed_since(&self.request, &read_set) {
-                    // What has not been through the log was looked up this very moment. But a quorum vouches for when it
-                    // was asked: the next leader may have told this connection more since.
-                    if proposed || self.has_heard() { self.note_late() } else { self.note_asked() }
+                if !self.is_write && self.client.local.has_changed_since(&self.request, &read_set) {
+                    // The keys may have changed while the read waited. If it did not go through the
+                    // log, it was looked up just now. However, a quorum confirms leadership only as
+                    // of the time of asking, so if a remote leader has replied to this connection
+                    // since, this reply may be the older one.
+                    if proposed || self.has_remote_reply() {
+                        self.extend_interval()
+                    } else {
+                        self.restart_interval()
+                    }
                 }
                 return Answer::Reply(reply);
             }
-            Err(Unserved::Leader(leader)) => leader.or(self.hint),
-            // Nothing was put into a log.
-            Err(unserved @ (Unserved::NoSession | Unserved::Busy)) if !self.tried && !proposed => {
+            Err(Unserved::Leader(leader)) => leader.or(self.leader_hint),
+            // No attempt has reached a log.
+            Err(unserved @ (Unserved::NoSession | Unserved::Busy))
+                if !self.may_be_logged && !proposed =>
+            {
                 return Answer::Unserved(unserved);
             }
             Err(other) => {
-                self.tried = true;
+                self.may_be_logged = true;
                 return Answer::Unserved(other);
             }
         };
-        self.tried |= proposed;
-        if self.is_behind() {
+        self.may_be_logged |= proposed;
+        if self.has_earlier_write() {
             return Answer::Unserved(Unserved::Leader(leader));
         }
-        if let Some(reply) = self.read_here(deadline).await {
+        if let Some(reply) = self.follower_read(deadline).await {
             return Answer::Reply(reply);
         }
         let is_guess = leader.is_none();
-        let Some(leader) = self.whom_to_ask(leader) else {
+        let Some(leader) = self.forward_target(leader) else {
             return Answer::Unserved(Unserved::Leader(None));
         };
-        // To a client `MOVED` says that nothing was done. What may be in a log is repeated under its number. And
-        // whoever is only thought to lead, or will soon, would send the client back.
-        let may_be_done = self.writes && self.tried;
-        let may_be_wrong = is_guess || self.client.groups.get(self.request.group).is_leader();
+        // `MOVED` tells the client that nothing was done, so a write that may be in a log is
+        // forwarded under its request id instead. Nor is the client redirected if the target is a
+        // guess or this node has become the leader: the target would redirect it back.
+        let may_be_applied = self.is_write && self.may_be_logged;
+        let may_bounce_back = is_guess || self.client.groups.get(self.request.group).is_leader();
         if self.client.context.config().mode == ClusterMode::Redirect
-            && !may_be_done
-            && !may_be_wrong
+            && !may_be_applied
+            && !may_bounce_back
             && let Some(moved) = self.moved(leader)
         {
             return Answer::Reply(moved);
         }
-        self.ask(leader, deadline).await
+        self.forward(leader, deadline).await
     }
 
-    /// Another node, which is thought to lead.
-    async fn ask(&mut self, leader: ReplicaId, deadline: u64) -> Answer {
-        count(&self.client.forwarded);
-        self.note_asked(); // This node may have taken its time to find out that it cannot answer.
-        let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
-        let answer = match forwarded.await {
-            (Answer::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => Answer::Lost,
-            (answer, is_late) => {
-                let dawdles = !self.writes && buggify_sometimes(BuggifyPoint::AnswerLate);
-                if dawdles {
-                    runtime::sleep(2 * RETRY_PAUSE).await;
-                }
-                if is_late || dawdles {
-                    self.note_late();
-                }
-                self.span.answered = Some((leader, self.now()));
-                answer
-            }
-        };
-        let led = matches!(answer, Answer::Reply(_)).then_some(leader);
-        if let (Some(caller), Some(_)) = (&self.caller, led) {
-            caller.order.hear();
+    /// Makes one attempt on this node, without waiting.
+    fn attempt(&mut self) -> Attempt {
+        self.restart_interval();
+        self.request.is_behind = self.is_write && self.has_earlier_write();
+        self.client.local.attempt(&self.request)
+    }
+
+    /// Completes a local attempt. If the deadline passes first, the outcome is unknown.
+    async fn complete_local_attempt(
+        &self,
+        attempt: Attempt,
+        deadline: u64,
+    ) -> Result<Reply, Unserved> {
+        let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
+        let attempt_result = pin!(self.client.local.lead(&self.request, attempt));
+        match runtime::timeout(Duration::from_micros(remaining_us), attempt_result).await {
+            Ok(result) => result,
+            Err(_) => Err(Unserved::Unsure),
         }
-        self.client.client_sessions.borrow_mut()[self.request.group as usize].leader = led;
-        // Whoever says that it does not lead, or does not know the session, has done nothing.
-        let untouched =
-            matches!(answer, Answer::Unserved(Unserved::Leader(_) | Unserved::NoSession));
-        self.tried |= !untouched;
-        answer
     }
 
-    /// This node's own answer as a replica, if its client takes that and nothing is in the way.
-    async fn read_here(&mut self, deadline: u64) -> Option<Reply> {
+    /// Serves a read from the local replica, if the client allows follower reads. Returns `None` if
+    /// the leader must serve it.
+    async fn follower_read(&mut self, deadline: u64) -> Option<Reply> {
         let caller = self.caller.as_mut()?;
-        // Once: if it comes to nothing, the leader is asked from then on.
-        // Nor behind reads that a leader has answered: it would have to be asked there all the same.
+        // A follower read is tried only once; later attempts go to the leader. It is skipped after
+        // a remote leader has served earlier reads of the group, because the pipeline order check
+        // would then force a retry at the leader anyway.
         if !std::mem::take(&mut caller.reads_replicas)
             || caller.order.has_remote_reads(self.request.group)
         {
             return None;
         }
         let last_remote_reply_us = caller.order.last_remote_reply_us();
-        self.note_asked(); // This node may have led until now, and have taken its time.
-        let read_set = self.client.local.look(&self.request);
+        self.restart_interval(); // The attempt as leader may have taken a while to fail.
+        let read_set = self.client.local.current_read_set(&self.request);
         let reading = self.client.follower_reads.read_as_replica(
             &self.request,
             last_remote_reply_us,
             deadline,
         );
-        let reply = Box::pin(reading).await?; // On the heap: every request that waits would be as large.
+        let reply = Box::pin(reading).await?; // Boxed to keep the future of `run` small.
         if self.client.local.has_changed_since(&self.request, &read_set) {
-            // It is behind all that this replica has told, but may be older than what a leader has told meanwhile.
-            let has_heard = self.has_heard() && !planted(Bug::CaughtUpTakenForNew);
-            if has_heard { self.note_late() } else { self.note_asked() }
+            // The reply is at least as new as all earlier replies of this replica, but may be older
+            // than one that a remote leader has sent in the meantime.
+            let has_remote_reply = self.has_remote_reply() && !planted(Bug::CaughtUpTakenForNew);
+            if has_remote_reply { self.extend_interval() } else { self.restart_interval() }
         }
         Some(reply)
     }
 
-    /// Whether a leader elsewhere has answered this connection since this was asked.
-    fn has_heard(&self) -> bool {
-        self.caller
-            .as_ref()
-            .is_some_and(|caller| caller.order.has_remote_reply_since(self.span.first))
-    }
-
-    /// Whoever is said to lead; if nobody is, somebody who should know.
-    fn whom_to_ask(&self, leader: Option<ReplicaId>) -> Option<ReplicaId> {
-        let (group, tries) = (self.request.group, self.tries as usize);
+    /// Returns the node to forward to: the reported leader or, if there is none, a node that may
+    /// know the leader. Returns `None` to wait and try this node again.
+    fn forward_target(&self, leader: Option<ReplicaId>) -> Option<ReplicaId> {
+        let (group, attempt_count) = (self.request.group, self.attempt_count as usize);
         match leader {
             Some(leader) => Some(leader).filter(|leader| !self.client.context.is_self(*leader)),
             None if !self.client.learns_of_leader(group) => {
-                self.client.placement.node_to_ask(group, tries)
+                self.client.placement.node_to_ask(group, attempt_count)
             }
-            // The map may promise this node a vote for which it has to learn first, and nobody teaches it yet.
-            None if tries.is_multiple_of(HEARS_WITHIN) => {
-                self.client.placement.node_to_ask(group, tries / HEARS_WITHIN)
+            // The map may list this node as a voter before the leader replicates to it. It then
+            // gets no heartbeats, so it has to ask another node occasionally.
+            None if attempt_count.is_multiple_of(LEADER_PROBE_INTERVAL) => {
+                self.client.placement.node_to_ask(group, attempt_count / LEADER_PROBE_INTERVAL)
             }
             None => None,
         }
     }
 
-    async fn lead_within(&self, attempt: Attempt, deadline: u64) -> Result<Reply, Unserved> {
-        let left = deadline.saturating_sub(runtime::clock::monotonic_us());
-        let led = pin!(self.client.local.lead(&self.request, attempt));
-        match runtime::timeout(Duration::from_micros(left), led).await {
-            Ok(result) => result,
-            Err(_) => Err(Unserved::Unsure),
-        }
-    }
-
-    /// The group has forgotten the session. `Some`: the client must hear that nobody knows.
-    fn session_gone(&mut self) -> Option<Reply> {
-        let session = self.request.stamp?.session;
-        self.answered();
-        self.client.client_sessions.borrow_mut()[self.request.group as usize].forget(session);
-        self.tried.then(|| timed_out(true))
-    }
-
-    /// Numbers the write, opening a session first if there is none. Whether it has a number now.
-    async fn number(&mut self, deadline: u64) -> bool {
-        let group = self.request.group;
-        self.request.stamp = self.client.client_sessions.borrow_mut()[group as usize].stamp();
-        if self.request.stamp.is_some() {
-            return true;
-        }
-        if self.client.client_sessions.borrow()[group as usize].opening {
-            runtime::sleep(SESSION_PAUSE).await;
-            return false;
-        }
-        let opening = Opening::begin(&self.client, group);
-        let task = Task::OpenSession { nonce: runtime::random_u64() };
-        let request = Request::new(group, task);
-        let left = deadline.saturating_sub(runtime::clock::monotonic_us());
-        let opened = Box::pin(RetryLoop::new(&self.client, request, false).run());
-        let opened = runtime::timeout(Duration::from_micros(left), opened).await;
-        opening.answered();
-        if let Ok(Reply::Integer(id)) = opened {
-            let mut client_sessions = self.client.client_sessions.borrow_mut();
-            let client_session = &mut client_sessions[group as usize];
-            client_session.session = Some(id as u64);
-            self.request.stamp = client_session.stamp();
-        }
-        self.request.stamp.is_some()
-    }
-
-    /// `MOVED`, if the leader is a member whose client address is known.
+    /// Returns a `MOVED` reply, if the task has a key and the leader's client address is known.
     fn moved(&self, leader: ReplicaId) -> Option<Reply> {
         let slot = match &self.request.task {
             Task::Command(owned) => {
@@ -460,7 +347,7 @@ impl RetryLoop {
                 slot?
             }
             Task::Versions(keys) => slots::slot(keys.first()?),
-            // The node that was asked sees to it.
+            // These tasks are always forwarded.
             Task::Flush { .. }
             | Task::Range { .. }
             | Task::OpenSession { .. }
@@ -474,13 +361,172 @@ impl RetryLoop {
             | Task::Value { .. } => return None,
         };
         let address = self.client.placement.client_address(leader)?;
-        // No brackets around IPv6: clients cut at the last colon.
+        // No brackets around an IPv6 address: clients split at the last colon.
         Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))
+    }
+
+    /// Forwards the request to the presumed leader.
+    async fn forward(&mut self, leader: ReplicaId, deadline: u64) -> Answer {
+        count(&self.client.forwarded);
+        self.restart_interval(); // The local attempt may have taken a while to fail.
+        let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
+        let answer = match forwarded.await {
+            (Answer::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => Answer::Lost,
+            (answer, is_late) => {
+                let is_delayed = !self.is_write && buggify_sometimes(BuggifyPoint::AnswerLate);
+                if is_delayed {
+                    runtime::sleep(2 * RETRY_PAUSE).await;
+                }
+                if is_late || is_delayed {
+                    self.extend_interval();
+                }
+                self.interval.remote_reply = Some((leader, self.tick()));
+                answer
+            }
+        };
+        let served_by = matches!(answer, Answer::Reply(_)).then_some(leader);
+        if let (Some(caller), Some(_)) = (&self.caller, served_by) {
+            caller.order.record_remote_reply();
+        }
+        self.client.client_sessions.borrow_mut()[self.request.group as usize].leader = served_by;
+        // Only these two replies guarantee that the other node did not log the request.
+        let had_no_effect =
+            matches!(answer, Answer::Unserved(Unserved::Leader(_) | Unserved::NoSession));
+        self.may_be_logged |= !had_no_effect;
+        answer
+    }
+
+    /// Assigns a request id to the write, opening a session if necessary. Returns whether it
+    /// succeeded.
+    async fn assign_request_id(&mut self, deadline: u64) -> bool {
+        let group = self.request.group;
+        self.request.stamp =
+            self.client.client_sessions.borrow_mut()[group as usize].next_request_id();
+        if self.request.stamp.is_some() {
+            return true;
+        }
+        if self.client.client_sessions.borrow()[group as usize].is_opening {
+            runtime::sleep(SESSION_PAUSE).await;
+            return false;
+        }
+        let opening = OpeningGuard::begin(&self.client, group);
+        let task = Task::OpenSession { nonce: runtime::random_u64() };
+        let request = Request::new(group, task);
+        let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
+        let opened = Box::pin(RetryLoop::new(&self.client, request, false).run());
+        let opened = runtime::timeout(Duration::from_micros(remaining_us), opened).await;
+        opening.finish();
+        if let Ok(Reply::Integer(id)) = opened {
+            let mut client_sessions = self.client.client_sessions.borrow_mut();
+            let client_session = &mut client_sessions[group as usize];
+            client_session.session = Some(id as u64);
+            self.request.stamp = client_session.next_request_id();
+        }
+        self.request.stamp.is_some()
+    }
+
+    /// Releases the request id, which will not be sent again.
+    fn release_request_id(&mut self) {
+        if let Some(request_id) = self.request.stamp.take() {
+            self.client.client_sessions.borrow_mut()[self.request.group as usize]
+                .complete(request_id);
+        }
+    }
+
+    /// Handles a session that the group no longer knows. Returns "outcome unknown" if the write may
+    /// have been applied, or `None` if it can be retried in a new session.
+    fn handle_unknown_session(&mut self) -> Option<Reply> {
+        let session = self.request.stamp?.session;
+        self.release_request_id();
+        self.client.client_sessions.borrow_mut()[self.request.group as usize].forget(session);
+        self.may_be_logged.then(|| timed_out(true))
+    }
+
+    /// Tells the pipeline whether the write is in this node's log. Later writes to the same hash
+    /// slot wait for that.
+    fn set_logged(&self, is_logged: bool) {
+        if let Some(permit) = &self.permit {
+            permit.set_logged(is_logged);
+        }
+    }
+
+    /// Returns whether an earlier write of the connection to the same hash slot is still running.
+    /// That write may yet be retried, and this request must not overtake it.
+    fn has_earlier_write(&self) -> bool {
+        self.permit.as_ref().is_some_and(Permit::has_earlier_write)
+    }
+
+    /// Returns whether earlier reads of the connection are still running.
+    fn has_earlier_reads(&self) -> bool {
+        self.permit.as_ref().is_some_and(Permit::has_earlier_reads)
+    }
+
+    /// See `Permit::reads_before`.
+    fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
+        self.permit.as_ref().and_then(Permit::reads_before)
+    }
+
+    /// Buffers a reply until the earlier reads have finished.
+    ///
+    /// If the reply is already known to be possibly stale, it is dropped instead and the read is
+    /// retried at once. This happens only once: otherwise each read of a long pipeline could cause
+    /// another retry of all reads after it.
+    fn buffer_reply(&mut self, reply: Reply) {
+        let may_be_stale = |permit: &Permit| permit.may_be_stale(self.interval);
+        if !self.retried_early && self.permit.as_ref().is_some_and(may_be_stale) {
+            self.retried_early = true;
+        } else {
+            self.pending_attempt = Some((Attempt::Answered(reply), ReadSet::NotNeeded));
+        }
+    }
+
+    /// Records the read interval and returns whether the reply may be sent. See
+    /// `Permit::finish_read`.
+    fn finish_read(&self) -> bool {
+        // One part of a multi-part read only reports its interval. `Router::run_job` checks the
+        // order for the whole command.
+        if let Some(parts) = self.caller.as_ref().and_then(|caller| caller.parts.as_ref()) {
+            let groups = match &self.request.task {
+                Task::Range { groups, .. } => groups.as_slice(),
+                _ => &[self.request.group],
+            };
+            parts
+                .borrow_mut()
+                .extend(groups.iter().map(|&group| ReadInterval { group, ..self.interval }));
+        }
+        self.is_write || self.permit.as_ref().is_none_or(|permit| permit.finish_read(self.interval))
+    }
+
+    /// Resets the read interval to now, because the keys are looked up at this point.
+    fn restart_interval(&mut self) {
+        self.interval = ReadInterval::at(self.request.group, self.tick());
+    }
+
+    /// Extends the read interval to now: the reply may reflect any state since the interval began.
+    fn extend_interval(&mut self) {
+        self.interval.end = self.tick();
+        if planted(Bug::LateTakenForNew) {
+            self.interval.start = self.interval.end;
+        }
+    }
+
+    /// Returns whether a remote leader has replied to this connection since the read interval
+    /// began.
+    fn has_remote_reply(&self) -> bool {
+        self.caller
+            .as_ref()
+            .is_some_and(|caller| caller.order.has_remote_reply_since(self.interval.start))
+    }
+
+    fn tick(&self) -> LogicalTime {
+        self.caller.as_ref().map_or(0, |caller| caller.order.tick())
     }
 }
 
-pub(crate) fn timed_out(maybe_done: bool) -> Reply {
-    if maybe_done && !planted(Bug::TimeoutReportedAsFailure) {
+/// Returns the timeout error: "outcome unknown" if a write may have been applied, otherwise
+/// "nothing was changed".
+pub(crate) fn timed_out(may_be_applied: bool) -> Reply {
+    if may_be_applied && !planted(Bug::TimeoutReportedAsFailure) {
         ErrorKind::Timeout.reply(
             "no quorum answered in time; the outcome is unknown: the write may or may not happen",
         )

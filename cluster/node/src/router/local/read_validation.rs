@@ -1,7 +1,9 @@
-//! Whether a read that had to wait tells of what was there when it was asked.
+//! Detects whether the keys of a delayed read changed while it waited.
 //!
-//! Reads of one pipeline run side by side, and a later one must not tell of an older state. One whose value has to come
-//! from the disk is answered after those behind it: that does no harm, unless one of its keys was written meanwhile.
+//! The reads of a pipeline run concurrently, and a later read must not return an older state than
+//! an earlier one. A read that waits for the disk is evaluated after the reads that follow it. That
+//! is harmless unless one of its keys was written in the meantime; only then must its read interval
+//! be moved.
 
 use evenkeel_core::placement::slots;
 use evenkeel_wire::command::parse;
@@ -10,48 +12,49 @@ use crate::command::{self, Request, Task};
 use crate::context::now;
 use crate::replication::Attempt;
 use crate::router::local::LocalExecutor;
-use crate::state_machine::{ABSENT, token_of};
+use crate::state_machine::{ABSENT, watch_token};
 
-/// What a read saw at its first look.
+/// The state that a read saw at its first attempt.
 #[derive(Debug)]
 pub(crate) enum ReadSet {
-    /// Its answer.
-    Enough,
-    /// Somebody else may have led by then, or nobody knows what it is about: only its last look counts.
-    Unsure,
-    /// The versions of its keys, as `WATCH` has them: one that came and went is not as it was.
+    /// No validation is needed, for example because the first attempt produced the reply.
+    NotNeeded,
+    /// Another node may have been the leader, or the keys are unknown. The read always counts as
+    /// changed.
+    Unknown,
+    /// The `WATCH` tokens of the keys. They also change if a key is created and deleted again.
     Versions(Box<[Version]>),
 }
 
-/// What is known of a key without asking the disk.
+/// A key's version, as far as it is known without a disk read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Version {
-    Is(u64),
-    /// It may be shelved: it is as it was when this slot was applied.
+    Exact(u64),
+    /// The key may be spilled. It was last changed at or before this log index.
     AsOf(u64),
 }
 
 impl LocalExecutor {
-    /// What the first try at a request saw, which came to `attempt` just now.
+    /// Returns the read set of a request whose first attempt has just returned `attempt`.
     pub(crate) fn read_set(&self, request: &Request, attempt: &Attempt) -> ReadSet {
         match attempt {
-            Attempt::Confirming(_) => ReadSet::Unsure,
+            Attempt::Confirming(_) => ReadSet::Unknown,
             Attempt::Fetch(_) | Attempt::Proposed { .. } if request.stamp.is_none() => {
                 match self.groups.get(request.group).lease_holds(now()) {
-                    true => self.look(request),
-                    false => ReadSet::Unsure,
+                    true => self.current_read_set(request),
+                    false => ReadSet::Unknown,
                 }
             }
-            _ => ReadSet::Enough,
+            _ => ReadSet::NotNeeded,
         }
     }
 
-    /// What a command would be told of now. A key that is over counts as gone once the log says so: it may be there
-    /// a little longer.
-    pub(crate) fn look(&self, request: &Request) -> ReadSet {
-        let Task::Command(owned) = &request.task else { return ReadSet::Unsure };
+    /// Returns the current versions of a command's keys. An expired key counts as absent once the
+    /// shard's logged time has reached its expiry, even if it is not deleted yet.
+    pub(crate) fn current_read_set(&self, request: &Request) -> ReadSet {
+        let Task::Command(owned) = &request.task else { return ReadSet::Unknown };
         let arguments = owned.arguments();
-        let Ok(command) = parse(&arguments) else { return ReadSet::Unsure };
+        let Ok(command) = parse(&arguments) else { return ReadSet::Unknown };
         let (group, store) = (self.groups.get(request.group), self.storage.store());
         let machine = group.machine();
         let is_unknown = |slot, key| {
@@ -59,23 +62,23 @@ impl LocalExecutor {
         };
         let version = |key| match is_unknown(slots::slot(key), key) {
             true => Version::AsOf(machine.applied.0),
-            false => Version::Is(token_of(&store, &machine.vanished, key, machine.time_ms)),
+            false => Version::Exact(watch_token(&store, &machine.vanished, key, machine.time_ms)),
         };
         let versions: Box<[Version]> = command::keys(&command).map(version).collect();
-        // Whoever asks for all keys names none.
-        if versions.is_empty() { ReadSet::Unsure } else { ReadSet::Versions(versions) }
+        // A command over all keys names none.
+        if versions.is_empty() { ReadSet::Unknown } else { ReadSet::Versions(versions) }
     }
 
-    /// Whether an answer of this very moment may be news to whoever asked at that time.
+    /// Returns whether a reply computed now may differ from one computed when `read_set` was taken.
     pub(crate) fn has_changed_since(&self, request: &Request, read_set: &ReadSet) -> bool {
         match read_set {
-            ReadSet::Enough => false,
-            ReadSet::Unsure => true,
-            ReadSet::Versions(then) => match self.look(request) {
+            ReadSet::NotNeeded => false,
+            ReadSet::Unknown => true,
+            ReadSet::Versions(before) => match self.current_read_set(request) {
                 ReadSet::Versions(now) => {
-                    now.iter().zip(then).any(|(now, then)| now.may_differ_from(*then))
+                    now.iter().zip(before).any(|(now, before)| now.may_differ_from(*before))
                 }
-                ReadSet::Enough | ReadSet::Unsure => false,
+                ReadSet::NotNeeded | ReadSet::Unknown => false,
             },
         }
     }
@@ -84,9 +87,11 @@ impl LocalExecutor {
 impl Version {
     fn may_differ_from(self, earlier: Version) -> bool {
         match (earlier, self) {
-            (Version::Is(then), Version::Is(now)) => then != now,
-            (Version::AsOf(slot), Version::Is(now) | Version::AsOf(now)) => slot < now & !ABSENT,
-            (Version::Is(_), Version::AsOf(_)) => true,
+            (Version::Exact(before), Version::Exact(now)) => before != now,
+            (Version::AsOf(index), Version::Exact(now) | Version::AsOf(now)) => {
+                index < now & !ABSENT
+            }
+            (Version::Exact(_), Version::AsOf(_)) => true,
         }
     }
 }

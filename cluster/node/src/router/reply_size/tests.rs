@@ -15,10 +15,10 @@ fn transaction(lines: &[&str]) -> Vec<OwnedCommand> {
     lines.iter().map(command).collect()
 }
 
-/// Goal: a transaction is judged by what its own commands leave behind. Method: each is followed by sixteen looks at
-/// the key; whole values of a MiB are too much, halves are not.
+/// The estimate accounts for the transaction's own writes. Each command is followed by 16 reads of
+/// the key, which exceed the limit with a value of 1 MiB but not with half of that.
 #[test]
-fn a_transaction_is_refused_by_what_it_would_return() {
+fn a_transaction_is_refused_if_its_reply_would_be_too_large() {
     let [large, half] = [1, 2].map(|share| "v".repeat(VALUE_SIZE_MAX / share));
     let is_refused = |first: &str, size_before: usize| {
         let first = first.replace("LARGE", &large).replace("HALF", &half);
@@ -42,7 +42,7 @@ fn a_transaction_is_refused_by_what_it_would_return() {
     ] {
         assert_eq!(is_refused(first, size_before), expected, "{first} after {size_before}");
     }
-    // A part of a value counts as what it is.
+    // `GETRANGE` counts only the requested range.
     let parts = |line| refuse_transaction(&transaction(&[line; 17]), |_| VALUE_SIZE_MAX).is_some();
     assert!(!parts("GETRANGE k 0 99") && !parts("GETRANGE k -9 -1") && parts("GETRANGE k 0 -1"));
     let lines =
@@ -52,10 +52,10 @@ fn a_transaction_is_refused_by_what_it_would_return() {
     );
 }
 
-/// Goal: no reply is larger than `reply_size_max`, and nothing was done for one that would be. Method: sixteen values
-/// of nearly a MiB in shards of their own; asked for together, and one by one in a transaction.
+/// Reads 16 values of almost 1 MiB: across shards, within one shard, and in a transaction. No reply
+/// may exceed `REPLY_SIZE_MAX`.
 #[test]
-fn what_is_put_together_is_bounded_as_a_whole() {
+fn the_reply_limit_applies_to_merged_replies() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 16), 0);
         let engine = evenkeel_engine::Options { segment_size: 8 << 20, ..Default::default() };
@@ -74,14 +74,14 @@ fn what_is_put_together_is_bounded_as_a_whole() {
             let arguments = owned.arguments();
             match node.mget_in_pieces(&parse(&arguments).unwrap(), &PipelineOrder::new()) {
                 Some(Execution::Pending(reply)) => Some(reply.await),
-                Some(Execution::Done(_)) => panic!("it takes a while"),
+                Some(Execution::Done(_)) => panic!("expected a pending reply"),
                 None => None,
             }
         };
         assert_eq!(mget(&words).await, Some(reply_too_large()));
-        assert_eq!(mget(&words[..15]).await, None, "these fit in any case");
+        assert_eq!(mget(&words[..15]).await, None, "15 values always fit");
         assert_eq!(common::run(&node, &["SET", "key-0", "small"]).await, Reply::OK);
-        assert_eq!(mget(&words).await, None, "and so do these now");
+        assert_eq!(mget(&words).await, None, "16 values fit if one is small");
 
         let together: Vec<String> = [String::from("MGET")]
             .into_iter()
@@ -92,16 +92,16 @@ fn what_is_put_together_is_bounded_as_a_whole() {
         }
         let words: Vec<&str> = together.iter().map(String::as_str).collect();
         let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        assert_eq!(mget(&bytes).await, None, "one shard answers as of one moment");
+        assert_eq!(mget(&bytes).await, None, "a single shard is read atomically");
         assert_eq!(common::run(&node, &words).await, reply_too_large());
 
-        let looks = transaction(&["GET key-1"; 16]);
-        assert_eq!(exec(&node, &looks, &PipelineOrder::new()).await, reply_too_large());
-        assert!(matches!(exec(&node, &looks[..15], &PipelineOrder::new()).await, Reply::Array(_)));
+        let reads = transaction(&["GET key-1"; 16]);
+        assert_eq!(exec(&node, &reads, &PipelineOrder::new()).await, reply_too_large());
+        assert!(matches!(exec(&node, &reads[..15], &PipelineOrder::new()).await, Reply::Array(_)));
     });
 }
 
-/// Begins a transaction in `default` at once.
+/// Starts a transaction in `default` without waiting for the future to be polled.
 fn exec(
     node: &Rc<Node>,
     commands: &[OwnedCommand],
@@ -110,7 +110,7 @@ fn exec(
     common::reply(node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], order))
 }
 
-async fn roomy_node() -> Rc<Node> {
+async fn node_with_large_segments() -> Rc<Node> {
     let engine = evenkeel_engine::Options { segment_size: 8 << 20, ..Default::default() };
     let config = crate::config::NodeConfig { engine, ..common::config(&common::cluster(1, 1), 0) };
     let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -118,38 +118,37 @@ async fn roomy_node() -> Rc<Node> {
     node
 }
 
-/// Goal: a transaction is judged by what there is when its turn has come. Method: what makes its key large waits
-/// before it, for a flush.
+/// The write that makes the key large is still queued behind `FLUSHDB` when the transaction
+/// arrives.
 #[test]
-fn a_transaction_is_judged_when_it_is_evaluated() {
+fn reply_size_is_checked_when_a_transaction_is_evaluated() {
     runtime::block_on(async {
-        let (node, order) = (roomy_node().await, PipelineOrder::new());
+        let (node, order) = (node_with_large_segments().await, PipelineOrder::new());
         let begin = |words| common::begin(&node, KEYSPACE_DEFAULT, words, &order);
         let (flush, grow) = (begin(&["FLUSHDB"]), begin(&["SETRANGE", "k", "1048575", "x"]));
-        let looks = exec(&node, &transaction(&["GET k"; 16]), &order);
+        let reads = exec(&node, &transaction(&["GET k"; 16]), &order);
         assert_eq!((flush.await, grow.await), (Reply::OK, Reply::Integer(1 << 20)));
-        assert!(looks.await == reply_too_large());
+        assert!(reads.await == reply_too_large());
     });
 }
 
-/// Goal: a transaction that writes too much is refused before it has made all of that. Method: 150 MiB; the refusal
-/// says that it got to two.
+/// The transaction would write 150 MiB. The error shows that evaluation stopped at 2 MiB.
 #[test]
-fn a_transaction_stops_at_what_fits_an_entry() {
+fn a_transaction_stops_at_the_entry_size_limit() {
     runtime::block_on(async {
-        let node = roomy_node().await;
+        let node = node_with_large_segments().await;
         let lines: Vec<String> =
             (0..150).map(|key| format!("SETRANGE {{k}}{key} 1048575 x")).collect();
         let commands = transaction(&lines.iter().map(String::as_str).collect::<Vec<_>>());
         let Reply::Error(text) = exec(&node, &commands, &PipelineOrder::new()).await else {
-            panic!("it is refused");
+            panic!("expected an error");
         };
         assert!(text.starts_with("ERR the request writes 2097"), "{text}");
         assert_eq!(common::run(&node, &["EXISTS", "{k}0"]).await, Reply::Integer(0));
     });
 }
 
-/// Goal: in `cache`, where commands take effect one by one, a transaction is refused before the first.
+/// Commands in `cache` take effect one by one, so the size must be checked before the first one.
 #[test]
 fn a_transaction_in_cache_is_refused_before_it_changes_anything() {
     runtime::block_on(async {

@@ -16,7 +16,7 @@ async fn node() -> Rc<Node> {
     node
 }
 
-/// Sets so many keys of one hash slot.
+/// Sets `count` keys in one hash slot.
 async fn set_many(node: &Rc<Node>, name: &str, count: usize) {
     let keys: Vec<String> = (0..count).map(|number| format!("{{t}}{name}-{number}")).collect();
     let pairs = keys.iter().flat_map(|key| [key.as_str(), "v"]);
@@ -24,36 +24,37 @@ async fn set_many(node: &Rc<Node>, name: &str, count: usize) {
     assert_eq!(common::run(node, &words).await, Reply::OK);
 }
 
-/// Goal: what was there before a flush is gone, though it is written to all the time. Method: a counter that begins
-/// at a million, behind keys that take several entries.
+/// A counter starts at one million and is incremented throughout. It sorts after enough keys to
+/// fill several entries.
 #[test]
-fn a_counter_begins_anew_after_a_flush() {
+fn flushdb_deletes_a_key_that_is_written_continuously() {
     runtime::block_on(async {
         let node = node().await;
         set_many(&node, "old", 4 * COUNT_MAX).await;
         assert!(slots::slot(b"t") < slots::slot(b"{x}"));
         assert_eq!(common::run(&node, &["SET", "{x}", "1000000"]).await, Reply::OK);
-        let counts = Rc::new(Cell::new(true));
-        let counting = runtime::spawn({
-            let (node, counts) = (Rc::clone(&node), Rc::clone(&counts));
+        let is_running = Rc::new(Cell::new(true));
+        let incrementer = runtime::spawn({
+            let (node, is_running) = (Rc::clone(&node), Rc::clone(&is_running));
             async move {
-                while counts.get() {
+                while is_running.get() {
                     common::run(&node, &["INCR", "{x}"]).await;
                 }
             }
         });
         assert_eq!(common::run(&node, &["FLUSHDB"]).await, Reply::OK);
-        counts.set(false);
-        counting.await;
+        is_running.set(false);
+        incrementer.await;
         let count = common::run(&node, &["INCR", "{x}"]).await;
         assert!(matches!(count, Reply::Integer(1..1_000_000)), "{count:?}");
         assert_eq!(common::run(&node, &["DBSIZE"]).await, Reply::Integer(1));
     });
 }
 
-/// Goal: no value gets away under another name. Method: it is renamed, and that is not applied when the flush comes.
+/// A `RENAME` is proposed but not applied when `FLUSHDB` is evaluated. The value must not survive
+/// under its new key.
 #[test]
-fn what_is_only_proposed_is_flushed_too() {
+fn flushdb_deletes_proposed_keys() {
     runtime::block_on(async {
         let node = node().await;
         assert_eq!(common::run(&node, &["SET", "a", "old"]).await, Reply::OK);
@@ -65,27 +66,27 @@ fn what_is_only_proposed_is_flushed_too() {
     });
 }
 
-/// Goal: a flush ends, and has come to every key, though all are written again as soon as they are gone. Method: its
-/// steps are evaluated and not applied.
+/// The steps are evaluated but not applied, as if every key were rewritten right after its
+/// deletion. The command must still visit every key and finish.
 #[test]
-fn whoever_writes_all_the_time_does_not_hold_a_flush_up() {
+fn flushdb_finishes_under_continuous_writes() {
     runtime::block_on(async {
         let node = node().await;
         set_many(&node, "new", 2 * COUNT_MAX + 5).await;
         let (store, overlay) = (node.storage.store(), Overlay::default());
-        let ask =
+        let run_step =
             |from| step(&store, &overlay, node.context.slots_of(1), LogIndex(0), from).unwrap();
         let (mut keys, mut from, mut step_count) = (Vec::new(), Some(0), 0);
         while from.is_some() {
-            let (Reply::Array(said), writes) = ask(from) else { panic!("it has a cursor") };
+            let (Reply::Array(parts), writes) = run_step(from) else { panic!("expected an array") };
             keys.extend(writes.iter().map(|write| write.key().clone()));
-            from = if let [_, Reply::Integer(next)] = said[..] { Some(next as u64) } else { None };
+            from = if let [_, Reply::Integer(next)] = parts[..] { Some(next as u64) } else { None };
             step_count += 1;
             assert!(step_count <= 3);
         }
         keys.sort();
         keys.dedup();
         assert_eq!(keys.len(), 2 * COUNT_MAX + 5);
-        assert_eq!(ask(None).0, Reply::Integer(0), "an older release asks until it hears this");
+        assert_eq!(run_step(None).0, Reply::Integer(0), "an older release repeats until it gets 0");
     });
 }

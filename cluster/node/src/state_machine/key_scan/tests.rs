@@ -14,53 +14,54 @@ fn store(keys: impl Iterator<Item = String>) -> Store {
 
 fn call(store: &Store, cursor: u64, pattern: &str) -> (u64, Vec<Reply>) {
     let filter = Filter::new(Some(pattern.as_bytes()), None);
-    scan::parts(walk(store, 0..SLOT_COUNT, cursor, filter, 10, 0).unwrap()).unwrap()
+    scan::parts(scan_page(store, 0..SLOT_COUNT, cursor, filter, 10, 0).unwrap()).unwrap()
 }
 
-/// What each call shows that shows anything, with `between` any two.
-fn parts(store: &mut Store, pattern: &str, mut between: impl FnMut(&mut Store)) -> Vec<Vec<Reply>> {
-    let (mut cursor, mut parts) = (0, Vec::new());
+/// Runs a full scan and returns its non-empty pages. Calls `between` after every call but the last.
+fn pages(store: &mut Store, pattern: &str, mut between: impl FnMut(&mut Store)) -> Vec<Vec<Reply>> {
+    let (mut cursor, mut pages) = (0, Vec::new());
     loop {
         let (next, keys) = call(store, cursor, pattern);
-        parts.extend(Some(keys).filter(|keys| !keys.is_empty()));
+        pages.extend(Some(keys).filter(|keys| !keys.is_empty()));
         if next == 0 {
-            return parts;
+            return pages;
         }
         cursor = next;
         between(store);
     }
 }
 
-/// Goal: a slot that is walked in parts shows every key that stays exactly once. Method: others come between the parts.
+/// Other keys are inserted into the same hash slot between the calls.
 #[test]
-fn parts_of_a_slot_make_the_whole() {
+fn a_slot_scanned_in_pages_returns_each_stable_key_once() {
     let (mut store, mut count) = (store((0..20_000).map(|key| format!("{{t}}stays {key}"))), 0);
-    let parts = parts(&mut store, "*stays*", |store| {
+    let pages = pages(&mut store, "*stays*", |store| {
         for key in (count..count + 100).map(|key| format!("{{t}}comes {key}")) {
             store.put(slots::slot(b"t"), key.as_bytes(), b"", 1, 0, None);
         }
         count += 100;
     });
-    assert!((5..8).contains(&parts.len()), "{} parts", parts.len());
-    let shown: Vec<String> = parts.concat().iter().map(|key| format!("{key:?}")).collect();
-    assert_eq!([shown.len(), shown.iter().collect::<BTreeSet<_>>().len()], [20_000; 2]);
+    assert!((5..8).contains(&pages.len()), "{} pages", pages.len());
+    let returned: Vec<String> = pages.concat().iter().map(|key| format!("{key:?}")).collect();
+    assert_eq!([returned.len(), returned.iter().collect::<BTreeSet<_>>().len()], [20_000; 2]);
 }
 
-/// Goal: a reply fits between nodes, and nobody waits long for a pattern, however long the keys of one slot are.
+/// Long keys in one hash slot must neither make a reply too large to forward nor make pattern
+/// matching slow.
 #[test]
-fn long_keys_come_in_smaller_parts() {
+fn long_keys_give_smaller_pages() {
     let mut store = store((0..700).map(|key| format!("{{t}}{key:x<4000}")));
     let mut lens = |pattern: &str| -> Vec<usize> {
-        parts(&mut store, pattern, |_| ()).iter().map(Vec::len).collect()
+        pages(&mut store, pattern, |_| ()).iter().map(Vec::len).collect()
     };
     assert_eq!(lens("*"), [262, 262, 176]);
     assert_eq!(lens("{t}*"), [262, 262, 176]);
     assert_eq!(lens(&format!("*{}", "x".repeat(20))), [100; 7]);
 }
 
-/// Goal: nothing is missed by a cursor that an earlier release has given for the middle of a slot.
+/// A mid-slot cursor from an earlier release must not skip keys.
 #[test]
-fn another_order_begins_its_slot_anew() {
+fn a_cursor_from_an_earlier_release_restarts_its_slot() {
     let store = store((0..100).map(|key| format!("{{t}}{key}")));
     let cursor = Place { slot: slots::slot(b"t"), hash: 1 << 38 | 0xff_0000 }.cursor();
     assert_eq!(call(&store, cursor, "*").1.len(), 100);

@@ -5,24 +5,24 @@ use evenkeel_engine::store::{Eviction, StoreOptions, Tier, Value};
 use super::*;
 use crate::encoding::entry::{Conditions, RequestId, encode};
 
-/// A ballot of the round, led by the replica, opened by the slot.
+/// Returns the term of `replica` in `round`, which began at the log index `opening`.
 fn term(round: u64, replica: u64, opening: u64) -> LeaderTerm {
     LeaderTerm { ballot: Ballot { round, replica: ReplicaId(replica) }, opening }
 }
 
-/// A write of `x` that relies on what slot `relies_on` wrote.
+/// Returns a write of `x` on the condition that `x` has the version `relies_on`.
 fn write(term_of_evaluation: LeaderTerm, relies_on: u64, value: &[u8]) -> Bytes {
     put(term_of_evaluation, vec![(b"x", relies_on)], value)
 }
 
-/// One that relies on nothing.
+/// Returns an unconditional write of `x`.
 fn blind(term_of_evaluation: LeaderTerm, value: &[u8]) -> Bytes {
     put(term_of_evaluation, Vec::new(), value)
 }
 
 fn put(term_of_evaluation: LeaderTerm, conditions: Vec<(&[u8], u64)>, value: &[u8]) -> Bytes {
-    let kept = |(key, version)| (Bytes::copy_from_slice(key), version);
-    let conditions: Vec<_> = conditions.into_iter().map(kept).collect();
+    let owned = |(key, version)| (Bytes::copy_from_slice(key), version);
+    let conditions: Vec<_> = conditions.into_iter().map(owned).collect();
     let context = WriteContext {
         term_of_evaluation,
         time_ms: 1,
@@ -35,8 +35,8 @@ fn put(term_of_evaluation: LeaderTerm, conditions: Vec<(&[u8], u64)>, value: &[u
     batch.finish()
 }
 
-/// The value of `x` after these writes, from slot 1 on.
-fn after(writes: &[Bytes]) -> Vec<u8> {
+/// Applies the entries from log index 1 on and returns the value of `x`.
+fn value_after(writes: &[Bytes]) -> Vec<u8> {
     let mut store = Store::new(StoreOptions {
         tier: Tier::BackedByLog,
         memory_bytes_max: 1 << 20,
@@ -44,52 +44,59 @@ fn after(writes: &[Bytes]) -> Vec<u8> {
         slot_of: slots::slot,
     });
     let mut machine = StateMachine::default();
-    for (slot, payload) in (1..).map(LogIndex).zip(writes) {
-        let home = Location { segment: 0, offset: 0, size: 0 };
-        machine.apply(slot, payload, home, &mut store);
+    for (index, payload) in (1..).map(LogIndex).zip(writes) {
+        let location = Location { segment: 0, offset: 0, size: 0 };
+        machine.apply(index, payload, location, &mut store);
         let bytes = machine.encode();
         assert_eq!(StateMachine::decode(&mut Reader::new(&bytes)), Some(machine.clone()));
     }
     let found = store.peek(slots::slot(b"x"), b"x").unwrap();
-    let Value::Memory(value) = found.value else { panic!("nothing leaves memory here") };
+    let Value::Memory(value) = found.value else { panic!("the value must be in memory") };
     value.to_vec()
 }
 
-/// Goal: an acknowledged write is not undone by entries of a deposed leader that come back. Method: its
-/// slot 2 went to another leader, its slot 3 relies on slot 2.
+/// Index 2 goes to another leader's write, and the deposed leader's entry at index 3, which depends
+/// on its own index 2, is recovered. It must not overwrite the acknowledged write.
 #[test]
-fn what_a_deposed_leader_built_on_its_own_entries_falls_with_them() {
+fn a_stale_term_write_has_no_effect_if_its_dependency_was_replaced() {
     let first = write(term(1, 7, 0), 0, b"a");
-    let we = term(2, 7, 1);
-    let (ours, built_on_ours) = (write(we, 1, b"ab"), write(we, 2, b"abc"));
-    assert_eq!(after(&[first.clone(), ours.clone(), built_on_ours.clone()]), b"abc");
-    // A later round, and a higher ballot of the same round: two candidates may both have led in it.
-    for they in [term(3, 8, 1), term(2, 8, 1)] {
-        let theirs = write(they, 1, b"aX");
-        assert_eq!(after(&[first.clone(), theirs, built_on_ours.clone()]), b"aX");
+    let our_term = term(2, 7, 1);
+    let (ours, built_on_ours) = (write(our_term, 1, b"ab"), write(our_term, 2, b"abc"));
+    assert_eq!(value_after(&[first.clone(), ours.clone(), built_on_ours.clone()]), b"abc");
+    // The other leader has a later round, or a higher ballot in the same round.
+    for their_term in [term(3, 8, 1), term(2, 8, 1)] {
+        let theirs = write(their_term, 1, b"aX");
+        assert_eq!(value_after(&[first.clone(), theirs, built_on_ours.clone()]), b"aX");
     }
-    // What was chosen before the ballot began may be relied on, whoever wrote it.
-    assert_eq!(after(&[first, ours, write(term(4, 8, 2), 2, b"abY")]), b"abY");
+    // A write may depend on any entry committed before its term began.
+    assert_eq!(value_after(&[first, ours, write(term(4, 8, 2), 2, b"abY")]), b"abY");
 }
 
-/// Goal: of two writes of one pipeline the second never takes effect without the first. Method: a leader's slot 2 is
-/// lost, and its slot 3 comes back behind the opening of the next leader; it relies on nothing.
+/// A leader's entry at index 2 is lost, and its unconditional entry at index 3 is recovered after
+/// the next leader's no-op. The second write of a pipeline must not take effect without the first.
 #[test]
-fn what_a_deposed_leader_wrote_behind_a_lost_entry_is_lost_too() {
+fn a_stale_term_write_has_no_effect_after_a_lost_entry() {
     let first = write(term(1, 7, 0), 0, b"a");
     let (lost, second) = (blind(term(1, 7, 0), b"b"), blind(term(1, 7, 0), b"c"));
-    assert_eq!(after(&[first.clone(), lost, second.clone()]), b"c");
+    assert_eq!(value_after(&[first.clone(), lost, second.clone()]), b"c");
     let opening = encode(&Payload::Noop);
-    assert_eq!(after(&[first.clone(), opening.clone(), second]), b"a");
-    assert_eq!(after(&[first, opening, blind(term(2, 8, 2), b"d")]), b"d");
+    assert_eq!(value_after(&[first.clone(), opening.clone(), second]), b"a");
+    assert_eq!(value_after(&[first, opening, blind(term(2, 8, 2), b"d")]), b"d");
 }
 
 #[test]
-fn the_state_that_an_earlier_release_wrote_is_read() {
+fn state_from_an_earlier_release_is_decoded() {
     let ballot = Ballot { round: 3, replica: ReplicaId(7) };
-    let machine =
-        StateMachine { applied: LogIndex(8), ballot, wrote: 5, ..StateMachine::default() };
+    let machine = StateMachine {
+        applied: LogIndex(8),
+        ballot,
+        last_write_index: 5,
+        ..StateMachine::default()
+    };
     let bytes = machine.encode();
     let old = StateMachine::decode(&mut Reader::new(&bytes[..bytes.len() - 40]));
-    assert_eq!(old, Some(StateMachine { ballot: Ballot::default(), wrote: 0, ..machine }));
+    assert_eq!(
+        old,
+        Some(StateMachine { ballot: Ballot::default(), last_write_index: 0, ..machine })
+    );
 }

@@ -2,14 +2,13 @@ use evenkeel_core::consensus::LogIndex;
 
 use super::*;
 
-/// Goal: whatever a node wrote it reads back, and anything shorter is refused.
 #[test]
-fn states_come_back_whole_or_not_at_all() {
+fn records_round_trip_and_truncated_ones_are_rejected() {
     let ballot = Ballot { round: 3, replica: ReplicaId(9) };
     let mut machine =
         StateMachine { applied: LogIndex(8), time_ms: 5, digest: 6, ..StateMachine::default() };
     machine.sessions.open(7);
-    for state in [
+    for record in [
         MetaRecord::Promised(ballot),
         MetaRecord::Met { name: "node-2".to_string(), replica: ReplicaId(4) },
         MetaRecord::Snapshot {
@@ -21,35 +20,35 @@ fn states_come_back_whole_or_not_at_all() {
         },
         MetaRecord::Part { index: 1, count: 3, bytes: Vec::new() },
     ] {
-        let bytes = state.encode();
-        assert_eq!(MetaRecord::decode(&bytes), Some(state));
-        for view in 0..bytes.len() {
-            assert_eq!(MetaRecord::decode(&bytes[..view]), None, "cut at byte {view}");
+        let bytes = record.encode();
+        assert_eq!(MetaRecord::decode(&bytes), Some(record));
+        for len in 0..bytes.len() {
+            assert_eq!(MetaRecord::decode(&bytes[..len]), None, "truncated at byte {len}");
         }
     }
 }
 
 #[test]
-fn parts_are_a_whole_only_in_order_and_all_of_them() {
-    let state = MetaRecord::Bootstrap { is_initial_member: true, map: (0..=255).collect() };
-    assert_eq!(state.payloads(1_000), [state.encode()], "small enough for one record");
-    let payloads = state.payloads(100);
+fn reassembly_needs_all_parts_in_order() {
+    let record = MetaRecord::Bootstrap { is_initial_member: true, map: (0..=255).collect() };
+    assert_eq!(record.payloads(1_000), [record.encode()], "small enough for one record");
+    let payloads = record.payloads(100);
     assert_eq!(payloads.len(), 3);
     let parts: Vec<_> = payloads
         .iter()
         .map(|payload| match MetaRecord::decode(payload) {
             Some(MetaRecord::Part { index, count, bytes }) => (index, count, bytes),
-            other => panic!("{other:?} is no part"),
+            other => panic!("{other:?} is not a part"),
         })
         .collect();
-    let mut broken_off = Parts::default();
+    let mut assembler = Parts::default();
     let mut add =
-        |(index, count, bytes): &(u32, u32, Vec<u8>)| broken_off.add(*index, *count, bytes);
+        |(index, count, bytes): &(u32, u32, Vec<u8>)| assembler.add(*index, *count, bytes);
     assert_eq!(add(&parts[1]), None, "the first one is missing");
     assert_eq!(add(&parts[0]), Some(None));
     assert_eq!(add(&parts[2]), None, "the second one is missing");
-    assert_eq!(add(&parts[0]), Some(None), "it starts over");
+    assert_eq!(add(&parts[0]), Some(None), "a first part restarts the record");
     assert_eq!(add(&parts[1]), Some(None));
-    assert_eq!(add(&parts[2]), Some(Some(state.encode())));
-    assert_eq!(add(&parts[1]), None, "it is complete");
+    assert_eq!(add(&parts[2]), Some(Some(record.encode())));
+    assert_eq!(add(&parts[1]), None, "the record is already complete");
 }

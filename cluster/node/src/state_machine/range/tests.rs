@@ -23,19 +23,19 @@ fn store(keys: &BTreeSet<String>) -> Store {
     store
 }
 
-/// A page as three leaders give it that share the slots out.
-fn page(store: &Store, range: &KeyRange<'_>, looked_count_max: usize) -> Part {
-    let mut whole = Part::default();
+/// Returns one page, merged from three leaders that each have a third of the hash slots.
+fn page(store: &Store, range: &KeyRange<'_>, examined_max: usize) -> Part {
+    let mut merged = Part::default();
     for leader in 0..3 {
         let time_of = |slot| (slot % 3 == leader).then_some(1);
-        let part = look(store, range, looked_count_max, &Fetched::default(), time_of).unwrap();
+        let part = look(store, range, examined_max, &Fetched::default(), time_of).unwrap();
         let (groups, sent) = Part::decode(part.clone().encode([5, 7].into_iter(), range), range)
-            .expect("what one node says another one reads");
+            .expect("an encoded part decodes");
         assert_eq!((groups, &sent), (vec![5, 7], &part));
-        whole.merge(sent, range);
-        assert!(whole.items.len() <= range.count);
+        merged.merge(sent, range);
+        assert!(merged.items.len() <= range.count);
     }
-    whole
+    merged
 }
 
 fn any_bound() -> impl Strategy<Value = Bound<String>> {
@@ -47,39 +47,39 @@ fn slice(bound: &Bound<String>) -> Bound<&[u8]> {
 }
 
 proptest! {
-    /// Goal: however keys are spread over leaders, and however little each looks at, pages put together are
-    /// the range. Method: as a client does it, from the last key of each page to the next.
+    /// Pages through the range like a client, continuing after the last key of each page, with
+    /// random bounds and limits.
     #[test]
-    fn pages_put_together_are_the_range(
+    fn concatenated_pages_equal_the_range(
         keys in prop::collection::btree_set("[abc]{0,5}", 0..60),
         (min, max) in (any_bound(), any_bound()),
-        (count, looked_count_max) in (1_usize..9, 1_usize..12),
+        (count, examined_max) in (1_usize..9, 1_usize..12),
         (reverse, with_values) in any::<(bool, bool)>(),
     ) {
         let store = store(&keys);
         let (mut min, mut max) = (slice(&min), slice(&max));
-        let here = keys.iter().filter(|key| RangeBounds::<[u8]>::contains(&(min, max), key.as_bytes()));
-        let mut expected: Vec<&String> = here.collect();
+        let in_range = keys.iter().filter(|key| RangeBounds::<[u8]>::contains(&(min, max), key.as_bytes()));
+        let mut expected: Vec<&String> = in_range.collect();
         if reverse {
             expected.reverse();
         }
         let mut seen = Vec::new();
         loop {
             let range = KeyRange { min, max, reverse, count, with_values };
-            let mut part = page(&store, &range, looked_count_max);
-            while let (true, Some(rest)) = (part.items.is_empty(), part.rest.clone()) {
-                let command = range_from(&range, &rest);
+            let mut part = page(&store, &range, examined_max);
+            while let (true, Some(resume_key)) = (part.items.is_empty(), part.resume_key.clone()) {
+                let command = range_from(&range, &resume_key);
                 let arguments = command.arguments();
                 let Ok(Command::KeyRange(range)) = parse(&arguments) else { panic!("{command:?}") };
-                part = page(&store, &range, looked_count_max);
+                part = page(&store, &range, examined_max);
             }
-            let Reply::Array(words) = part.reply(&range) else { panic!("an array") };
+            let Reply::Array(elements) = part.reply(&range) else { panic!("expected an array") };
             let step = if with_values { 2 } else { 1 };
-            if words.is_empty() {
+            if elements.is_empty() {
                 break;
             }
-            for item in words.chunks(step) {
-                assert!(item.iter().all(|word| *word == item[0]), "a value is its key");
+            for item in elements.chunks(step) {
+                assert!(item.iter().all(|element| *element == item[0]), "each value equals its key");
                 seen.push(item[0].clone());
             }
             let next = expected[seen.len() - 1].as_bytes();
@@ -90,26 +90,26 @@ proptest! {
     }
 }
 
-/// Goal: an answer is small whatever keys have. Method: values of which three are too much.
+/// Two of these values fit into a page, and three do not.
 #[test]
 fn large_values_make_short_pages() {
     let mut store = store(&BTreeSet::new());
     for key in ["a", "b", "c", "d"] {
-        let value = vec![7; ANSWER_SIZE_MAX * 2 / 5];
+        let value = vec![7; PAGE_SIZE_MAX * 2 / 5];
         store.put(slots::slot(key.as_bytes()), key.as_bytes(), &value, 1, 0, None);
     }
     let all =
         KeyRange { min: Unbounded, max: Unbounded, reverse: false, count: 10, with_values: true };
     let part = look(&store, &all, 10, &Fetched::default(), |_| Some(1)).unwrap();
-    assert_eq!((part.items.len(), part.rest.as_deref()), (2, Some(&b"c"[..])));
+    assert_eq!((part.items.len(), part.resume_key.as_deref()), (2, Some(&b"c"[..])));
     let keys = KeyRange { with_values: false, ..all };
     assert_eq!(look(&store, &keys, 10, &Fetched::default(), |_| Some(1)).unwrap().items.len(), 4);
-    // Each has two; two are what is kept of four.
+    // Each part has two keys, and the merge keeps two of the four.
     let one = look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 0).then_some(1));
-    let mut whole = one.unwrap();
-    whole.merge(
+    let mut merged = one.unwrap();
+    merged.merge(
         look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 1).then_some(1)).unwrap(),
         &all,
     );
-    assert_eq!(whole, part);
+    assert_eq!(merged, part);
 }

@@ -7,19 +7,18 @@ use super::*;
 use crate::common;
 use crate::server::Node;
 
-/// Goal: of a key that was shelved at the first look, only a later write or deletion is news.
 #[test]
-fn what_was_shelved_is_news_if_it_was_written_since() {
-    let now = [10, 11, ABSENT | 10, ABSENT | 11].map(Version::Is);
+fn a_spilled_key_has_changed_only_if_written_since() {
+    let now = [10, 11, ABSENT | 10, ABSENT | 11].map(Version::Exact);
     assert_eq!(now.map(|now| now.may_differ_from(Version::AsOf(10))), [false, true, false, true]);
-    let earlier = [Version::AsOf(10), Version::AsOf(9), Version::Is(3)];
+    let earlier = [Version::AsOf(10), Version::AsOf(9), Version::Exact(3)];
     assert_eq!(earlier.map(|then| Version::AsOf(10).may_differ_from(then)), [false, true, true]);
 }
 
-/// Goal: an answer is news if a key was written meanwhile, or is over, though it is still there; and always if it
-/// is about all keys. Method: what was seen before is held against a node that has gone on.
+/// A write, an expiry, or a creation followed by a deletion counts as a change. A command over all
+/// keys always counts as changed.
 #[test]
-fn what_has_changed_is_news() {
+fn writes_and_expiries_invalidate_a_read_set() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 1), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -38,24 +37,31 @@ fn what_has_changed_is_news() {
         };
         common::run(&node, &["MSET", "a", "1", "b", "1"]).await;
         let (both, all) = (read(&["MGET", "a", "b"]), read(&["DBSIZE"]));
-        let (seen, of_all) = (local.look(&both), local.look(&all));
-        assert!(!local.has_changed_since(&both, &seen) && local.has_changed_since(&all, &of_all));
+        let (read_set, all_read_set) =
+            (local.current_read_set(&both), local.current_read_set(&all));
+        assert!(
+            !local.has_changed_since(&both, &read_set)
+                && local.has_changed_since(&all, &all_read_set)
+        );
         common::run(&node, &["SET", "b", "2"]).await;
-        assert!(local.has_changed_since(&both, &seen));
+        assert!(local.has_changed_since(&both, &read_set));
 
         common::run(&node, &["SET", "b", "3", "PX", "20"]).await;
-        let seen = local.look(&both);
-        assert!(!local.has_changed_since(&both, &seen));
+        let read_set = local.current_read_set(&both);
+        assert!(!local.has_changed_since(&both, &read_set));
         while common::run(&node, &["GET", "b"]).await != Reply::Null {}
-        assert!(local.has_changed_since(&both, &seen), "it need not be deleted yet");
+        assert!(
+            local.has_changed_since(&both, &read_set),
+            "expiry counts even before the deletion"
+        );
 
         let absent = read(&["GET", "c"]);
-        let seen = local.look(&absent);
+        let read_set = local.current_read_set(&absent);
         common::run(&node, &["SET", "c", "1"]).await;
         common::run(&node, &["DEL", "c"]).await;
         assert!(
-            local.has_changed_since(&absent, &seen),
-            "a read behind it may have seen it in between"
+            local.has_changed_since(&absent, &read_set),
+            "a later read may have seen the key in between"
         );
     });
 }
