@@ -1,65 +1,69 @@
-//! Where the log keeps the entries of a group that were applied last.
+//! Tracks the log locations of one group's recently applied entries.
 //!
-//! The core has few of them in memory. The log has every entry until compaction gives its segment back, and
-//! a place in it takes twelve bytes: so whoever was away for minutes gets what it missed, and not everything.
+//! The core keeps few entries in memory, but the log has each one until compaction releases its
+//! segment. A location takes only twelve bytes, so a follower that was away for minutes can catch
+//! up from the log instead of a snapshot.
 
 use std::collections::VecDeque;
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::Location;
 
-/// For somebody who will need them, more are remembered than usual, but of all groups of a node no more than this:
-/// 192 MiB. Who takes a state while more than that is written has to begin anew.
+/// Maximum number of locations that a node retains for lagging followers, in all groups together
+/// (192 MiB). If more entries are written while a follower receives a snapshot, it needs another
+/// snapshot.
 pub(crate) const HELD_COUNT_MAX: usize = 16 << 20;
 
-/// See the module's text. The places are those of consecutive slots.
+/// The locations of consecutive entries, starting at index `first`.
 #[derive(Debug, Default)]
 pub(crate) struct EntryLocations {
     first: LogIndex,
-    places: VecDeque<Location>,
+    locations: VecDeque<Location>,
 }
 
 impl EntryLocations {
-    /// The entry of a slot was applied; of so many it is remembered where they are, and of all from `held` on.
+    /// Records the location of an applied entry. Keeps the last `count_max` locations and, up to
+    /// `HELD_COUNT_MAX`, all from `retain_from` on.
     pub(crate) fn push(
         &mut self,
-        slot: LogIndex,
-        place: Location,
+        index: LogIndex,
+        location: Location,
         count_max: usize,
-        held: Option<LogIndex>,
+        retain_from: Option<LogIndex>,
     ) {
-        if slot.0 != self.first.0 + self.places.len() as u64 {
-            self.places.clear(); // A snapshot took the place of what came between.
+        if index.0 != self.first.0 + self.locations.len() as u64 {
+            self.locations.clear(); // A snapshot skipped the entries in between.
         }
-        let is_held = |count: usize| {
-            count < HELD_COUNT_MAX && held.is_some_and(|held| held.0 + count as u64 <= slot.0)
+        let is_retained = |count: usize| {
+            count < HELD_COUNT_MAX
+                && retain_from.is_some_and(|retain_from| retain_from.0 + count as u64 <= index.0)
         };
-        while count_max <= self.places.len() && !is_held(self.places.len()) {
-            if self.places.pop_front().is_none() {
+        while count_max <= self.locations.len() && !is_retained(self.locations.len()) {
+            if self.locations.pop_front().is_none() {
                 return;
             }
         }
-        self.places.push_back(place);
-        self.first = LogIndex(slot.0 + 1 - self.places.len() as u64);
+        self.locations.push_back(location);
+        self.first = LogIndex(index.0 + 1 - self.locations.len() as u64);
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.locations.len()
     }
 
-    /// Nobody needs more than so many any more.
+    /// Drops all but the last `count_max` locations and frees their memory.
     pub(crate) fn release(&mut self, count_max: usize) {
-        let surplus = self.places.len().saturating_sub(count_max);
-        self.places.drain(..surplus);
-        self.places.shrink_to(count_max);
+        let surplus = self.locations.len().saturating_sub(count_max);
+        self.locations.drain(..surplus);
+        self.locations.shrink_to(count_max);
         self.first.0 += surplus as u64;
     }
 
-    /// Those of a slot and of the ones behind it; none, if it is not known where the first one is.
-    pub(crate) fn locations_from(&self, slot: LogIndex) -> impl Iterator<Item = Location> {
-        let count = self.places.len();
-        let skipped = slot.0.checked_sub(self.first.0).map_or(count, |skipped| skipped as usize);
-        self.places.range(skipped.min(count)..).copied()
+    /// Returns the locations of the entries from `index` on, or none if that of `index` is unknown.
+    pub(crate) fn locations_from(&self, index: LogIndex) -> impl Iterator<Item = Location> {
+        let count = self.locations.len();
+        let skipped = index.0.checked_sub(self.first.0).map_or(count, |skipped| skipped as usize);
+        self.locations.range(skipped.min(count)..).copied()
     }
 }
 
@@ -67,49 +71,53 @@ impl EntryLocations {
 mod tests {
     use super::*;
 
-    fn place(slot: u64) -> Location {
-        Location { segment: 1, offset: slot as u32, size: 64 }
+    fn location(index: u64) -> Location {
+        Location { segment: 1, offset: index as u32, size: 64 }
     }
 
-    fn offsets(entry_locations: &EntryLocations, slot: u64) -> Vec<u32> {
-        entry_locations.locations_from(LogIndex(slot)).map(|place| place.offset).collect()
+    fn offsets(entry_locations: &EntryLocations, index: u64) -> Vec<u32> {
+        entry_locations.locations_from(LogIndex(index)).map(|location| location.offset).collect()
     }
 
-    /// Goal: a place is that of its slot, whatever was forgotten. Method: room for three; then slots that
-    /// a snapshot has passed over.
+    /// Covers eviction at a capacity of three, and a gap that a snapshot leaves.
     #[test]
-    fn places_are_those_of_their_slots() {
+    fn locations_match_their_indexes_after_eviction() {
         let mut entry_locations = EntryLocations::default();
         assert_eq!(offsets(&entry_locations, 0), []);
-        for slot in 1..=5 {
-            entry_locations.push(LogIndex(slot), place(slot), 3, None);
+        for index in 1..=5 {
+            entry_locations.push(LogIndex(index), location(index), 3, None);
         }
-        assert_eq!(offsets(&entry_locations, 2), [], "forgotten");
+        assert_eq!(offsets(&entry_locations, 2), [], "evicted");
         assert_eq!(offsets(&entry_locations, 3), [3, 4, 5]);
         assert_eq!(offsets(&entry_locations, 5), [5]);
-        assert_eq!(offsets(&entry_locations, 6), [], "not there yet");
-        entry_locations.push(LogIndex(9), place(9), 3, None);
+        assert_eq!(offsets(&entry_locations, 6), [], "not applied yet");
+        entry_locations.push(LogIndex(9), location(9), 3, None);
         assert_eq!(offsets(&entry_locations, 5), []);
         assert_eq!(offsets(&entry_locations, 9), [9]);
-        entry_locations.push(LogIndex(10), place(10), 0, None);
-        assert_eq!(offsets(&entry_locations, 9), [], "nothing is to be remembered");
+        entry_locations.push(LogIndex(10), location(10), 0, None);
+        assert_eq!(offsets(&entry_locations, 9), [], "the capacity is zero");
     }
 
-    /// Goal: what is written while somebody takes a state is there when he asks for it. Method: room for two, and
-    /// none; a state of slot 3; he has got it, and slot 5, when 7 is written; then he is gone.
+    /// A follower receives a snapshot at index 3. It has entry 5 by the time entry 7 is applied,
+    /// and then its catch-up ends.
     #[test]
-    fn what_somebody_will_need_is_held() {
+    fn locations_are_retained_for_a_lagging_follower() {
         for count_max in [2, 0] {
             let mut entry_locations = EntryLocations::default();
-            for slot in 1..=3 {
-                entry_locations.push(LogIndex(slot), place(slot), count_max, None);
+            for index in 1..=3 {
+                entry_locations.push(LogIndex(index), location(index), count_max, None);
             }
-            for slot in 4..=6 {
-                entry_locations.push(LogIndex(slot), place(slot), count_max, Some(LogIndex(4)));
+            for index in 4..=6 {
+                entry_locations.push(
+                    LogIndex(index),
+                    location(index),
+                    count_max,
+                    Some(LogIndex(4)),
+                );
             }
             assert_eq!(offsets(&entry_locations, 4), [4, 5, 6]);
-            entry_locations.push(LogIndex(7), place(7), count_max, Some(LogIndex(6)));
-            assert_eq!(offsets(&entry_locations, 5), [], "he has that");
+            entry_locations.push(LogIndex(7), location(7), count_max, Some(LogIndex(6)));
+            assert_eq!(offsets(&entry_locations, 5), [], "the follower has entry 5");
             assert_eq!(offsets(&entry_locations, 6), [6, 7]);
             entry_locations.release(count_max);
             assert_eq!(offsets(&entry_locations, 6).len(), count_max);

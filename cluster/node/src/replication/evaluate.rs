@@ -1,4 +1,7 @@
-//! What a request comes to on its leader, and how that is written for the log.
+//! Evaluates a request into a reply, writes and conditions, and encodes those as a log entry.
+//!
+//! Evaluation changes no state. A request with a request id sees the leader's pending writes, and
+//! any other request sees only applied state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,10 +30,12 @@ use crate::state_machine::{
 };
 use crate::storage::{Quota, Storage};
 
-/// The values that one transaction makes on its way, in bytes: everybody waits while it is evaluated.
-const MADE_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
+/// Maximum total size of the writes of one transaction, including overwritten ones. Evaluation
+/// blocks the node's only thread.
+const PRODUCED_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
 
-/// And those that are read from the disk for it: they are held until it is over, whatever the budget is.
+/// Maximum size of the values that one transaction reads from disk. They stay in memory until it
+/// finishes, regardless of the memory budget.
 const FETCHED_BYTES_MAX: usize = 2 * REPLY_SIZE_MAX;
 
 /// Evaluates requests against the state of a group.
@@ -40,40 +45,43 @@ pub(crate) struct Evaluator {
     quota: Rc<Quota>,
 }
 
-/// What a task comes to, before anything is proposed.
+/// The result of evaluating a task. Nothing is proposed yet.
 pub(crate) struct Evaluated {
     pub(crate) reply: Reply,
     pub(crate) writes: Vec<Write>,
-    /// Keys relied on, with their versions: in order, each once.
+    /// The keys that were read and their versions, sorted by key and without duplicates.
     conditions: Vec<(Bytes, u64)>,
+    /// Whether the result depends on a write that is not applied yet.
     pub(crate) speculative: bool,
-    /// Some key is over, and no entry has said so yet.
+    /// Whether the result depends on a key that has expired by the leader's clock, but not by the
+    /// time of any applied entry.
     pub(crate) sees_unlogged_expiry: bool,
 }
 
-/// What the commands of one request write and rely on, so far.
+/// Collects the writes and conditions of the commands of one request.
 struct Draft<'a> {
     store: &'a Store,
     fetched: &'a Fetched,
-    /// Those of the group.
+    /// The group's hash slots.
     slots: Range<u16>,
     now_ms: u64,
     writes: Vec<Write>,
     conditions: Vec<(Bytes, u64)>,
 }
 
-/// What the writes of a transaction take.
+/// Tracks the size of a transaction's writes.
 ///
-/// Nobody ever sees a value that a later command of it replaces or deletes: its put stays, since the key has come and
-/// gone, but without the bytes.
+/// No client can see a value that a later command of the transaction overwrites or deletes, so its
+/// bytes are dropped. The put itself stays, because `WATCH` must notice a key that was created and
+/// deleted again.
 #[derive(Default)]
-struct Puts {
-    /// Where among the writes each key's last one is.
+struct TransactionSize {
+    /// Position of each key's last write in the list of writes.
     last: BTreeMap<Bytes, usize>,
-    /// In an entry, in bytes.
+    /// Size of the writes in the entry, in bytes.
     size: usize,
-    /// With all that was replaced.
-    made: usize,
+    /// Size of the writes including the dropped values, in bytes.
+    produced: usize,
 }
 
 impl Evaluator {
@@ -89,7 +97,8 @@ impl Evaluator {
         })
     }
 
-    /// `Err`: this has to be fetched first.
+    /// Evaluates a request at `now_ms`. Fails with the data that must be fetched from the log
+    /// first.
     pub(crate) fn evaluate_task(
         &self,
         group: &Group,
@@ -107,7 +116,8 @@ impl Evaluator {
         let reply = draft.run_task(group, &request.task, &mut view);
         view.check()?;
         let (reply, Draft { writes, mut conditions, .. }) = (reply?, draft);
-        // Of one key what was relied on first counts, and of its watches the last.
+        // Keep the first condition on each key. Watches were added in reverse, so the last watch of
+        // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
         let (speculative, sees_unlogged_expiry) =
@@ -115,12 +125,13 @@ impl Evaluator {
         Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry })
     }
 
-    /// `Err`: the refusal of what does not fit an entry.
+    /// Encodes an evaluated write as a proposal. Fails with an error reply if it does not fit in
+    /// one entry.
     pub(crate) fn write_proposal<'a>(
         &self,
         group: &Group,
         evaluated: &'a Evaluated,
-        (stamp, is_copy): (RequestId, bool),
+        (request_id, is_retry): (RequestId, bool),
         now_ms: u64,
     ) -> Result<Proposal<'a>, Reply> {
         if CONDITION_COUNT_MAX < evaluated.conditions.len() {
@@ -131,20 +142,20 @@ impl Evaluator {
             )));
         }
         let encoded = reply::encode(&evaluated.reply);
-        // No session keeps a longer one, so the log need not have it: who asked is told by this node, or that it is
-        // no longer kept.
+        // Sessions do not save larger replies, so the entry need not carry one. The leader keeps it
+        // in memory for the client, and a retry learns only that the write was applied.
         let is_short = encoded.len() <= SAVED_REPLY_SIZE_MAX;
         let context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
-            session: stamp,
+            session: request_id,
             reply: if is_short { &encoded } else { &[] },
             conditions: Conditions::Given(&evaluated.conditions),
         };
         let context = context.encode();
         let size: usize = evaluated.writes.iter().map(operation_size).sum();
         if RECORD_PAYLOAD_SIZE_MAX < context.len() + size + 16 {
-            return Err(writes_too_much(context.len() + size));
+            return Err(write_too_large(context.len() + size));
         }
         let mut batch = BatchBuilder::with_capacity(&context, size);
         for write in &evaluated.writes {
@@ -157,11 +168,13 @@ impl Evaluator {
             payload: batch.finish(),
             writes: &evaluated.writes,
             reply: (!is_short).then(|| encoded.into()),
-            is_final: !is_copy, // Its original may have taken effect by then.
+            is_final: !is_retry, // An earlier attempt may be applied first.
         })
     }
 
-    /// Whether a reply holds whoever leads next. Where nothing can be written, this leader's clock must do.
+    /// Whether the reply stays valid after a leader change, that is, it depends on no expiry that
+    /// is not in the replication log yet. If the log is full, the time cannot be committed and the
+    /// local clock is trusted.
     pub(super) fn is_valid_after_failover(&self, request: &Request, evaluated: &Evaluated) -> bool {
         if evaluated.sees_unlogged_expiry && self.quota.is_out_of_space() {
             observe(self.context.replica(), request.group, || Fact::EndUnwritten);
@@ -170,8 +183,9 @@ impl Evaluator {
         !evaluated.sees_unlogged_expiry || planted(Bug::EndNotKept)
     }
 
-    /// What the applied state says to a request that only reads, at this time. `None`: that a key is over by
-    /// then, its leader has to say. `Err`: this has to be fetched first.
+    /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an
+    /// expiry that the leader must commit first. Fails with the data that must be fetched from the
+    /// log first.
     pub(crate) fn read(
         &self,
         group: &Group,
@@ -179,15 +193,15 @@ impl Evaluator {
         fetched: &Fetched,
         now_ms: u64,
     ) -> Result<Option<Reply>, Missing> {
-        assert!(request.stamp.is_none(), "what is numbered may write");
+        assert!(request.stamp.is_none(), "a read has no request id");
         let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
         Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
 
-    /// A read has been answered: what it asked for had better stay in memory.
+    /// Records the accesses of an answered read for the eviction policy.
     pub(crate) fn record_access(&self, request: &Request, fetched: &Fetched) {
         let Task::Command(owned) = &request.task else { return };
-        // What was fetched has just come into memory, and was counted then.
+        // Fetched values were counted when they were loaded into memory.
         if fetched.values.is_empty()
             && let Ok(command) = parse(&owned.arguments())
             && command::is_use(&command)
@@ -218,8 +232,8 @@ impl Draft<'_> {
                 Ok(Reply::Array(keys.iter().map(|key| Reply::Integer(token(key) as i64)).collect()))
             }
             Task::Transaction { commands, watches } => {
-                // Each is looked at: all that may be shelved come back together.
-                if watches.iter().filter(|(key, was)| token(key) != *was).count() != 0 {
+                // `count` visits every key, so that all spilled ones are reloaded in one batch.
+                if watches.iter().filter(|(key, watched)| token(key) != *watched).count() != 0 {
                     return Ok(Reply::NullArray);
                 }
                 if let Some(refusal) = refuse_transaction(commands, |key| view.get(key).size()) {
@@ -237,32 +251,32 @@ impl Draft<'_> {
             | Task::BackupBegin { .. }
             | Task::BackupNext { .. }
             | Task::BackupEnd { .. }
-            | Task::Value { .. } => unreachable!("answered before anything is evaluated"),
+            | Task::Value { .. } => unreachable!("these tasks are served without evaluation"),
         }
     }
 
-    /// Evaluates the commands of a transaction, each on top of those before. A few bytes may write a megabyte: so it
-    /// is refused as soon as it does not fit an entry.
+    /// Evaluates the commands of a transaction, each on top of the previous ones. A short command
+    /// can write a megabyte, so the size limits are checked after each.
     fn run_all(
         &mut self,
         commands: &[OwnedCommand],
         view: &mut GroupView<'_>,
     ) -> Result<Reply, Missing> {
         let mut replies = Vec::with_capacity(commands.len());
-        let (mut puts, mut missing) = (Puts::default(), BTreeSet::new());
+        let (mut size_tracker, mut missing) = (TransactionSize::default(), BTreeSet::new());
         for owned in commands {
             let earlier = self.writes.len();
             match self.run(owned, view) {
                 Ok(reply) => replies.push(reply),
-                // Going on finds out what else is missing: all of it is read side by side.
+                // Continue, to find all missing values and read them concurrently.
                 Err(Missing::Values(keys)) => missing.extend(keys),
                 Err(missing) => return Err(missing),
             }
             view.write(&self.writes[earlier..], self.now_ms);
-            match puts.add(&mut self.writes, earlier) {
+            match size_tracker.add(&mut self.writes, earlier) {
                 Ok(()) => (),
                 Err(refusal) if missing.is_empty() => return Ok(self.refuse(refusal)),
-                Err(_) => break, // With the values it may come to something else.
+                Err(_) => break, // The size may differ once the missing values are loaded.
             }
         }
         if missing.is_empty() {
@@ -280,7 +294,7 @@ impl Draft<'_> {
         Err(Missing::Values(missing.into_iter().collect()))
     }
 
-    /// Nothing is written, and nothing relied on.
+    /// Discards all writes and conditions, and returns `refusal`.
     fn refuse(&mut self, refusal: Reply) -> Reply {
         self.writes.clear();
         self.conditions.clear();
@@ -297,8 +311,9 @@ impl Draft<'_> {
         if key_scan::is_about_all_keys(&command) {
             let time_ms = view.time_for_all(&self.slots);
             let (slots, random) = (self.slots.clone(), self.fetched.random);
-            let (reply, swept) = key_scan::evaluate(&command, self.store, slots, time_ms, random)?;
-            self.writes.extend(swept);
+            let (reply, scan_writes) =
+                key_scan::evaluate(&command, self.store, slots, time_ms, random)?;
+            self.writes.extend(scan_writes);
             return Ok(reply);
         }
         match command::evaluate(&command, view, self.now_ms) {
@@ -306,8 +321,8 @@ impl Draft<'_> {
                 Err(Missing::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
             }
             Evaluation::Done { reply, writes, reads } => {
-                let relied_on = reads.into_iter().map(|(key, version)| (owned.share(key), version));
-                self.conditions.extend(relied_on);
+                let read_set = reads.into_iter().map(|(key, version)| (owned.share(key), version));
+                self.conditions.extend(read_set);
                 self.writes.extend(writes.into_iter().map(|write| Write::keep(write, owned)));
                 Ok(reply)
             }
@@ -315,32 +330,33 @@ impl Draft<'_> {
     }
 }
 
-impl Puts {
-    /// Counts the writes from `first` on. `Err`: the refusal of so much.
+impl TransactionSize {
+    /// Adds the writes from position `first` on. Fails with an error reply if a size limit is
+    /// exceeded.
     fn add(&mut self, writes: &mut [Write], first: usize) -> Result<(), Reply> {
         for index in first..writes.len() {
             self.size += operation_size(&writes[index]);
-            self.made += operation_size(&writes[index]);
+            self.produced += operation_size(&writes[index]);
             let earlier = self.last.insert(writes[index].key().clone(), index);
             if let Some(Write::Put { value, .. }) = earlier.map(|earlier| &mut writes[earlier]) {
                 self.size -= std::mem::take(value).len();
             }
         }
         if RECORD_PAYLOAD_SIZE_MAX < self.size {
-            return Err(writes_too_much(self.size));
+            return Err(write_too_large(self.size));
         }
-        if MADE_BYTES_MAX < self.made {
+        if PRODUCED_BYTES_MAX < self.produced {
             return Err(Reply::error(format!(
                 "ERR the transaction makes {} bytes of values or more, one out of the other, at most \
-                 {MADE_BYTES_MAX} are possible: split it",
-                self.made
+                 {PRODUCED_BYTES_MAX} are possible: split it",
+                self.produced
             )));
         }
         Ok(())
     }
 }
 
-fn writes_too_much(size: usize) -> Reply {
+fn write_too_large(size: usize) -> Reply {
     Reply::error(format!(
         "ERR the request writes {size} bytes or more to one shard at once, at most \
          {RECORD_PAYLOAD_SIZE_MAX} are possible: split it"

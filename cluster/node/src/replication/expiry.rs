@@ -1,14 +1,19 @@
-//! Giving back what keys take that are over. Nobody is shown them meanwhile: see `clock`.
+//! Deletes expired keys to free their space. Reads hide an expired key even before it is deleted
+//! (see `state_machine::clock`).
+//!
+//! The store has one expiry index for all shards, ordered by deadline. Two cursors scan it:
 //!
 //! ```text
-//!  deadlines of all shards   ├── others' shards, overdue ──┼─ new ─┼── due only in a shard that is ahead ──┤
-//!                            ▲ round: slowly, again and again      ▲ the earliest time of a led shard      ▲ the latest
-//!                                                          ▲ recent: each deadline once
+//!  ├── overdue, led elsewhere ──┼─ newly due ─┼── due only in a shard whose time is ahead ──┤
+//!                                             ▲ earliest time of a led shard         latest ▲
+//!  recent: visits each deadline once, up to the earliest time
+//!  rescan: visits all deadlines up to the latest time, slowly and repeatedly
 //! ```
 //!
-//! **Invariant.** A key of `default` is deleted through the log, by its shard's leader: a replica must not judge by its
-//! own clock. So any number of deadlines may lie here that are not this node's to act on, and neither its own keys
-//! nor its processor may pay for those.
+//! **Invariant.** Only a shard's leader deletes its expired keys, through the replication log. A
+//! follower never uses its own clock. The index can therefore hold any number of deadlines that
+//! this node must skip, and skipping them must neither delay newly expired keys nor keep the CPU
+//! busy.
 
 use std::cell::Ref;
 use std::collections::BTreeMap;
@@ -29,13 +34,15 @@ use crate::replication::leader::{Attempt, Leader, Proposal};
 use crate::state_machine::Moment;
 use crate::storage::{Quota, Storage};
 
-/// How many deadlines one look takes in. All of them may be one shard's, which deletes their keys in one entry.
-const LOOK_COUNT_MAX: usize = 4096;
+/// Maximum number of deadlines in one scan. All may belong to one shard, which deletes their keys
+/// in one entry.
+const SCAN_COUNT_MAX: usize = 4096;
 
-/// How many bytes their names may have, which stand there twice.
-const NAMES_SIZE_MAX: usize = RECORD_PAYLOAD_SIZE_MAX / 4;
+/// Maximum total size of the keys that one entry deletes. Each key is stored twice, as a condition
+/// and as a delete.
+const KEYS_SIZE_MAX: usize = RECORD_PAYLOAD_SIZE_MAX / 4;
 
-const _: () = assert!(LOOK_COUNT_MAX <= CONDITION_COUNT_MAX);
+const _: () = assert!(SCAN_COUNT_MAX <= CONDITION_COUNT_MAX);
 
 /// Deletes expired keys in the shards that this node leads.
 pub(crate) struct Expiry {
@@ -46,31 +53,33 @@ pub(crate) struct Expiry {
     leader: Rc<Leader>,
 }
 
-/// Behind which deadlines the next looks begin. Both stay at the beginning while no others' keys are in the way.
+/// The positions in the expiry index after which the next scans start. Both stay at the start while
+/// few deadlines have to be skipped.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryCursor {
-    /// Goes on by one look a beat while it finds nothing, and begins anew at the end.
-    round: Due,
-    /// Goes on at once, and does not begin anew.
+    /// Advances by one scan per step while it finds nothing to delete, and wraps around at the end.
+    rescan: Due,
+    /// Advances without waiting for the next tick, and does not wrap around.
     recent: Due,
 }
 
-/// What is over in the shards that this node leads, among some deadlines.
+/// The result of scanning part of the expiry index.
 #[derive(Debug, Default)]
-struct Look {
-    /// By group.
-    over: BTreeMap<u32, Names>,
+struct Scan {
+    /// The expired keys of the shards that this node leads, by group number.
+    expired: BTreeMap<u32, KeyBatch>,
+    /// The last deadline that was visited.
     last: Due,
-    /// There may be more behind it.
+    /// The scan stopped at its limit, so more deadlines may follow.
     is_full: bool,
 }
 
-/// The keys for one entry.
+/// The keys that one entry deletes.
 #[derive(Debug, Default)]
-struct Names {
+struct KeyBatch {
     keys: Vec<Bytes>,
     size: usize,
-    /// Others are left for the next one.
+    /// The batch reached its limit, and other keys are left for the next entry.
     is_full: bool,
 }
 
@@ -91,91 +100,94 @@ impl Expiry {
         })
     }
 
-    /// One turn. Whether the next one has something to do.
-    pub(crate) fn expire_keys(&self, walk: &mut ExpiryCursor) -> bool {
-        let times_ms = self.times_of_led();
+    /// Runs one step: scans for expired keys and proposes their deletion. Returns whether the next
+    /// step should run without waiting for a tick.
+    pub(crate) fn expire_keys(&self, cursor: &mut ExpiryCursor) -> bool {
+        let times_ms = self.led_group_times();
         let led = || times_ms.iter().flatten().copied();
         let Some((earliest_ms, latest_ms)) = led().min().zip(led().max()) else { return false };
         if self.quota.is_out_of_space() {
             return false;
         }
-        let mut look = self.look_at_deadlines(walk.round, latest_ms, &times_ms);
-        let is_hindered = walk.round != Due::default() || look.is_full;
-        if !look.is_full {
-            walk.round = Due::default(); // That was all. This node may lead other shards by now.
-        } else if look.over.is_empty() {
-            walk.round = look.last;
+        let mut scan = self.scan_deadlines(cursor.rescan, latest_ms, &times_ms);
+        let has_backlog = cursor.rescan != Due::default() || scan.is_full;
+        if !scan.is_full {
+            cursor.rescan = Due::default(); // Wrap around: leadership may have changed.
+        } else if scan.expired.is_empty() {
+            cursor.rescan = scan.last;
         }
-        if is_hindered && look.over.is_empty() {
-            if earliest_ms < walk.recent.time_ms() {
-                walk.recent = Due::default(); // It has passed them by a clock that was ahead.
+        if has_backlog && scan.expired.is_empty() {
+            if earliest_ms < cursor.recent.time_ms() {
+                cursor.recent = Due::default(); // The cursor was advanced by a time that was ahead.
             }
-            look = self.look_at_deadlines(walk.recent, earliest_ms, &times_ms);
-            if look.over.is_empty() {
-                walk.recent = look.last;
-                return look.is_full;
+            scan = self.scan_deadlines(cursor.recent, earliest_ms, &times_ms);
+            if scan.expired.is_empty() {
+                cursor.recent = scan.last;
+                return scan.is_full;
             }
         }
-        let mut is_more = false;
-        for (number, names) in look.over {
-            let time_ms = times_ms[number as usize].expect("it is led");
-            let goes_on = self.delete(number, &names.keys, time_ms);
-            is_more |= goes_on && (look.is_full || names.is_full);
+        let mut has_more = false;
+        for (number, batch) in scan.expired {
+            let time_ms = times_ms[number as usize].expect("the scan returns only led groups");
+            let is_in_flight = self.delete(number, &batch.keys, time_ms);
+            has_more |= is_in_flight && (scan.is_full || batch.is_full);
         }
-        is_more
+        has_more
     }
 
-    /// By group, how late it is in those that this node leads.
-    fn times_of_led(&self) -> Vec<Option<u64>> {
+    /// Returns the time of each group that this node leads, indexed by group number.
+    fn led_group_times(&self) -> Vec<Option<u64>> {
         let now = Moment::now();
         let time_ms = |group: Ref<'_, Group>| {
-            // Without a lease, too: who was deposed proposes in vain.
+            // No lease is needed, because a deposed leader's proposal has no effect.
             group.is_leader().then(|| group.clock.time_ms(now))
         };
         self.groups.iter().map(time_ms).collect()
     }
 
-    fn look_at_deadlines(&self, behind: Due, until_ms: u64, times_ms: &[Option<u64>]) -> Look {
+    /// Collects the expired keys among the deadlines after `after` that are due at `until_ms`.
+    fn scan_deadlines(&self, after: Due, until_ms: u64, times_ms: &[Option<u64>]) -> Scan {
         let store = self.storage.store();
-        let mut look = Look { last: behind, ..Look::default() };
-        for (count, due) in (1..=LOOK_COUNT_MAX).zip(store.due(behind, until_ms)) {
-            (look.last, look.is_full) = (due, count == LOOK_COUNT_MAX);
+        let mut scan = Scan { last: after, ..Scan::default() };
+        for (count, due) in (1..=SCAN_COUNT_MAX).zip(store.due(after, until_ms)) {
+            (scan.last, scan.is_full) = (due, count == SCAN_COUNT_MAX);
             let number = group_of(due.slot(), self.context.config().cluster.shard_count);
             if times_ms[number as usize] < Some(due.time_ms()) {
-                continue; // Another node's, or not over by its own time.
+                continue; // Led by another node, or not expired by this shard's time.
             }
-            let (names, group) = (look.over.entry(number).or_default(), self.groups.get(number));
-            // What is being deleted may be the same.
-            if !names.is_full && !is_deleting(&group) {
-                // Only what no pending write is about to change.
+            let (batch, group) = (scan.expired.entry(number).or_default(), self.groups.get(number));
+            // An entry in flight may already delete the same keys.
+            if !batch.is_full && !is_deleting(&group) {
+                // Skip keys that have a pending write.
                 let keys = store.keys_due(due).filter(|key| group.overlay.newest(key).is_none());
-                keys.for_each(|key| names.push(key));
+                keys.for_each(|key| batch.push(key));
             }
         }
-        look
+        scan
     }
 
-    /// Proposes that these keys go. Whether keys of this group are on their way out.
+    /// Proposes the deletion of `keys`. Returns `false` only if there are none and no earlier
+    /// deletion is in flight.
     fn delete(&self, number: u32, keys: &[Bytes], time_ms: u64) -> bool {
         let mut group = self.groups.get_mut(number);
         if keys.is_empty() {
             return is_deleting(&group);
         }
-        let proposal = Proposal::of(expiry_payload(group.term, keys, time_ms));
+        let proposal = Proposal::from_payload(expiry_payload(group.term, keys, time_ms));
         if let Attempt::Proposed { result, .. } =
             self.leader.propose_at(&mut group, time_ms, proposal)
             && group.machine.applied < result
         {
-            group.expiring = result;
+            group.expiry_index = result;
             keys.iter().for_each(|key| group.overlay.note_pending_delete(key, result));
         }
         true
     }
 }
 
-impl Names {
+impl KeyBatch {
     fn push(&mut self, key: &[u8]) {
-        self.is_full |= NAMES_SIZE_MAX < self.size + key.len() || self.keys.len() == LOOK_COUNT_MAX;
+        self.is_full |= KEYS_SIZE_MAX < self.size + key.len() || self.keys.len() == SCAN_COUNT_MAX;
         if !self.is_full {
             self.size += key.len();
             self.keys.push(Bytes::copy_from_slice(key));
@@ -184,12 +196,12 @@ impl Names {
 }
 
 fn is_deleting(group: &Group) -> bool {
-    group.machine.applied < group.expiring
+    group.machine.applied < group.expiry_index
 }
 
-/// One entry that deletes keys which are over by `now_ms`, each only if it still is what it was: an
-/// absent key has version 0, and so has one that is over. The entry's own time makes them absent, and
-/// the operations then remove what is left of them.
+/// Encodes an entry that deletes `keys`, on the condition that all are expired or absent at
+/// `now_ms`. Both states have version 0, so the entry has no effect if a key was written again in
+/// between.
 fn expiry_payload(term_of_evaluation: LeaderTerm, keys: &[Bytes], now_ms: u64) -> Bytes {
     let absent: Vec<_> = keys.iter().map(|key| (key.clone(), 0)).collect();
     let conditions = Conditions::Given(&absent);

@@ -1,59 +1,72 @@
-//! HEADER
+//! Keeps a replica that has lost or discarded accepted entries out of elections.
+//!
+//! A replica discards its data when its shard moves away or to make space for a snapshot, and loses
+//! data when its log is corrupt. After corruption it may also have lost a promise, so it ignores
+//! all messages until it has set a fence above any ballot that it can have promised (see
+//! `recovery::log_repair`).
+//!
+//! **Invariant.** A quorum may have depended on the missing entries. Until the replica has applied
+//! up to `StateMachine::discarded_upto` again, it does not campaign, and it answers only candidates
+//! that know those entries to be committed.
 
 use evenkeel_core::consensus::{Input, LogIndex, Message};
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 
-/// As `StateMachine::discarded_upto`: nobody knows how much.
+/// The value of `StateMachine::discarded_upto` while it is unknown which entries were lost.
 pub(crate) const UNKNOWN_LOSS: LogIndex = LogIndex(u64::MAX);
 
-/// How far a group has come in this life.
+/// Progress of a group's log repair. It is not persisted.
 #[derive(Default)]
 pub(crate) struct Repair {
-    /// No promise that it has forgotten was of so high a round.
+    /// A round higher than any promise that the replica may have lost.
     pub(super) fence: Option<u64>,
-    /// Its leader is being asked.
-    is_asking: bool,
+    /// A query to the leader is in flight.
+    is_querying: bool,
 }
 
 impl Group {
-    /// Whether this replica does not know what it has lost.
+    /// Whether the log was corrupt and the replica does not know yet which entries it lost.
     pub(crate) fn has_unknown_loss(&self) -> bool {
         self.machine.discarded_upto == UNKNOWN_LOSS
     }
 
-    /// Whether a leader may be one to whom it must not listen any more.
+    /// Whether the fence is not set yet. Until it is, following any leader could break a lost
+    /// promise.
     pub(crate) fn awaits_fence(&self) -> bool {
         self.has_unknown_loss() && self.repair.fence.is_none()
     }
 
-    /// Whether log repair should ask the leader now. If so, `end_repair_query` must follow.
+    /// Returns whether log repair should query the leader now. If so, `end_repair_query` must
+    /// follow.
     pub(crate) fn begin_repair_query(&mut self) -> bool {
-        // On a node that is no voter, no leader passes the fence until it becomes one.
+        // Once fenced, wait until a leader has a ballot above the fence. If this node is not a
+        // voter, that does not happen until it becomes one.
         let is_passed = self.repair.fence.is_none_or(|fence| fence < self.core.promised().round);
-        let is_due = self.has_unknown_loss() && is_passed && !self.repair.is_asking;
-        self.repair.is_asking |= is_due;
+        let is_due = self.has_unknown_loss() && is_passed && !self.repair.is_querying;
+        self.repair.is_querying |= is_due;
         is_due
     }
 
     pub(crate) fn end_repair_query(&mut self) {
-        self.repair.is_asking = false;
+        self.repair.is_querying = false;
     }
 
-    /// Makes the replica vote again with what it has, on the operator's decision.
+    /// Lets the replica vote again with the entries that it has. Used only on the operator's
+    /// request.
     pub(crate) fn abandon_repair(&mut self) {
         self.machine.discarded_upto = LogIndex(0);
     }
 }
 
 impl Group {
-    /// Whether this replica lacks what it had given up.
+    /// Whether the replica has not yet received again all entries that it discarded or lost.
     pub(crate) fn is_missing_accepted_entries(&self) -> bool {
         self.machine.applied < self.machine.discarded_upto
     }
 
-    /// Whether an input asks for a part in an election that this replica cannot take: see the module's text.
+    /// Whether `input` must be dropped to keep this module's invariant.
     pub(crate) fn must_ignore(&self, input: &Input) -> bool {
         let discarded_upto = self.machine.discarded_upto;
         if !self.is_missing_accepted_entries() {
@@ -70,7 +83,7 @@ impl Group {
                 true
             }
             Input::Receive { message, .. } => match message {
-                // Who knows chosen what is up to there asks for nothing of it.
+                // A candidate that has committed the missing entries does not ask for them.
                 Message::PrePrepare { commit, .. } => *commit < discarded_upto,
                 Message::Prepare { from, .. } => *from <= discarded_upto,
                 Message::TakeOver { .. } => true,

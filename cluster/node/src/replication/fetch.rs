@@ -1,4 +1,6 @@
-//! HEADER
+//! Reads values and spilled keys from the log, for requests and for snapshot views.
+//!
+//! A value that is corrupt on this node is fetched from another replica (see `repair`).
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -12,7 +14,7 @@ use evenkeel_engine::store::{Found, Value};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::Either;
 
-use self::repair::Asked;
+use self::repair::PeerValue;
 use crate::api::NodeStatus;
 use crate::command::Unserved;
 use crate::context::{NodeContext, group_of};
@@ -24,14 +26,16 @@ use crate::transport::Forwarder;
 
 pub(super) mod repair;
 
-/// So many records are read from the log side by side: reads for clients must find the disk free.
+/// Maximum number of concurrent record reads for a snapshot view. It is low to leave the disk free
+/// for client reads.
 const READS_AHEAD_MAX: usize = 16;
 
-/// So many records are read side by side for one request.
-const FETCHED_COUNT_MAX: usize = 32;
+/// Maximum number of concurrent record reads for one request.
+const REQUEST_READ_COUNT_MAX: usize = 32;
 
-/// Values that come along with names are kept for who asked up to so many bytes: he may not want them.
-const ALONG_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Reloading a spilled key also yields its value, which the request may not need. A request keeps
+/// such values only up to this total size.
+const RELOADED_VALUE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Reads values from the log, and repairs corrupt ones from other replicas.
 pub(crate) struct ValueFetcher {
@@ -67,8 +71,8 @@ impl ValueFetcher {
         })
     }
 
-    /// The bytes of a key are damaged here, and no other replica has answered with them. One of them may
-    /// have them all the same: let it lead.
+    /// Handles a value that is corrupt here and that no other replica has supplied. One of them may
+    /// still have it, so leadership is transferred.
     pub(crate) fn damaged(&self, key: &[u8]) -> Unserved {
         let slot = slots::slot(key);
         let group = group_of(slot, self.context.config().cluster.shard_count);
@@ -76,7 +80,8 @@ impl ValueFetcher {
         Unserved::Damaged
     }
 
-    /// As `SnapshotView::next`, which gets no further than names are in memory. `None` too if the node ends.
+    /// Calls `SnapshotView::next`, after reloading the bucket of the next hash slot if it has
+    /// spilled keys. Returns `None` if the view is invalid or the node is shutting down.
     pub(crate) async fn next_view_keys(
         &self,
         view: &SnapshotView,
@@ -92,58 +97,63 @@ impl ValueFetcher {
         view.next(&self.storage.store(), bytes_max)
     }
 
-    /// Hands the values that these keys had to `take`, in no particular order: from memory if they are
-    /// still what they were, else from the log. An engine's pin must be older than the cut.
+    /// Passes the value of each entry to `take`, in no particular order. A value comes from memory
+    /// if its version is still current, and otherwise from the log. The caller must hold a pin that
+    /// is older than the view.
     ///
     /// # Errors
-    /// The first key of which the value is damaged here and no other replica has it, or the node is
-    /// stopping.
+    /// Returns the first key whose value neither this node nor another replica can supply. That
+    /// also happens when the node is shutting down.
     pub(crate) async fn read_view_values(
         &self,
-        view_entry: Vec<ViewEntry>,
+        entries: Vec<ViewEntry>,
         mut take: impl FnMut(&ViewEntry, &[u8]),
     ) -> Result<(), Bytes> {
-        let mut away = Vec::new();
+        let mut on_disk = Vec::new();
         {
             let store = self.storage.store();
-            for view_entry in view_entry {
-                match store.peek_unspilled(view_entry.slot, &view_entry.key) {
+            for entry in entries {
+                match store.peek_unspilled(entry.slot, &entry.key) {
                     Some(Found { version, value: Value::Memory(value), .. })
-                        if version == view_entry.version =>
+                        if version == entry.version =>
                     {
-                        take(&view_entry, value);
+                        take(&entry, value);
                     }
-                    _ => away.push(view_entry),
+                    _ => on_disk.push(entry),
                 }
             }
         }
-        away.sort_unstable_by_key(|view_entry| view_entry.home);
-        let mut away = away.iter().map(|view_entry| (view_entry.home, view_entry));
-        while away.len() != 0 {
-            for read in self.storage.begin_reads(&mut away, READS_AHEAD_MAX) {
-                for (view_entry, value) in read.values().await {
+        on_disk.sort_unstable_by_key(|entry| entry.home);
+        let mut on_disk = on_disk.iter().map(|entry| (entry.home, entry));
+        while on_disk.len() != 0 {
+            for read in self.storage.begin_reads(&mut on_disk, READS_AHEAD_MAX) {
+                for (entry, value) in read.values().await {
                     let value = match value {
                         Some(value) => value,
-                        None => match self.fetch_from_replicas(view_entry.wanted()).await {
-                            Asked::Value(value) => value,
-                            Asked::Nobody | Asked::Unsure => return Err(view_entry.key.clone()),
+                        None => match self.fetch_from_replicas(entry.wanted()).await {
+                            PeerValue::Value(value) => value,
+                            PeerValue::AllCorrupt | PeerValue::Inconclusive => {
+                                return Err(entry.key.clone());
+                            }
                         },
                     };
-                    take(view_entry, &value);
+                    take(entry, &value);
                 }
             }
         }
         Ok(())
     }
 
-    /// A leader whose disk hangs hands over: who waits for that disk must follow, and not sit its time out.
+    /// Like `fetch`, but fails as soon as this node loses leadership. A leader with a hung disk
+    /// transfers leadership, and the request must then move to the new leader instead of timing
+    /// out.
     pub(crate) async fn fetch_while_leading(
         &self,
         number: u32,
         missing: Missing,
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
-        // It may have been deposed between the first try and the task that goes on from it.
+        // Leadership may have been lost between the first attempt and this call.
         let deposed = Some(self.groups.get(number))
             .filter(|group| group.is_leader())
             .map(|group| Rc::clone(&group.deposed));
@@ -154,57 +164,59 @@ impl ValueFetcher {
         }
     }
 
-    /// Reads what a request lacks from the log.
+    /// Reads the data that a request is missing from the log into `fetched`.
     pub(crate) async fn fetch(
         &self,
         missing: Missing,
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
         let mut bytes = fetched.bytes();
-        let Fetched { values, hold, random: drawn } = fetched;
+        let Fetched { values, hold, random: saved_random } = fetched;
         let mut take = |key: &[u8], version, value: &[u8]| {
             self.storage.store_mut().fill(slots::slot(key), key, version, value);
             bytes += value.len();
-            if bytes <= ALONG_BYTES_MAX {
+            if bytes <= RELOADED_VALUE_BYTES_MAX {
                 values
                     .insert(Bytes::copy_from_slice(key), (version, Bytes::copy_from_slice(value)));
             }
         };
-        let named = match missing {
+        let reloaded = match missing {
             Missing::Values(keys) => return self.fetch_values(keys, fetched).await,
             Missing::Names(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
             Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
             Missing::Drawn { random, slot, rank } => {
-                *drawn = Some(random);
+                *saved_random = Some(random);
                 self.spill
                     .reload_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
                     .await
             }
         };
-        named.ok_or(Unserved::Busy)
+        reloaded.ok_or(Unserved::Busy)
     }
 
-    /// Some of them side by side. Those that are in memory by now are left out.
+    /// Reads the values of `keys` in concurrent batches. Skips those that are in memory by now.
     async fn fetch_values(
         &self,
         mut keys: Vec<Bytes>,
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
         keys.sort_by_cached_key(|key| self.storage.store().value_pointer(slots::slot(key), key));
-        // Each is looked up when its turn has come: by then its segment may have been emptied.
-        let mut away = keys.iter().filter_map(|key| self.away(key)).map(|lost| (lost.home, lost));
+        // Look each key up just before its read, because compaction may move it while earlier
+        // batches are read.
+        let mut on_disk =
+            keys.iter().filter_map(|key| self.locate(key)).map(|lost| (lost.home, lost));
         loop {
-            let reads = self.storage.begin_reads(&mut away, FETCHED_COUNT_MAX);
+            let reads = self.storage.begin_reads(&mut on_disk, REQUEST_READ_COUNT_MAX);
             if reads.is_empty() {
                 return Ok(());
             }
             for read in reads {
-                for (wanted, value) in read.values().await {
-                    let (key, version) = (Bytes::copy_from_slice(&wanted.key), wanted.version);
+                for (lost, value) in read.values().await {
+                    let (key, version) = (Bytes::copy_from_slice(&lost.key), lost.version);
                     let value = match value {
                         Some(value) => value,
-                        // On the heap: it is rare, and every request that waits would be as large.
-                        None => Box::pin(self.fetch_from_others(wanted)).await?,
+                        // Boxed, so that this rare path does not enlarge every request's future.
+                        None => Box::pin(self.fetch_corrupt_value(lost)).await?,
                     };
                     self.storage.store_mut().fill(slots::slot(&key), &key, version, &value);
                     fetched.values.insert(key, (version, value));
@@ -213,22 +225,25 @@ impl ValueFetcher {
         }
     }
 
-    /// `None`: there is nothing to be read, since it is in memory, or gone; or its name has to come first.
-    fn away(&self, key: &[u8]) -> Option<Lost> {
+    /// Returns where the log has the key's value. `None` if the value is in memory, or the key is
+    /// absent or spilled.
+    fn locate(&self, key: &[u8]) -> Option<Lost> {
         let (slot, store) = (slots::slot(key), self.storage.store());
         let found = store.peek_unspilled(slot, key)?;
         let Value::Log(location, index) = found.value else { return None };
         Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
     }
 
-    async fn fetch_from_others(&self, wanted: Lost) -> Result<Bytes, Unserved> {
-        let key = wanted.key.clone();
-        match self.fetch_from_replicas(wanted).await {
-            Asked::Value(value) => Ok(value),
-            Asked::Nobody if self.placement.map().nodes().len() == 1 => Err(Unserved::Gone),
-            // Several disks that are wrong at once may be right the next moment.
-            Asked::Nobody => Err(Unserved::Damaged),
-            Asked::Unsure => Err(self.damaged(&key)),
+    /// Fetches a value that is unreadable here from another replica, and maps a failure to the
+    /// request's error.
+    async fn fetch_corrupt_value(&self, lost: Lost) -> Result<Bytes, Unserved> {
+        let key = lost.key.clone();
+        match self.fetch_from_replicas(lost).await {
+            PeerValue::Value(value) => Ok(value),
+            PeerValue::AllCorrupt if self.placement.map().nodes().len() == 1 => Err(Unserved::Gone),
+            // Read errors can be transient even on several disks, so allow a retry.
+            PeerValue::AllCorrupt => Err(Unserved::Damaged),
+            PeerValue::Inconclusive => Err(self.damaged(&key)),
         }
     }
 

@@ -1,18 +1,19 @@
-//! Reads that a node answers though another one leads the shard.
+//! Serves reads on a follower, with ReadIndex (Ongaro 2014, §6.4) or within a staleness bound.
 //!
 //! ```text
-//!   read ──▶ was the state up to date lately enough? ──yes──────────────────▶ answer from it
+//!   read ──▶ is the state within the staleness bound? ──yes─────────────────▶ serve from it
 //!                          │ no                                                  ▲
 //!                          ▼                                                     │
-//!            ask the leader how far it is ──▶ what is chosen, its time ──▶ apply up to there
+//!             query the leader ──▶ its commit index and time ──▶ apply up to that index
 //! ```
 //!
-//! The leader answers once its lease holds or a quorum has confirmed it (Ongaro 2014, §6.4): whatever anybody
-//! was told before the question left is in the slots that it names. A question serves all reads that wait
-//! when it leaves; who comes later waits for the next one. Whatever is in the way, the leader answers instead.
+//! The leader answers a query once its lease holds or a quorum has confirmed it, so the index
+//! covers every write that was acknowledged before the query was sent. One query serves all reads
+//! that are waiting when it is sent, and later reads wait for the next one. On any failure the read
+//! falls back to the leader.
 //!
-//! **Invariant.** How old a state is counts from when the question *left*, on this node's own clocks: when
-//! the leader looked, nobody here knows.
+//! **Invariant.** The age of the state is measured on this node's clocks from when the query was
+//! *sent*, because the follower cannot know when the leader handled it.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -38,12 +39,12 @@ use crate::replication::groups::Groups;
 use crate::state_machine::{Fetched, Moment};
 use crate::transport::{Answer, Forwarder};
 
-/// A read that could not be answered here within this asks the leader.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// A read that the follower cannot serve within this time falls back to the leader.
+const FOLLOWER_READ_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Questions to one leader at a time. With one, a read would wait for up to two answers under load; each more
-/// shortens that, and makes the leader answer more often.
-const QUESTION_COUNT_MAX: usize = 4;
+/// Maximum number of queries in flight per group. With one, a read under load would wait for up to
+/// two round trips. More queries shorten the wait but add load on the leader.
+const QUERY_COUNT_MAX: usize = 4;
 
 /// Serves reads on a replica that does not lead the shard.
 pub(crate) struct FollowerReads {
@@ -57,38 +58,41 @@ pub(crate) struct FollowerReads {
     replica_questions: Cell<u64>,
 }
 
-/// How up to date a replica is, and who wants to know.
+/// How fresh a follower's state is, and the reads that wait for it to be fresher.
 #[derive(Debug, Default)]
 pub(crate) struct FollowerState {
-    known: Option<Freshness>,
-    /// Reads that the next question is for. They are told the leader's time.
+    /// From the most recently sent query that has completed.
+    freshness: Option<Freshness>,
+    /// Reads that wait for the next query. Each receives the leader's time.
     waiting: Vec<oneshot::Sender<u64>>,
-    /// Questions under way.
-    asking: usize,
-    /// A read has waited in vain for this slot: while it is missing, none other does.
-    missing: LogIndex,
-    /// More has been applied.
-    news: Rc<Notify>,
-    /// When this replica last began or ceased to lead, on its monotonic clock: what it said meanwhile was by its
-    /// own time.
-    led_us: u64,
+    /// Number of running query tasks.
+    queries_in_flight: usize,
+    /// A read index that this replica failed to reach in time. Until it is applied, reads go
+    /// straight to the leader.
+    missed_index: LogIndex,
+    /// Notified when the applied index advances.
+    applied_notify: Rc<Notify>,
+    /// When this replica last won or lost leadership, on the monotonic clock. As leader it served
+    /// reads by its own time, so the result of an earlier query could contradict those replies.
+    leadership_changed_us: u64,
 }
 
-/// Everything that was acknowledged before this moment is applied here.
+/// The result of a query: every write that was acknowledged before `sent_at` is applied here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Freshness {
-    asked: Moment,
-    /// By the leader's clock it was this late then: so expiry is judged.
+    sent_at: Moment,
+    /// The leader's time in its answer. Reads judge expiry by it.
     time_ms: u64,
 }
 
-/// What a leader says of itself, in the integers of an array: ballot, slot, time.
+/// The leader's answer to `Task::Progress`. It is sent as an array of four integers: ballot round,
+/// ballot replica, commit index and time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadIndex {
     pub(crate) ballot: Ballot,
-    /// Every slot up to here is chosen.
+    /// All entries up to this index are committed.
     pub(crate) chosen: LogIndex,
-    /// The time by which it judges expiry.
+    /// The time by which the leader judges expiry.
     pub(super) time_ms: u64,
 }
 
@@ -112,53 +116,58 @@ impl FollowerReads {
         })
     }
 
-    /// The time by which this replica may answer a read at once, if its client takes that.
+    /// Returns the time at which to evaluate a read if this follower may serve it without a query:
+    /// the client has sent `READONLY`, and the state is within the staleness bound.
     #[cold]
     pub(crate) fn time_as_replica(&self, group: &Group, order: &PipelineOrder) -> Option<u64> {
-        let may = self.staleness_us_max() > 0 && order.reads_replicas();
-        may.then(|| self.time_if_known(group, order.last_remote_reply_us())).flatten()
+        let is_allowed = self.staleness_us_max() > 0 && order.reads_replicas();
+        is_allowed.then(|| self.time_if_fresh(group, order.last_remote_reply_us())).flatten()
     }
 
-    /// A read was answered at once.
+    /// Counts a follower read that needed no query.
     #[cold]
     pub(crate) fn count_local_read(&self) {
         count(&self.replica_reads);
         count(&self.replica_reads_at_once);
     }
 
-    /// Answers a read as a replica. `last_remote_reply_us`: when its client was last answered by a leader elsewhere.
-    /// `None`: something is in the way, and the leader must be asked.
+    /// Serves a read on this follower. Returns `None` if the read must go to the leader.
+    ///
+    /// `last_remote_reply_us` is when a leader on another node last replied to the client. The read
+    /// sees no state older than that reply.
     pub(crate) async fn read_as_replica(
         self: &Rc<Self>,
         request: &Request,
         last_remote_reply_us: u64,
         deadline_us: u64,
     ) -> Option<Reply> {
-        // At most half of what is left: the other half is the leader's.
+        // Leave at least half of the remaining time for the fallback to the leader.
         let left_us = deadline_us.saturating_sub(runtime::clock::monotonic_us()) / 2;
-        let reading = pin!(self.read_up_to_date(request, last_remote_reply_us));
-        runtime::timeout(PATIENCE.min(Duration::from_micros(left_us)), reading).await.ok()?
+        let reading = pin!(self.read_when_fresh(request, last_remote_reply_us));
+        runtime::timeout(FOLLOWER_READ_TIMEOUT.min(Duration::from_micros(left_us)), reading)
+            .await
+            .ok()?
     }
 
-    async fn read_up_to_date(
+    async fn read_when_fresh(
         self: &Rc<Self>,
         request: &Request,
         last_remote_reply_us: u64,
     ) -> Option<Reply> {
-        let known = self.time_if_known(&self.groups.get(request.group), last_remote_reply_us);
-        let time_ms = match known {
+        let freshness = self.time_if_fresh(&self.groups.get(request.group), last_remote_reply_us);
+        let time_ms = match freshness {
             Some(time_ms) => time_ms,
             None if planted(Bug::ReplicaAsksNobody) => 0,
-            None => self.next_question(request.group)?.await.ok()?,
+            None => self.join_next_query(request.group)?.await.ok()?,
         };
         let mut fetched = Fetched::default();
         let reply = loop {
             let missing = {
                 let group = self.groups.get(request.group);
-                if is_unsettled(&group) || group.is_missing_accepted_entries() {
-                    return None; // What it had is gone, or will be.
+                if is_half_installed(&group) || group.is_missing_accepted_entries() {
+                    return None; // The keys are being replaced, or were discarded or lost.
                 }
-                // Never earlier than what is applied says that it is.
+                // Never evaluate at a time before that of an applied entry.
                 let now_ms = time_ms.max(group.machine.time_ms);
                 match self.evaluator.read(&group, request, &fetched, now_ms) {
                     Ok(reply) => break reply?,
@@ -168,7 +177,7 @@ impl FollowerReads {
             self.fetcher.fetch(missing, &mut fetched).await.ok()?;
         };
         self.evaluator.record_access(request, &fetched);
-        if known.is_some() {
+        if freshness.is_some() {
             self.count_local_read();
         } else {
             count(&self.replica_reads);
@@ -176,64 +185,72 @@ impl FollowerReads {
         Some(reply)
     }
 
-    fn time_if_known(&self, group: &Group, last_remote_reply_us: u64) -> Option<u64> {
+    /// Returns the time at which to evaluate a read, or `None` if the state is not fresh enough.
+    fn time_if_fresh(&self, group: &Group, last_remote_reply_us: u64) -> Option<u64> {
         match self.staleness_us_max() {
-            _ if is_unsettled(group) => None,
+            _ if is_half_installed(group) => None,
             0 => None,
             age_us_max => {
-                let time_ms =
-                    group.following.time_within(Moment::now(), age_us_max, last_remote_reply_us)?;
-                Some(time_ms.max(group.machine.time_ms)) // An entry may have said that it is later.
+                let time_ms = group.follower_state.time_within(
+                    Moment::now(),
+                    age_us_max,
+                    last_remote_reply_us,
+                )?;
+                Some(time_ms.max(group.machine.time_ms)) // An applied entry may have a later time.
             }
         }
     }
 
-    /// What may be so old by true time must be younger by a clock that may be slow.
+    /// Returns the staleness bound, reduced by the maximum clock drift because the local clock may
+    /// run slow.
     fn staleness_us_max(&self) -> u64 {
         let allowed_us = self.context.config().replica_staleness_max.as_micros() as u64;
         let drift_ppm = u64::from(self.context.config().timing.drift_ppm);
         allowed_us - allowed_us.saturating_mul(drift_ppm).div_ceil(1_000_000).min(allowed_us)
     }
 
-    /// Has the leader asked as soon as possible. The answer is its time, once all that it had by then is
-    /// applied here; there is none if something is in the way.
-    fn next_question(self: &Rc<Self>, number: u32) -> Option<oneshot::Receiver<u64>> {
+    /// Registers a read for the next query. The receiver gets the leader's time once the read index
+    /// is applied, and is closed if the query fails.
+    ///
+    /// Returns `None` if this replica is too far behind or knows no leader.
+    fn join_next_query(self: &Rc<Self>, number: u32) -> Option<oneshot::Receiver<u64>> {
         let mut group = self.groups.get_mut(number);
-        let is_behind = group.installing || group.machine.applied < group.following.missing;
+        let is_behind =
+            group.installing || group.machine.applied < group.follower_state.missed_index;
         if is_behind || group.leader().is_none() {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        let following = &mut group.following;
-        following.waiting.push(sender);
-        if following.asking < QUESTION_COUNT_MAX {
-            following.asking += 1;
-            drop(runtime::spawn(Rc::clone(self).ask_while_wanted(number)));
+        let follower_state = &mut group.follower_state;
+        follower_state.waiting.push(sender);
+        if follower_state.queries_in_flight < QUERY_COUNT_MAX {
+            follower_state.queries_in_flight += 1;
+            drop(runtime::spawn(Rc::clone(self).run_queries(number)));
         }
         Some(receiver)
     }
 
-    /// One question after the other, for as long as there are reads that wait for one.
-    async fn ask_while_wanted(self: Rc<Self>, number: u32) {
+    /// Sends one query after another for as long as reads are waiting.
+    async fn run_queries(self: Rc<Self>, number: u32) {
         loop {
             let (leader, mut readers) = {
                 let mut group = self.groups.get_mut(number);
-                let mut readers = std::mem::take(&mut group.following.waiting);
+                let mut readers = std::mem::take(&mut group.follower_state.waiting);
                 readers.retain(|reader| !reader.is_closed());
                 match group.leader() {
                     Some(leader) if !readers.is_empty() => (leader, readers),
                     Some(_) | None => {
-                        group.following.asking -= 1;
-                        return; // Whoever waits hears that nobody was asked.
+                        group.follower_state.queries_in_flight -= 1;
+                        return; // Dropping the senders makes the reads fall back to the leader.
                     }
                 }
             };
-            let asked_us = runtime::clock::monotonic_us();
-            if let Some(time_ms) = self.catch_up(number, leader).await {
+            let sent_us = runtime::clock::monotonic_us();
+            if let Some(time_ms) = self.query_leader(number, leader).await {
                 if 1 < readers.len() && buggify(BuggifyPoint::FirstReaderTimesOut) {
                     readers.remove(0);
-                    // Until it has heard from the leader, about.
-                    let took_us = runtime::clock::monotonic_us() - asked_us;
+                    // Roughly the time that the dropped read needs to reach the leader.
+                    let took_us = runtime::clock::monotonic_us() - sent_us;
                     runtime::sleep(Duration::from_micros(took_us + took_us / 8)).await;
                 }
                 for reader in readers {
@@ -243,40 +260,41 @@ impl FollowerReads {
         }
     }
 
-    /// Asks the leader how far it is, and applies all that. `None`: it did not answer, or that took too long.
-    async fn catch_up(&self, number: u32, leader: ReplicaId) -> Option<u64> {
+    /// Queries the leader, waits until its read index is applied, and returns its time. Returns
+    /// `None` if the query fails or either step times out.
+    async fn query_leader(&self, number: u32, leader: ReplicaId) -> Option<u64> {
         count(&self.replica_questions);
-        let asked = Moment::now();
+        let sent_at = Moment::now();
         let request = Request::new(number, Task::Progress);
-        let deadline_us = asked.monotonic_us + PATIENCE.as_micros() as u64;
+        let deadline_us = sent_at.monotonic_us + FOLLOWER_READ_TIMEOUT.as_micros() as u64;
         let Answer::Reply(reply) = self.forwarder.forward(leader, &request, deadline_us).await
         else {
             return None;
         };
         let ReadIndex { ballot, chosen, time_ms } = ReadIndex::read(&reply)?;
         self.groups.step(number, Input::Chosen { ballot, upto: chosen });
-        let applied = pin!(self.applied(number, chosen));
-        let in_time = runtime::timeout(PATIENCE, applied).await.is_ok();
-        let following = &mut self.groups.get_mut(number).following;
+        let applied = pin!(self.wait_for_applied(number, chosen));
+        let in_time = runtime::timeout(FOLLOWER_READ_TIMEOUT, applied).await.is_ok();
+        let follower_state = &mut self.groups.get_mut(number).follower_state;
         if in_time {
-            following.learn(Freshness { asked, time_ms });
+            follower_state.record(Freshness { sent_at, time_ms });
         } else {
-            following.missing = chosen;
+            follower_state.missed_index = chosen;
         }
         in_time.then_some(time_ms)
     }
 
-    /// Ends when this replica has applied what is up to there.
-    async fn applied(&self, number: u32, slot: LogIndex) {
+    /// Waits until this replica has applied `index`.
+    async fn wait_for_applied(&self, number: u32, index: LogIndex) {
         loop {
-            let news = {
+            let applied_notify = {
                 let group = self.groups.get(number);
-                if slot <= group.machine.applied || planted(Bug::ReplicaReadsEarly) {
+                if index <= group.machine.applied || planted(Bug::ReplicaReadsEarly) {
                     return;
                 }
-                Rc::clone(&group.following.news)
+                Rc::clone(&group.follower_state.applied_notify)
             };
-            news.notified().await;
+            applied_notify.notified().await;
         }
     }
 
@@ -289,37 +307,37 @@ impl FollowerReads {
 }
 
 impl FollowerState {
-    /// Something was applied.
-    pub(crate) fn has_moved(&self) {
-        if 1 < Rc::strong_count(&self.news) {
-            self.news.notify_waiters(); // Who waits has a clone.
+    /// Wakes the tasks that wait for the applied index to advance.
+    pub(crate) fn on_applied(&self) {
+        if 1 < Rc::strong_count(&self.applied_notify) {
+            self.applied_notify.notify_waiters(); // Each waiting task holds a clone.
         }
     }
 
-    /// What this replica had is gone.
-    pub(crate) fn forget(&mut self) {
-        self.known = None;
+    /// Forgets the last query, after the replica has discarded its data.
+    pub(crate) fn clear_freshness(&mut self) {
+        self.freshness = None;
     }
 
-    /// This replica begins or ceases to lead.
+    /// Records that this replica has won or lost leadership.
     pub(crate) fn note_leadership_change(&mut self) {
-        self.led_us = runtime::clock::monotonic_us();
+        self.leadership_changed_us = runtime::clock::monotonic_us();
     }
 
-    /// The leader's time as of the newest question that was answered, if that is less than `age_us_max` ago and
-    /// later than `last_remote_reply_us`.
+    /// Returns the leader's time from the last query, if that query was sent less than `age_us_max`
+    /// ago, after `last_remote_reply_us` and after the last leadership change.
     fn time_within(&self, now: Moment, age_us_max: u64, last_remote_reply_us: u64) -> Option<u64> {
-        let Freshness { asked, time_ms } = self.known?;
-        let is_young = now.since_us(asked) < age_us_max || planted(Bug::ReplicaNeverStale);
-        let said_us = last_remote_reply_us.max(self.led_us);
-        let unsays = asked.monotonic_us <= said_us && !planted(Bug::ReplicaUnsays);
-        (is_young && !unsays).then_some(time_ms)
+        let Freshness { sent_at, time_ms } = self.freshness?;
+        let is_fresh = now.since_us(sent_at) < age_us_max || planted(Bug::ReplicaNeverStale);
+        let last_reply_us = last_remote_reply_us.max(self.leadership_changed_us);
+        let predates_reply = sent_at.monotonic_us <= last_reply_us && !planted(Bug::ReplicaUnsays);
+        (is_fresh && !predates_reply).then_some(time_ms)
     }
 
-    fn learn(&mut self, known: Freshness) {
-        let newest = self.known.map_or(0, |known| known.asked.monotonic_us);
-        if newest <= known.asked.monotonic_us {
-            self.known = Some(known); // Answers may overtake each other.
+    fn record(&mut self, freshness: Freshness) {
+        let newest = self.freshness.map_or(0, |freshness| freshness.sent_at.monotonic_us);
+        if newest <= freshness.sent_at.monotonic_us {
+            self.freshness = Some(freshness); // Answers can arrive out of order.
         }
     }
 }
@@ -343,15 +361,16 @@ impl ReadIndex {
         })
     }
 
-    pub(super) fn reply(self) -> Reply {
+    pub(super) fn encode(self) -> Reply {
         let ReadIndex { ballot, chosen, time_ms } = self;
         let numbers = [ballot.round, ballot.replica.0, chosen.0, time_ms];
         Reply::Array(numbers.into_iter().map(|number| Reply::Integer(number as i64)).collect())
     }
 }
 
-/// Its keys come and go: they are neither the old state nor the new one.
-fn is_unsettled(group: &Group) -> bool {
+/// Whether the group's keys are being replaced, so that they are neither the old state nor the new
+/// one.
+fn is_half_installed(group: &Group) -> bool {
     group.installing && !planted(Bug::ReplicaHalfInstalled)
 }
 

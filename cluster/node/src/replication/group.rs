@@ -1,6 +1,7 @@
-//! One consensus group on this node: its core, its state, and everybody who waits for it.
+//! This node's replica of one consensus group: its core, its state machine and its pending
+//! requests.
 //!
-//! Plain bookkeeping; `driver` moves things in and out.
+//! A `Group` does no I/O. `Groups` steps the core and executes its effects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -28,7 +29,7 @@ use crate::replication::unapplied::Unapplied;
 use crate::state_machine::{Clock, Moment, Outcome, Overlay, SnapshotView, StateMachine};
 use crate::storage::UnappliedBytes;
 
-/// One replica of one group.
+/// This node's replica of one consensus group.
 pub(crate) struct Group {
     pub(super) number: u32,
     pub(super) core: Paxos,
@@ -36,44 +37,52 @@ pub(crate) struct Group {
     pub(super) clock: Clock,
     pub(super) overlay: Overlay,
     pub(super) role: Role,
-    /// This replica's last time as leader.
+    /// This replica's current or latest term as leader.
     pub(super) term: LeaderTerm,
-    /// Where the log keeps the entries that are not applied yet.
+    /// Log locations of the entries that are appended but not applied.
     pub(super) unapplied: Unapplied,
     pub(super) stall: Stall,
-    /// Messages that vouch for something the disk has not reported yet, in token order.
-    pub(super) held: VecDeque<(Token, ReplicaId, Message)>,
+    /// Messages that must not be sent until their token is durable, in token order.
+    pub(super) held_messages: VecDeque<(Token, ReplicaId, Message)>,
+    /// The highest token that the disk has reported durable.
     pub(super) persisted: Token,
-    /// Proposals that the core has not answered yet (it does so within the same step).
+    /// The core's answer to the latest proposal. The step sets it, and the proposer takes it right
+    /// after.
     pub(super) proposed: Option<Proposed>,
-    /// Up to this slot there is a proposal that may come to nothing.
+    /// Index of the last proposed write that may fail even without a leader change, such as a
+    /// retry. Until it is applied, later proposals may depend on it and fail with it.
     pub(super) speculative_index: LogIndex,
-    /// One has: up to this slot others may rely on it, and `overlay` on them.
+    /// Set to the last log index when a proposed write fails. Entries up to here may have been
+    /// evaluated on top of that write, so `overlay` is unreliable and new writes wait until they
+    /// are applied.
     pub(super) barrier: LogIndex,
-    /// Who waits until that is over.
-    pub(super) behind: Vec<oneshot::Sender<()>>,
-    /// Tells that this replica leads no more; held by each request that waits for the disk meanwhile.
+    /// Writes that wait for `barrier` to be applied.
+    pub(super) barrier_waiters: Vec<oneshot::Sender<()>>,
+    /// Notified when this replica loses leadership. Each request that waits for a disk read holds a
+    /// clone, so the reference count shows whether there is such a request.
     pub(super) deposed: Rc<Notify>,
-    /// Here is the last entry that deletes keys which are over.
-    pub(super) expiring: LogIndex,
-    /// Who waits for which slot to be applied.
-    pub(super) waiting: Ascending<Waiter>,
+    /// Index of the last proposed entry that deletes expired keys.
+    pub(super) expiry_index: LogIndex,
+    /// This leader's proposals that are not applied yet, by log index.
+    pub(super) waiters: Ascending<Waiter>,
+    /// Reads that wait for a quorum to confirm this leader.
     pub(super) reads: BTreeMap<ReadId, oneshot::Sender<ReadOutcome>>,
     pub(super) next_id: u64,
-    /// Where the log has what was applied last.
+    /// Log locations of recently applied entries.
     pub(super) entry_locations: EntryLocations,
-    /// Peers that lack what the core has no more.
+    /// Followers that need entries which the core no longer has in memory.
     pub(super) lagging_followers: BTreeMap<ReplicaId, Rc<LaggingFollower>>,
-    /// Of this replica, as it was, while somebody wants them.
+    /// Open snapshot views. A view is closed when its last strong reference is dropped.
     pub(super) views: Vec<Weak<SnapshotView>>,
-    /// A snapshot is being made durable, or the group sleeps: until then nothing else may happen to it.
+    /// The group's keys are being loaded, replaced by a snapshot or discarded. Meanwhile the core
+    /// gets no input except `Input::Persisted`.
     pub(super) installing: bool,
-    /// Of a replica whose log was damaged.
+    /// Progress of the recovery from a corrupt log.
     pub(super) repair: Repair,
-    /// How many checkpoints have been taken of this group since the process began.
+    /// Number of checkpoints of this group since the process started.
     pub(super) checkpoints: u64,
-    /// How up to date this replica is, while it does not lead.
-    pub(super) following: FollowerState,
+    /// State for serving reads as a follower.
+    pub(super) follower_state: FollowerState,
 }
 
 /// The core's answer to a proposal.
@@ -83,31 +92,33 @@ pub(crate) enum Proposed {
     Refused { leader: Option<ReplicaId>, busy: bool },
 }
 
-/// Somebody waits for the fate of a payload at a slot.
+/// A proposal of this leader that is not applied yet.
 pub(crate) struct Waiter {
+    /// Compared with the applied entry to detect that another proposal took the index.
     pub(super) payload: Bytes,
-    /// The reply, if the payload does not have it.
+    /// The reply, if it is too large to be stored in the payload.
     pub(super) reply: Option<Bytes>,
-    /// Keys are expected to change by it.
-    pub(super) changes: bool,
+    /// Whether the proposal writes any key.
+    pub(super) has_writes: bool,
     pub(super) recipient: Recipient,
 }
 
-/// Who waits.
+/// Where the result of a proposal is delivered.
 pub(crate) enum Recipient {
-    /// Nobody has said so yet.
-    Nobody,
-    /// A task of this node.
+    /// No recipient is set, so the result is dropped.
+    None,
+    /// A task on this node.
     Task(oneshot::Sender<ProposalResult>),
-    /// Another node. The function sends it the answer, so that no task has to wait.
+    /// The node that forwarded the request. The callback sends the reply, which saves spawning a
+    /// task.
     Peer(Box<dyn FnOnce(ProposalResult)>),
 }
 
 impl Recipient {
     /// Reports the result of the proposal.
-    pub(super) fn tell(self, result: ProposalResult) {
+    pub(super) fn deliver(self, result: ProposalResult) {
         match self {
-            Recipient::Nobody => (),
+            Recipient::None => (),
             Recipient::Task(sender) => {
                 let _gone = sender.send(result);
             }
@@ -116,34 +127,35 @@ impl Recipient {
     }
 }
 
-/// What became of a proposal.
+/// The result of a proposal.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ProposalResult {
-    /// It was applied, with this outcome.
+    /// The entry was applied, with this outcome.
     Settled(Outcome),
-    /// Another payload took the slot: this one had no effect.
+    /// Another entry was committed at its index, so the proposal had no effect.
     Displaced,
-    /// This replica leads no more; the payload may or may not be chosen later.
+    /// This replica lost leadership. The entry may or may not be committed later.
     Unknown,
 }
 
-/// The answer to a linearizable read's question.
+/// The result of asking a quorum to confirm the leader for a linearizable read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadOutcome {
-    /// The state as applied now is fresh enough.
+    /// The read may be served from the applied state.
     Ready,
-    /// Ask the leader, if there is one.
+    /// The core refused the read. It must be retried on the current leader.
     Refused,
 }
 
 impl Group {
-    /// This entry is about to be applied.
+    /// Lets each open snapshot view save the old state of the keys in `payload`. Must be called
+    /// before the entry is applied.
     pub(crate) fn copy_on_write(&mut self, payload: &[u8], store: &Store) {
         if self.views.is_empty() {
             return;
         }
         self.views.retain(|view| view.strong_count() != 0);
-        let batch = Batch::decode(payload).expect("checked when it entered the log");
+        let batch = Batch::decode(payload).expect("entries are validated before they are appended");
         for view in &self.views {
             if let Some(view) = view.upgrade() {
                 view.note(&batch, store);
@@ -151,7 +163,8 @@ impl Group {
         }
     }
 
-    /// All keys are about to be replaced by others.
+    /// Invalidates all snapshot views. Must be called before the group's keys are replaced or
+    /// discarded.
     pub(crate) fn invalidate_views(&mut self) {
         for view in self.views.drain(..) {
             if let Some(view) = view.upgrade() {
@@ -177,7 +190,7 @@ impl Group {
         &self.machine
     }
 
-    /// This replica's current or latest term as leader.
+    /// Returns this replica's current or latest term as leader.
     pub(crate) fn term(&self) -> LeaderTerm {
         self.term
     }
@@ -190,12 +203,13 @@ impl Group {
         &self.entry_locations
     }
 
-    /// The highest index that is applied or known to be committed.
+    /// Returns the highest index that is applied or known to be committed.
     pub(crate) fn committed(&self) -> LogIndex {
-        self.machine.applied.max(self.stall.chosen)
+        self.machine.applied.max(self.stall.commit)
     }
 
-    /// The time by which this group judges expiry. It is never earlier than the time in any entry.
+    /// Returns the time by which this group judges expiry. It is never earlier than the time of any
+    /// applied entry.
     pub(crate) fn time_ms(&self) -> u64 {
         self.time_ms_at(Moment::now())
     }
@@ -205,22 +219,23 @@ impl Group {
         self.clock.time_ms(now)
     }
 
-    /// The time as of which a read is answered that was first tried at `since_ms`.
+    /// Returns the time at which to evaluate a read that was first attempted at `since_ms`.
     ///
-    /// A retry keeps the time of the first try. With the current time more keys could have expired,
-    /// each needing another log entry, and under constant expiry the read would never be answered.
+    /// A retry keeps the time of the first attempt. At the current time more keys could have
+    /// expired, each needing another time-advance entry, so under constant expiry the read would
+    /// never be answered.
     pub(crate) fn time_of_read(&self, since_ms: u64) -> u64 {
         self.time_ms().min(since_ms.max(self.machine.time_ms))
     }
 
     /// Whether the proposal at this index is still waiting to be applied.
-    pub(crate) fn is_pending(&self, slot: LogIndex) -> bool {
-        self.waiting.get(slot.0).is_some()
+    pub(crate) fn is_pending(&self, index: LogIndex) -> bool {
+        self.waiters.get(index.0).is_some()
     }
 
     /// Sets the recipient of a pending proposal's result. If it is not pending, `recipient` is dropped.
-    pub(crate) fn set_recipient(&mut self, slot: LogIndex, recipient: Recipient) {
-        if let Some(waiter) = self.waiting.get_mut(slot.0) {
+    pub(crate) fn set_recipient(&mut self, index: LogIndex, recipient: Recipient) {
+        if let Some(waiter) = self.waiters.get_mut(index.0) {
             waiter.recipient = recipient;
         }
     }
@@ -233,9 +248,9 @@ impl Group {
     pub(crate) fn open_view(
         &mut self,
         slots: Range<u16>,
-        note_bytes_max: usize,
+        copy_bytes_max: usize,
     ) -> Rc<SnapshotView> {
-        let view = Rc::new(SnapshotView::new(self.machine.applied, slots, note_bytes_max));
+        let view = Rc::new(SnapshotView::new(self.machine.applied, slots, copy_bytes_max));
         self.views.push(Rc::downgrade(&view));
         view
     }
@@ -257,13 +272,13 @@ impl Group {
     /// Adopts the state machine of a snapshot whose keys are all in the store.
     pub(crate) fn finish_install(&mut self, machine: StateMachine) {
         self.installing = false;
-        self.unapplied.forget_up_to(machine.applied);
+        self.unapplied.remove_up_to(machine.applied);
         self.clock.hear(machine.time_ms, runtime::clock::monotonic_us());
         self.machine = machine;
-        self.following.has_moved();
+        self.follower_state.on_applied();
     }
 
-    /// The number of checkpoints of this group since the process started.
+    /// Returns the number of checkpoints of this group since the process started.
     pub(crate) fn checkpoints(&self) -> u64 {
         self.checkpoints
     }
@@ -303,15 +318,15 @@ impl Group {
             term: LeaderTerm::default(),
             unapplied,
             stall: Stall::default(),
-            held: VecDeque::new(),
+            held_messages: VecDeque::new(),
             persisted: Token::default(),
             proposed: None,
             speculative_index: LogIndex(0),
             barrier: LogIndex(0),
-            behind: Vec::new(),
+            barrier_waiters: Vec::new(),
             deposed: Rc::default(),
-            expiring: LogIndex(0),
-            waiting: Ascending::default(),
+            expiry_index: LogIndex(0),
+            waiters: Ascending::default(),
             reads: BTreeMap::new(),
             next_id: 0,
             entry_locations: EntryLocations::default(),
@@ -320,41 +335,45 @@ impl Group {
             installing: false,
             repair: Repair::default(),
             checkpoints: 0,
-            following: FollowerState::default(),
+            follower_state: FollowerState::default(),
         }
     }
 
-    /// What stands in a group's place while its keys are not in memory yet: see `waking`.
+    /// Creates the group that represents a shard until `recovery::lazy_load` has loaded its keys.
     pub(crate) fn placeholder(number: u32, core: Paxos, total: UnappliedBytes) -> Group {
         let unapplied = Unapplied::new(BTreeMap::new(), total);
         Group { installing: true, ..Group::new(number, core, StateMachine::default(), unapplied) }
     }
 
-    /// Another core and another state, before the first entry; nobody may be waiting for anything.
+    /// Replaces the core and the state machine with empty ones after the replica has discarded its
+    /// data.
+    ///
+    /// Panics if a proposal or a held message is pending.
     pub(crate) fn reset(&mut self, core: Paxos, machine: StateMachine) {
         assert!(
-            self.waiting.is_empty() && self.held.is_empty(),
-            "it was no leader, and all is on disk"
+            self.waiters.is_empty() && self.held_messages.is_empty(),
+            "only a non-leader with all writes durable is reset"
         );
-        self.unapplied.forget_all();
-        self.stall.chosen = LogIndex(0);
+        self.unapplied.clear();
+        self.stall.commit = LogIndex(0);
         self.invalidate_views();
-        self.following.forget();
+        self.follower_state.clear_freshness();
         self.role = core.status().role;
         (self.core, self.machine) = (core, machine);
         (self.persisted, self.installing) = (Token::default(), false);
     }
 
-    /// Keeps a message until the disk has what it vouches for. A question that is repeated while the disk hangs has
-    /// one answer, the newest.
-    pub(crate) fn hold(&mut self, token: Token, to: ReplicaId, message: Message) {
+    /// Holds a message until `token` is durable. It replaces a held message of the same kind, token
+    /// and receiver, so that retransmitted requests do not grow the queue while the disk hangs.
+    pub(crate) fn hold_message(&mut self, token: Token, to: ReplicaId, message: Message) {
         let kind = std::mem::discriminant(&message);
-        let same_token = self.held.iter_mut().rev().take_while(|(held, ..)| *held == token);
+        let same_token =
+            self.held_messages.iter_mut().rev().take_while(|(held, ..)| *held == token);
         let mut repeated = same_token
-            .filter(|(_, whom, held)| *whom == to && std::mem::discriminant(held) == kind);
+            .filter(|(_, receiver, held)| *receiver == to && std::mem::discriminant(held) == kind);
         match repeated.next() {
             Some((.., held)) => *held = message,
-            None => self.held.push_back((token, to, message)),
+            None => self.held_messages.push_back((token, to, message)),
         }
     }
 
@@ -362,15 +381,17 @@ impl Group {
         self.role == Role::Leader
     }
 
+    /// Returns the leader that this replica follows. `None` if it knows none, or is the leader
+    /// itself.
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         match self.role {
-            // Time means nothing to one that gave its keys up: it would know its last leader for ever.
+            // A replica that dropped its data ignores ticks, so its leader hint would never expire.
             Role::Follower { leader } if !self.is_missing_accepted_entries() => leader,
             Role::Follower { .. } | Role::Candidate | Role::Leader => None,
         }
     }
 
-    /// Whether a read may be answered from the applied state at this very moment.
+    /// Whether a read may be served from the applied state at `now` without asking a quorum.
     pub(crate) fn lease_holds(&self, now: Micros) -> bool {
         let set_back_us = if planted(Bug::LeaseByWallClock) { self.clock.set_back_us() } else { 0 };
         self.is_leader()
@@ -388,49 +409,52 @@ impl Group {
         ReadId(self.next_id)
     }
 
-    /// Whether nothing is under way that may come to nothing: what is proposed now may rely on it.
+    /// Whether no pending write can fail without a leader change, so that a new proposal can rely
+    /// on all of them.
     pub(crate) fn has_no_speculation(&self) -> bool {
         self.speculative_index <= self.machine.applied || planted(Bug::UnsurePlaceCounts)
     }
 
-    /// A proposal has come to nothing. What was evaluated on top of it will too: if more was evaluated on top of that,
-    /// there would be no end to it.
+    /// Sets the barrier after a proposed write has failed. The writes that were evaluated on top of
+    /// it fail too. Without the barrier, their retries would be evaluated on top of other failing
+    /// writes, and under load the failures would never end.
     pub(crate) fn invalidate_speculation(&mut self) {
         self.barrier = self.core.status().last;
     }
 
-    /// Comes when all that may rely on something that came to nothing is applied. `None`: it is.
+    /// Returns a receiver that completes when the barrier is applied or leadership is lost. `None`
+    /// if the barrier is already applied.
     pub(crate) fn wait_for_barrier(&mut self) -> Option<oneshot::Receiver<()>> {
         if self.barrier <= self.machine.applied {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        self.behind.push(sender);
+        self.barrier_waiters.push(sender);
         Some(receiver)
     }
 
-    /// More has been applied.
-    pub(crate) fn has_moved(&mut self) {
-        self.following.has_moved();
+    /// Wakes the reads and writes that wait for the applied index to advance.
+    pub(crate) fn on_applied(&mut self) {
+        self.follower_state.on_applied();
         self.release_reads();
         if self.barrier <= self.machine.applied {
-            for sender in self.behind.drain(..) {
+            for sender in self.barrier_waiters.drain(..) {
                 let _gone = sender.send(());
             }
         }
     }
 
-    /// Nobody may wait any longer for what this replica proposed: it leads no more. Those who did must
-    /// hear of it.
+    /// Clears the leader state after leadership was lost, and refuses the pending reads. Returns
+    /// the pending proposals, whose recipients the caller must notify.
     #[must_use]
     pub(crate) fn abandon_waiters(&mut self) -> Ascending<Waiter> {
         self.overlay.clear();
-        self.behind.clear();
+        self.barrier_waiters.clear();
         self.deposed.notify_waiters();
         (self.speculative_index, self.barrier) = (LogIndex(0), LogIndex(0));
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);
         }
-        std::mem::take(&mut self.waiting)
+        std::mem::take(&mut self.waiters)
     }
 }

@@ -1,4 +1,8 @@
-//! HEADER
+//! This node's replicas of all consensus groups, and the driver that runs them.
+//!
+//! `driver` steps the cores and executes their effects, `apply` applies committed entries,
+//! `backpressure` drops incoming entries that the node has no space for, and `log_repair` fences a
+//! replica whose log was corrupt.
 
 use std::cell::{Cell, OnceCell, Ref, RefCell, RefMut};
 use std::collections::{BTreeSet, VecDeque};
@@ -29,7 +33,7 @@ mod backpressure;
 mod driver;
 mod log_repair;
 
-/// Starts to bring a follower up to date. Takes the group's number and the follower.
+/// Starts the catch-up of a follower. The first argument is the group number.
 type CatchUpHandler = dyn Fn(u32, ReplicaId, Rc<LaggingFollower>);
 
 /// This node's replicas of all consensus groups, and the driver that executes their effects.
@@ -41,21 +45,22 @@ pub(crate) struct Groups {
     peers: Rc<Peers>,
     forwarder: Rc<Forwarder>,
     placement: Rc<Placement>,
-    /// By group number.
+    /// Indexed by group number.
     groups: Vec<RefCell<Group>>,
     /// Buffers that `step_group` reuses; empty between steps.
     scratch: Cell<(Vec<Effect>, VecDeque<Input>)>,
+    /// Appended batches that are not durable yet, oldest first.
     unflushed: RefCell<VecDeque<Unflushed>>,
-    /// What the observer, if there is one, is told once `unflushed` is durable.
+    /// Facts to report to the simulator's observer when their batch in `unflushed` is durable.
     unflushed_facts: RefCell<VecDeque<Fact>>,
     /// Signalled when this node becomes the leader of a group.
     elected: Notify,
     on_lagging_follower: OnceCell<Box<CatchUpHandler>>,
-    /// Leaderships that this node won or lost.
+    /// Number of times that this node won or lost leadership of a group.
     leader_changes: Cell<u64>,
-    /// Changes of any group's role or known leader.
+    /// Number of changes of any group's role or known leader.
     role_changes: Cell<u64>,
-    /// How often a committed entry had to wait for a spilled key.
+    /// Number of times that a committed entry had to wait for a spilled key.
     stalls: Cell<u64>,
     /// Time from an append until it is durable.
     commit_us: RefCell<Histogram>,
@@ -94,20 +99,21 @@ impl Groups {
         })
     }
 
-    /// Those with entries that are not applied yet.
+    /// Returns the segments that hold an unapplied entry of any group.
     pub(crate) fn unapplied_segments(&self) -> BTreeSet<u32> {
         let mut segments = BTreeSet::new();
         self.groups.iter().for_each(|group| segments.extend(group.borrow().unapplied.segments()));
         segments
     }
 
-    /// The core has no more what this peer lacks, from a slot on.
+    /// Records that a follower needs entries from `first` on that are no longer in memory. Starts a
+    /// catch-up task unless one is running.
     pub(crate) fn start_catch_up(&self, group: &mut Group, to: ReplicaId, first: LogIndex) {
         if let Some(lagging_follower) = group.lagging_followers.get(&to) {
-            return lagging_follower.lacks(first);
+            return lagging_follower.request_from(first);
         }
         let lagging_follower = Rc::new(LaggingFollower::default());
-        lagging_follower.lacks(first);
+        lagging_follower.request_from(first);
         group.lagging_followers.insert(to, Rc::clone(&lagging_follower));
         self.on_lagging_follower.get().expect("registered before the node runs")(
             group.number,
@@ -116,25 +122,28 @@ impl Groups {
         );
     }
 
-    /// Up to where a peer's disk has all entries of a group that this node leads. `None`: it leads nobody of that name.
-    pub(crate) fn acknowledged(&self, number: u32, peer: ReplicaId) -> Option<LogIndex> {
+    /// Returns the highest index that `peer` has durably acknowledged. `None` if this node does not
+    /// lead the group or does not replicate to that peer.
+    pub(crate) fn match_index(&self, number: u32, peer: ReplicaId) -> Option<LogIndex> {
         let progress = self.get(number).core.status().progress;
-        let acknowledged = progress.into_iter().find(|(replica, _)| *replica == peer);
-        acknowledged.map(|(_, acknowledged)| acknowledged)
+        let found = progress.into_iter().find(|(replica, _)| *replica == peer);
+        found.map(|(_, index)| index)
     }
 
-    /// If the histories of all groups with laggards have more than so many places, the longest is given up: without its
-    /// beginning none of it is of use.
+    /// Bounds the total number of entry locations in groups with lagging followers. Above
+    /// `count_max`, the group with the most releases all that it retains for them. Trimming every
+    /// group a little would be worse: a follower cannot catch up from the log without the oldest
+    /// entry that it needs.
     pub(crate) fn limit_entry_locations(&self, count_max: usize) {
         let lagging =
             || self.groups.iter().filter(|group| !group.borrow().lagging_followers.is_empty());
         let len = |group: &&RefCell<Group>| group.borrow().entry_locations.len();
         if count_max < lagging().map(|group| len(&group)).sum() {
-            let mut group = lagging().max_by_key(len).expect("one has places").borrow_mut();
+            let mut group = lagging().max_by_key(len).expect("the sum is not zero").borrow_mut();
             group
                 .lagging_followers
                 .values()
-                .for_each(|lagging_follower| lagging_follower.hold_from(None));
+                .for_each(|lagging_follower| lagging_follower.retain_from(None));
             group.entry_locations.release(self.context.history_max());
         }
     }
@@ -152,7 +161,7 @@ impl Groups {
         self.groups[number as usize].borrow_mut()
     }
 
-    /// All groups in order of their numbers. Each is borrowed only while it is visited.
+    /// Iterates over the groups by number. Each is borrowed only while it is visited.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
         self.groups.iter().map(RefCell::borrow)
     }
@@ -165,8 +174,9 @@ impl Groups {
         assert!(self.on_lagging_follower.set(Box::new(handler)).is_ok(), "registered once");
     }
 
-    /// A follower has caught up or is gone: the entry locations that were kept for it are released.
-    pub(crate) fn forget_lagging_follower(&self, number: u32, follower: ReplicaId) {
+    /// Ends the catch-up of a follower. The retained entry locations are released if no other
+    /// follower lags.
+    pub(crate) fn end_catch_up(&self, number: u32, follower: ReplicaId) {
         let mut group = self.get_mut(number);
         group.lagging_followers.remove(&follower);
         if group.lagging_followers.is_empty() {
@@ -174,7 +184,8 @@ impl Groups {
         }
     }
 
-    /// Proposes new voters for a group. The caller finds out from the group whether they were accepted.
+    /// Proposes new voters for a group. The caller checks the group's configuration to see whether
+    /// they were accepted.
     pub(crate) fn reconfigure(self: &Rc<Self>, group: &mut Group, voters: Configuration) {
         let id = group.next_proposal();
         self.step_group(group, Input::Reconfigure(id, voters));
@@ -186,12 +197,12 @@ impl Groups {
         let _either = runtime::timeout(limit, pin!(self.elected.notified())).await;
     }
 
-    /// When the oldest append that is not durable yet was made.
+    /// Returns the time of the oldest append that is not durable yet.
     pub(crate) fn oldest_unflushed(&self) -> Option<Micros> {
         self.unflushed.borrow().front().map(|oldest| oldest.since)
     }
 
-    /// A counter that grows whenever the role or the known leader of any group changes.
+    /// Returns a counter that grows whenever the role or the known leader of any group changes.
     pub(crate) fn role_changes(&self) -> u64 {
         self.role_changes.get()
     }
@@ -207,8 +218,8 @@ impl Groups {
             status.shards_led += usize::from(group.is_leader());
             let has_leader = group.is_leader() || group.leader().is_some();
             status.shards_with_leader += usize::from(has_leader);
-            for (_, acknowledged) in &core.progress {
-                status.lag_max = status.lag_max.max(core.last.0.saturating_sub(acknowledged.0));
+            for (_, match_index) in &core.progress {
+                status.lag_max = status.lag_max.max(core.last.0.saturating_sub(match_index.0));
             }
         }
     }

@@ -1,9 +1,11 @@
-//! The leader's side of a request: evaluate, propose, wait for its fate, answer.
+//! Serves requests on the leader: evaluates them, proposes their writes and confirms their reads.
 //!
-//! A write is evaluated on top of what is proposed and not yet applied, and proposed with the versions
-//! it relied on as conditions. If they do not hold when its slot is applied, it has no effect on any
-//! replica, and is evaluated again. A read is answered from the applied state, once the lease or a
-//! quorum says that nobody else can have acknowledged anything newer.
+//! A write is evaluated on top of the proposals that are not applied yet, and is proposed with the
+//! versions that it read as conditions. If a condition fails when the entry is applied, the entry
+//! has no effect on any replica and the write is evaluated again.
+//!
+//! A read is served from the applied state, once the lease or a quorum shows that no other leader
+//! can have acknowledged a newer write.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -42,43 +44,47 @@ pub(crate) struct Leader {
     proposals: Cell<u64>,
 }
 
-/// One try at a request, as far as it gets without waiting.
+/// The result of one non-blocking attempt to serve a request. `P` identifies a proposal: its log
+/// index, or a receiver for its result.
 pub(crate) enum Attempt<P = oneshot::Receiver<ProposalResult>> {
     Answered(Reply),
-    /// Proposed: the reply comes with its fate. If `is_final`, it takes effect where it stands in the log, unless
-    /// another node leads by then; else it may have to be tried again, behind what came after it.
+    /// The request was proposed, and its reply comes with the result.
+    ///
+    /// If `is_final`, it takes effect at its log index unless the leader changes. Otherwise it may
+    /// fail and be retried after later proposals, so later commands of its pipeline must wait.
     Proposed {
         result: P,
         is_final: bool,
     },
-    /// A quorum is being asked; then try again, `confirmed`.
+    /// A quorum is confirming the leader. Wait, then retry with `confirmed` set.
     Confirming(oneshot::Receiver<ReadOutcome>),
-    /// What others rely on has come to nothing, and so will they: try again when that is over.
+    /// A proposed write failed, and pending entries may depend on it. Wait until they are applied,
+    /// then retry.
     Later(oneshot::Receiver<()>),
-    /// This is in the log: fetch it, then try again.
+    /// The request needs data from the log. Fetch it, then retry.
     Fetch(Missing),
-    /// Something is being read from the log: it is the reply.
+    /// A background task is reading from the log and will send the reply.
     Part(oneshot::Receiver<Reply>),
     Unserved(Unserved),
 }
 
-/// What a leader puts into the log, and what it remembers of that until it is applied.
+/// An entry to propose, with the data that the leader keeps until it is applied.
 pub(crate) struct Proposal<'a> {
     pub(crate) payload: Bytes,
     pub(crate) writes: &'a [Write],
-    /// The reply, if it is too long for the log.
+    /// The reply, if it is too large to be stored in the entry.
     pub(crate) reply: Option<Bytes>,
-    /// Nothing but another leader can be in its way.
+    /// Whether the entry itself can fail only through a leader change.
     pub(crate) is_final: bool,
 }
 
-/// What earlier tries of a request have come to.
+/// State that a request carries from one attempt to the next.
 pub(crate) struct Known {
     /// A quorum has just confirmed this leader.
     pub(crate) confirmed: bool,
-    /// Values that had to be read from the log.
+    /// The data that earlier attempts read from the log.
     pub(crate) fetched: Fetched,
-    /// When a read was first tried, by its group's time.
+    /// The group's time at the first attempt of a read.
     pub(crate) since_ms: u64,
 }
 
@@ -100,9 +106,9 @@ impl Leader {
         })
     }
 
-    /// One try, without waiting.
-    pub(crate) fn try_with(&self, request: &Request, known: &Known) -> Attempt<LogIndex> {
-        let Known { confirmed, ref fetched, since_ms } = *known;
+    /// Makes one attempt to serve a request, without waiting.
+    pub(crate) fn try_with(&self, request: &Request, state: &Known) -> Attempt<LogIndex> {
+        let Known { confirmed, ref fetched, since_ms } = *state;
         let mut group = self.groups.get_mut(request.group);
         let group = &mut *group;
         let is_read = request.stamp.is_none() && matches!(request.task, Task::Command(_));
@@ -119,14 +125,16 @@ impl Leader {
             return attempt;
         }
         match request.task {
-            Task::Progress => return self.answer_read(group, self.told(group), confirmed),
+            Task::Progress => {
+                return self.answer_read(group, self.progress_reply(group), confirmed);
+            }
             Task::Range { .. } => {
-                return self.attempt_range(group, &request.task, known);
+                return self.attempt_range(group, &request.task, state);
             }
             _ => (),
         }
-        if let Some(stamp) = request.stamp
-            && let Some(attempt) = self.look_up(group, stamp, confirmed)
+        if let Some(request_id) = request.stamp
+            && let Some(attempt) = self.check_write_request(group, request_id, confirmed)
         {
             return attempt;
         }
@@ -148,14 +156,19 @@ impl Leader {
             }
             return attempt;
         }
-        let Some(stamp) = request.stamp else {
-            // A command that only reads never gets here: it is evaluated on applied state.
+        let Some(request_id) = request.stamp else {
+            // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR a write came without its session"));
         };
-        if let Some(refused) = self.refused(&evaluated.writes) {
-            return refused;
+        if let Some(check_quota) = self.check_quota(&evaluated.writes) {
+            return check_quota;
         }
-        match self.evaluator.write_proposal(group, &evaluated, (stamp, request.is_copy), now_ms) {
+        match self.evaluator.write_proposal(
+            group,
+            &evaluated,
+            (request_id, request.is_copy),
+            now_ms,
+        ) {
             Ok(proposal) => {
                 let attempt = self.propose_at(group, now_ms, proposal);
                 if planted(Bug::ReplyBeforeCommit) && matches!(attempt, Attempt::Proposed { .. }) {
@@ -163,27 +176,33 @@ impl Leader {
                 }
                 attempt
             }
-            // Once those before it have ended, it may need no entry.
+            // The entry is too large, but the request may need none once the earlier writes of its
+            // connection have finished.
             Err(_) if request.is_behind => Attempt::Unserved(Unserved::Busy),
             Err(refusal) => Attempt::Answered(refusal),
         }
     }
 
-    /// Whether the answer must be in the log though there is nothing to write.
+    /// Whether a request that writes no key must still go through the replication log. That is so
+    /// if its reply depends on a pending write, if it is a retry, or if the pipeline order requires
+    /// it.
     fn needs_log(&self, request: &Request, evaluated: &Evaluated) -> bool {
-        // What a key's end has made of a write keeps its place: others are behind it on its connection.
-        let tells_an_end = request.stamp.is_some()
+        // If a write became a no-op only because a key expired, log it anyway. A retry after a
+        // time-advance entry would run after later commands of its pipeline.
+        let depends_on_expiry = request.stamp.is_some()
             && !self.evaluator.is_valid_after_failover(request, evaluated)
             && !planted(Bug::UnsurePlaceCounts);
         let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
-        let needs_log = evaluated.speculative || request.is_copy || is_behind || tells_an_end;
+        let needs_log = evaluated.speculative || request.is_copy || is_behind || depends_on_expiry;
         needs_log && !planted(Bug::SpeculativeReply)
     }
 
-    /// What there is to say to these writes if the log has no room for them.
-    fn refused(&self, writes: &[Write]) -> Option<Attempt<LogIndex>> {
+    /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
+    /// now.
+    fn check_quota(&self, writes: &[Write]) -> Option<Attempt<LogIndex>> {
         if writes.is_empty() && self.quota.is_out_of_space() {
-            // Only a reply would be written, as large as what was read. Once that is applied it need not be.
+            // The entry would hold only a reply, whose size depends on what was read. Wait instead:
+            // once the pending writes are applied, the request may need no entry.
             self.quota.count_deferred(1);
             return Some(Attempt::Unserved(Unserved::Busy));
         }
@@ -197,45 +216,49 @@ impl Leader {
         })
     }
 
-    /// What there is to say to a write before it is evaluated. `None`: it is new.
-    fn look_up(
+    /// Checks whether a write may be evaluated now. Returns `None` if so, and otherwise the saved
+    /// reply of a duplicate or the reason to wait or fail.
+    fn check_write_request(
         &self,
         group: &mut Group,
-        stamp: RequestId,
+        request_id: RequestId,
         confirmed: bool,
     ) -> Option<Attempt<LogIndex>> {
-        // What earlier leaders have left is not applied yet: a write that relied on what is there now would have to be
-        // evaluated again, and be overtaken by those behind it.
+        // Entries of earlier leaders are not applied yet. A write evaluated now could fail its
+        // conditions, and later writes of its pipeline would overtake its retry. A quorum
+        // confirmation completes only after those entries are applied.
         let is_early = !confirmed && group.machine.applied.0 < group.term.opening;
         if is_early && !planted(Bug::EvaluatedTooEarly) {
             return Some(self.confirm(group));
         }
-        match group.machine.sessions.look(stamp) {
+        match group.machine.sessions.look(request_id) {
             Seen::New => group.wait_for_barrier().map(Attempt::Later),
             Seen::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
             Seen::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
         }
     }
 
-    /// Puts into the log how late it is; then the request is tried again.
+    /// Proposes an entry that only advances the group's time. The request is retried after it is
+    /// applied.
     ///
-    /// A key is over by this leader's clock, and the next one may have another. Once a client has heard that
-    /// it is gone it must not come back; so an entry says first that it is so late. That happens seldom:
-    /// soon after its time, the key is deleted.
+    /// A key has expired by this leader's clock, but the next leader's clock may be behind. A key
+    /// must not reappear after a client has seen it expired, so the time is committed before the
+    /// reply. This is rare, because expired keys are deleted promptly.
     pub(crate) fn propose_time_advance(&self, group: &mut Group, now_ms: u64) -> Attempt<LogIndex> {
         let context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
             session: RequestId::default(),
             reply: b"+OK\r\n",
-            // It never holds, which is what has the request tried again.
+            // This condition always fails, which makes the caller retry the request.
             conditions: Conditions::Given(&[(Bytes::new(), VERSION_OF_NONE)]),
         };
         let payload = BatchBuilder::new(&context.encode()).finish();
-        self.propose_at(group, now_ms, Proposal::of(payload))
+        self.propose_at(group, now_ms, Proposal::from_payload(payload))
     }
 
-    /// A reply that rests on applied state alone: may it go out?
+    /// Returns a reply that depends only on applied state if the lease holds or a quorum has
+    /// confirmed the leader. Otherwise starts a confirmation.
     fn answer_read(&self, group: &mut Group, reply: Reply, confirmed: bool) -> Attempt<LogIndex> {
         if confirmed {
             return Attempt::Answered(reply);
@@ -247,7 +270,7 @@ impl Leader {
         self.confirm(group)
     }
 
-    /// Asks a quorum whether this node still leads.
+    /// Asks a quorum to confirm that this node is still the leader.
     pub(crate) fn confirm(&self, group: &mut Group) -> Attempt<LogIndex> {
         let id = group.next_read();
         let (sender, receiver) = oneshot::channel();
@@ -256,13 +279,15 @@ impl Leader {
         Attempt::Confirming(receiver)
     }
 
+    /// Reports a lease read to the simulator's observer.
     pub(crate) fn observe_lease(&self, group: &Group) {
         observe(self.context.replica(), group.number, || Fact::LeaseServed {
             ballot: group.core.promised(),
         });
     }
 
-    /// Proposes an entry that says how late it is: what is evaluated next must not think that it is earlier.
+    /// Proposes an entry that carries `time_ms`, and advances the group's clock so that no later
+    /// request is evaluated at an earlier time.
     pub(crate) fn propose_at(
         &self,
         group: &mut Group,
@@ -275,12 +300,14 @@ impl Leader {
         self.propose(group, proposal)
     }
 
+    /// Proposes an entry and adds its writes to the overlay.
     pub(crate) fn propose(&self, group: &mut Group, proposal: Proposal<'_>) -> Attempt<LogIndex> {
         let Proposal { payload, writes, reply, is_final } = proposal;
-        // The others may be a quorum without this node's disk, and would go on until its memory is full.
+        // The followers can form a quorum without this node's disk, so without this check entries
+        // would pile up here until memory is exhausted.
         if self.storage.is_backlogged() || self.groups.is_far_behind(group) {
             if self.groups.is_disk_stalled() {
-                // Without a write of its own the group would not notice.
+                // The core detects a hung disk only when it has a write pending.
                 self.groups.step_group(group, Input::Transfer(None));
             }
             return Attempt::Unserved(Unserved::Busy);
@@ -291,26 +318,26 @@ impl Leader {
         match group.proposed.take().expect("the core answers a proposal within the step") {
             Proposed::Refused { busy: true, .. } => Attempt::Unserved(Unserved::Busy),
             Proposed::Refused { leader, .. } => Attempt::Unserved(Unserved::Leader(leader)),
-            Proposed::At(slot) => {
+            Proposed::At(index) => {
                 let may_fail = !is_final && !planted(Bug::UnsurePlaceCounts);
                 let is_final = !may_fail && group.has_no_speculation();
                 if may_fail && !writes.is_empty() {
-                    group.speculative_index = slot;
+                    group.speculative_index = index;
                 }
-                if group.machine.applied < slot && group.is_leader() {
+                if group.machine.applied < index && group.is_leader() {
                     for write in writes {
-                        let pending = PendingWrite { slot, value: write.value() };
+                        let pending = PendingWrite { slot: index, value: write.value() };
                         group.overlay.push(write.key().clone(), pending);
                     }
-                    let (changes, recipient) = (!writes.is_empty(), Recipient::Nobody);
-                    group.waiting.insert(slot.0, Waiter { payload, reply, changes, recipient });
+                    let (has_writes, recipient) = (!writes.is_empty(), Recipient::None);
+                    group.waiters.insert(index.0, Waiter { payload, reply, has_writes, recipient });
                 }
-                Attempt::Proposed { result: slot, is_final }
+                Attempt::Proposed { result: index, is_final }
             }
         }
     }
 
-    /// The leader's part: what is not evaluated on keys. `None`: something that is.
+    /// Serves the tasks that involve no keys. Returns `None` for any other task.
     pub(crate) fn attempt_control(
         &self,
         group: &mut Group,
@@ -319,16 +346,16 @@ impl Leader {
         match task {
             Task::OpenSession { nonce } => {
                 let payload = entry::open_session(group.time_ms(), *nonce);
-                Some(self.propose(group, Proposal::of(payload)))
+                Some(self.propose(group, Proposal::from_payload(payload)))
             }
             Task::Place(command) => {
-                Some(self.propose(group, Proposal::of(entry::placement(command))))
+                Some(self.propose(group, Proposal::from_payload(entry::placement(command))))
             }
             Task::Transfer(to) => {
                 self.groups.step_group(group, Input::Transfer(*to));
                 Some(Attempt::Answered(Reply::OK))
             }
-            Task::Describe => Some(Attempt::Answered(self.description(group))),
+            Task::Describe => Some(Attempt::Answered(self.describe(group))),
             Task::Command(_)
             | Task::Transaction { .. }
             | Task::Flush { .. }
@@ -342,27 +369,29 @@ impl Leader {
         }
     }
 
-    fn description(&self, group: &Group) -> Reply {
+    /// Builds the reply to `Task::Describe`: the leader, the learner or 0, the maximum lag, then
+    /// the voters.
+    fn describe(&self, group: &Group) -> Reply {
         let status = group.core.status();
-        let lag = |(_, acknowledged): &(ReplicaId, LogIndex)| {
-            status.commit.0.saturating_sub(acknowledged.0)
+        let lag = |(_, match_index): &(ReplicaId, LogIndex)| {
+            status.commit.0.saturating_sub(match_index.0)
         };
         let lag_max = status.progress.iter().map(lag).max().unwrap_or_default();
         let head =
             [self.context.replica().0, status.learner.map_or(0, |learner| learner.0), lag_max];
-        // Until a change of voters is chosen, those of before have a say, too.
-        let chosen = group.core.configuration_at(status.commit);
-        let voters = chosen.into_iter().chain([&status.configuration]);
+        // Until a configuration change is committed, the previous voters count too.
+        let committed = group.core.configuration_at(status.commit);
+        let voters = committed.into_iter().chain([&status.configuration]);
         let voters: BTreeSet<u64> =
             voters.flat_map(|voters| &voters.voters).map(|voter| voter.0).collect();
         let numbers = head.into_iter().chain(voters);
         Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).collect())
     }
 
-    /// The leader's part: how far it is, and what time.
-    pub(crate) fn told(&self, group: &Group) -> Reply {
-        let (ballot, chosen) = (group.term.ballot, group.machine.applied);
-        ReadIndex { ballot, chosen, time_ms: group.time_ms() }.reply()
+    /// Builds the reply to `Task::Progress`: this leader's ballot, applied index and time.
+    pub(crate) fn progress_reply(&self, group: &Group) -> Reply {
+        let (ballot, applied) = (group.term.ballot, group.machine.applied);
+        ReadIndex { ballot, chosen: applied, time_ms: group.time_ms() }.encode()
     }
 
     /// Fills in this module's fields of the node's status.
@@ -372,20 +401,21 @@ impl Leader {
 }
 
 impl Proposal<'_> {
-    /// Of an entry that changes no key.
-    pub(crate) fn of(payload: Bytes) -> Proposal<'static> {
+    /// Creates a proposal that adds nothing to the overlay.
+    pub(crate) fn from_payload(payload: Bytes) -> Proposal<'static> {
         Proposal { payload, writes: &[], reply: None, is_final: false }
     }
 }
 
 impl Default for Known {
-    /// Nothing: it is tried for the first time.
+    /// Returns the state for a first attempt.
     fn default() -> Known {
         Known { confirmed: false, fetched: Fetched::default(), since_ms: u64::MAX }
     }
 }
 
-/// What its fate says of a proposal. `None`: it had no effect, and is to be tried again.
+/// Converts the result of a proposal to the response. Returns `None` if the proposal had no effect
+/// and the request must be retried.
 pub(crate) fn to_response(result: ProposalResult) -> Option<Result<Reply, Unserved>> {
     match result {
         ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) => {

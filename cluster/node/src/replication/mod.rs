@@ -1,4 +1,20 @@
-//! HEADER
+//! Runs this node's replicas of the consensus groups and serves requests from them.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `groups` | drives the consensus cores: persists, sends, and applies committed entries |
+//! | `group` | the state of one replica, extended by `stall` and `fencing` |
+//! | `leader` | serves reads and proposes writes on the leader |
+//! | `evaluate` | turns a request into a reply, writes and conditions |
+//! | `follower_read` | serves reads on followers (ReadIndex and bounded staleness) |
+//! | `expiry` | deletes expired keys through the replication log |
+//! | `fetch` | reads values from the log and repairs corrupt ones from other replicas |
+//! | `unapplied`, `entry_locations` | map log indexes to locations in the log |
+//! | `lagging` | passes a lagging follower's requests to its catch-up task |
+//! | `restore` | builds a consensus core with this node's memory limits |
+//!
+//! A parameter called `number` is a group number. Group 0 is the placement group, and shard `n` is
+//! group `n + 1`.
 
 pub(crate) use self::entry_locations::{EntryLocations, HELD_COUNT_MAX};
 pub(crate) use self::evaluate::Evaluator;

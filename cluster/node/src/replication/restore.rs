@@ -1,4 +1,4 @@
-//! HEADER
+//! Builds a consensus core, at startup or after a replica has discarded its data.
 
 use evenkeel_core::consensus::{Configuration, Recovered, ReplicaId};
 use evenkeel_core::paxos::Paxos;
@@ -9,13 +9,14 @@ use crate::context::now;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 
-/// How much of its log a group keeps in memory for followers a little behind, in bytes.
+/// Maximum size of the applied entries that a group keeps in memory for followers that lag
+/// slightly.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
 
-/// And all shards together, however many there are.
+/// Maximum size of the entries that all shards together keep in memory for that purpose.
 const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
 
-/// A group's core, within the bounds that this node has for it.
+/// Builds a group's core with its share of this node's memory limits.
 pub(crate) fn build_core(
     replica: ReplicaId,
     voters: Configuration,

@@ -1,10 +1,12 @@
-//! Entries that are chosen and cannot be applied yet, because keys of theirs may be shelved (`shelving`).
+//! The state of a group whose committed entries cannot be applied yet because their keys may be
+//! spilled.
 //!
-//! The names are asked for as soon as an entry is appended, so they mostly come while it is flushed and sent around. If
-//! not, its group stalls: it goes on accepting, and applies when they are there.
+//! A stalled group continues to accept entries, and applies them once `groups::apply` has reloaded
+//! the keys.
 //!
-//! **Invariant.** A leader that is stalled answers no read. Other replicas may have applied what it has not, and have told
-//! clients of it.
+//! **Invariant.** A stalled leader serves no read from its lease, and delays a confirmed read until
+//! its read index is applied. Other replicas may have applied later entries and shown them to
+//! clients.
 
 use std::collections::VecDeque;
 
@@ -13,30 +15,33 @@ use evenkeel_core::consensus::{LogIndex, ReadId};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::{Group, ReadOutcome};
 
-/// What a group knows of that.
+/// The commit index of a group, and the work that waits for the applied index to reach it.
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
-    /// So far the core has said that entries are chosen.
-    pub(super) chosen: LogIndex,
-    /// Reads that may be answered when a slot is applied, in order.
+    /// The commit index that the core last reported.
+    pub(super) commit: LogIndex,
+    /// Confirmed reads with their read indexes, in order.
     reads: VecDeque<(LogIndex, ReadId)>,
-    pub(super) is_fetching: bool,
+    /// A task is reloading spilled keys for this group.
+    pub(super) is_reloading: bool,
 }
 
 impl Group {
+    /// Whether a committed entry is not applied yet.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.machine.applied < self.stall.chosen
+        self.machine.applied < self.stall.commit
     }
 
-    /// The core lets a read be answered once this slot is applied.
-    pub(crate) fn allow_read(&mut self, id: ReadId, slot: LogIndex) {
-        self.stall.reads.push_back((slot, id));
+    /// Queues a read that the core has confirmed. It is served once `index` is applied.
+    pub(crate) fn allow_read(&mut self, id: ReadId, index: LogIndex) {
+        self.stall.reads.push_back((index, id));
         self.release_reads();
     }
 
+    /// Wakes the queued reads whose read index is applied.
     pub(crate) fn release_reads(&mut self) {
         let applied = self.machine.applied;
-        let is_due = |(slot, _): &mut _| *slot <= applied || planted(Bug::StalledReadAnswered);
+        let is_due = |(index, _): &mut _| *index <= applied || planted(Bug::StalledReadAnswered);
         while let Some((_, id)) = self.stall.reads.pop_front_if(is_due) {
             if let Some(sender) = self.reads.remove(&id) {
                 let _gone = sender.send(ReadOutcome::Ready);

@@ -1,7 +1,10 @@
-//! Where the entries of one group lie in the log that are not applied yet.
+//! Tracks the log locations of one group's unapplied entries.
 //!
-//! The next checkpoint appends every one of them again, whatever else happens, so room for that is not
-//! room for anything else: see `Node::room`.
+//! The next checkpoint must append all of them again, so `Quota` reserves space for their total
+//! size.
+//!
+//! **Invariant.** `total`, which all groups of a node share, is the sum of the sizes of their
+//! unapplied entries.
 
 use std::collections::BTreeMap;
 
@@ -11,64 +14,66 @@ use evenkeel_engine::Location;
 
 use crate::storage::UnappliedBytes;
 
-/// See the module's text.
+/// The locations of a group's unapplied entries, by log index.
 #[derive(Debug)]
 pub(crate) struct Unapplied {
-    places: Ascending<Location>,
+    locations: Ascending<Location>,
     total: UnappliedBytes,
 }
 
 impl Unapplied {
-    pub(crate) fn new(places: BTreeMap<LogIndex, Location>, total: UnappliedBytes) -> Unapplied {
-        let bytes: u64 = places.values().map(|place| u64::from(place.size)).sum();
+    pub(crate) fn new(locations: BTreeMap<LogIndex, Location>, total: UnappliedBytes) -> Unapplied {
+        let bytes: u64 = locations.values().map(|location| u64::from(location.size)).sum();
         total.set(total.get() + bytes);
-        let places = places.into_iter().map(|(slot, place)| (slot.0, place)).collect();
-        Unapplied { places, total }
+        let locations =
+            locations.into_iter().map(|(index, location)| (index.0, location)).collect();
+        Unapplied { locations, total }
     }
 
-    /// An entry was appended; one that it replaces is not needed any more.
-    pub(crate) fn insert(&mut self, slot: LogIndex, place: Location) {
-        let old = self.places.insert(slot.0, place).map_or(0, |old| old.size);
-        self.total.set(self.total.get() + u64::from(place.size) - u64::from(old));
+    /// Records an appended entry. It replaces any earlier entry at the same index.
+    pub(crate) fn insert(&mut self, index: LogIndex, location: Location) {
+        let old = self.locations.insert(index.0, location).map_or(0, |old| old.size);
+        self.total.set(self.total.get() + u64::from(location.size) - u64::from(old));
     }
 
-    /// An entry is being applied. `None`: it was never appended.
-    pub(crate) fn remove(&mut self, slot: LogIndex) -> Option<Location> {
-        let place = self.places.remove(slot.0)?;
-        self.total.set(self.total.get() - u64::from(place.size));
-        Some(place)
+    /// Removes an entry that is being applied and returns its location. `None` if it was never
+    /// appended.
+    pub(crate) fn remove(&mut self, index: LogIndex) -> Option<Location> {
+        let location = self.locations.remove(index.0)?;
+        self.total.set(self.total.get() - u64::from(location.size));
+        Some(location)
     }
 
-    /// A snapshot has taken the place of the entries up to here.
-    pub(crate) fn forget_up_to(&mut self, slot: LogIndex) {
+    /// Removes the entries up to `index`, which a snapshot has replaced.
+    pub(crate) fn remove_up_to(&mut self, index: LogIndex) {
         let before = self.bytes();
-        self.places.remove_below(slot.next().0);
+        self.locations.remove_below(index.next().0);
         self.total.set(self.total.get() - (before - self.bytes()));
     }
 
-    /// This replica has given up all that it had.
-    pub(crate) fn forget_all(&mut self) {
+    /// Removes all entries, after the replica has discarded its data.
+    pub(crate) fn clear(&mut self) {
         self.total.set(self.total.get() - self.bytes());
-        self.places = Ascending::default();
+        self.locations = Ascending::default();
     }
 
-    /// Bytes of this group's. Cost: a look at each.
+    /// Returns the total size of this group's entries, in linear time.
     pub(crate) fn bytes(&self) -> u64 {
         self.sizes().map(u64::from).sum()
     }
 
-    /// Of each, in order, in bytes.
+    /// Returns the size of each entry in bytes, in index order.
     pub(crate) fn sizes(&self) -> impl Iterator<Item = u32> {
-        self.places.values().map(|place| place.size)
+        self.locations.values().map(|location| location.size)
     }
 
-    pub(crate) fn has(&self, slot: LogIndex) -> bool {
-        self.places.get(slot.0).is_some()
+    pub(crate) fn contains(&self, index: LogIndex) -> bool {
+        self.locations.get(index.0).is_some()
     }
 
-    /// The segment of each.
+    /// Returns the segment of each entry.
     pub(crate) fn segments(&self) -> impl Iterator<Item = u32> {
-        self.places.values().map(|place| place.segment)
+        self.locations.values().map(|location| location.segment)
     }
 }
 
@@ -78,32 +83,31 @@ mod tests {
 
     use super::*;
 
-    fn place(size: u32) -> Location {
+    fn location(size: u32) -> Location {
         Location { segment: size, offset: 0, size }
     }
 
-    /// Goal: the bytes of a node are those of the entries of all its groups, whatever becomes of them.
-    /// Method: two groups; entries come, are replaced, applied, and passed over by a snapshot.
+    /// Entries of two groups are inserted, replaced, applied and superseded by a snapshot.
     #[test]
-    fn bytes_are_those_of_what_is_there() {
+    fn total_is_the_size_of_the_entries_of_all_groups() {
         let total = UnappliedBytes::default();
-        let recovered = BTreeMap::from([(LogIndex(4), place(10)), (LogIndex(5), place(20))]);
+        let recovered = BTreeMap::from([(LogIndex(4), location(10)), (LogIndex(5), location(20))]);
         let mut one = Unapplied::new(recovered, Rc::clone(&total));
         let mut other = Unapplied::new(BTreeMap::new(), Rc::clone(&total));
         assert_eq!(total.get(), 30);
-        other.insert(LogIndex(1), place(100));
-        one.insert(LogIndex(5), place(25)); // In a higher ballot.
-        one.insert(LogIndex(6), place(1_000));
+        other.insert(LogIndex(1), location(100));
+        one.insert(LogIndex(5), location(25)); // Accepted again in a higher ballot.
+        one.insert(LogIndex(6), location(1_000));
         assert_eq!(total.get(), 10 + 25 + 1_000 + 100);
         assert_eq!(one.segments().collect::<Vec<_>>(), [10, 25, 1_000]);
-        assert_eq!(one.remove(LogIndex(4)), Some(place(10)));
+        assert_eq!(one.remove(LogIndex(4)), Some(location(10)));
         assert_eq!(one.remove(LogIndex(4)), None);
-        one.forget_up_to(LogIndex(5));
+        one.remove_up_to(LogIndex(5));
         assert_eq!(total.get(), 1_000 + 100);
-        one.forget_all();
+        one.clear();
         assert_eq!(total.get(), 100);
-        one.forget_up_to(LogIndex(9));
-        assert_eq!(other.remove(LogIndex(1)), Some(place(100)));
+        one.remove_up_to(LogIndex(9));
+        assert_eq!(other.remove(LogIndex(1)), Some(location(100)));
         assert_eq!(total.get(), 0);
     }
 }

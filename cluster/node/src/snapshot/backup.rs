@@ -1,21 +1,20 @@
-//! Handing shards out to a client that makes a backup of them, while everybody else works on.
+//! Serves shard snapshots to backup clients without blocking other requests.
 //!
 //! ```text
-//! asked node                       the shard's leader, from then on the holder
-//!   begin(shard)   ── errand ───▶  has its lease or a quorum confirm it, takes a cut and a pin
-//!   next(token, 0) ── straight ─▶  a part of the cut, made when it is asked for
-//!   next(token, 1) ── to it ────▶  …
-//!   end(token)     ─────────────▶  gives both back
+//! client's node                     holder (the shard's leader at `begin`)
+//!   begin(shard)   ── routed ────▶  checks its lease or a quorum, pins the log, opens a view
+//!   next(token, 0) ── direct ────▶  builds a part on demand
+//!   next(token, 1) ── direct ────▶  …
+//!   end(token)     ── direct ────▶  releases the view and the pin
 //! ```
 //!
-//! The client asks for each part when it has the one before, so a slow one holds up nobody and nothing
-//! piles up. The holder goes on when it leads no more: what it holds is what the shard was at that slot.
-//! It keeps one part, so that asking for the same one again does no harm.
+//! The client requests each part after it has received the previous one, so a slow client needs no
+//! buffering. The holder keeps the last part, which makes a repeated request safe. It continues
+//! after it loses leadership, because the snapshot is of a fixed log index.
 //!
-//! **Invariant.** Every write that was acknowledged before `begin` was asked is in what the holder hands
-//! out, and nothing that was written behind the cut's slot is. What cannot be kept up (the client is
-//! silent, the disk is short of what the pin holds back, too much changes) is given up as a whole, and
-//! the client hears `NOSNAPSHOT`.
+//! **Invariant.** A snapshot contains every write that was acknowledged before `begin` was sent,
+//! and no write after its log index. If the client is idle, the pin holds space that the log needs,
+//! or too many keys change, the whole snapshot is dropped and the client gets `NOSNAPSHOT`.
 
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::error::RequestError;
@@ -39,17 +38,17 @@ use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
 use crate::state_machine::{SnapshotView, ViewEntry, is_over};
 use crate::storage::{Quota, Storage};
 
-/// So many snapshots one replica hands out at a time.
+/// Maximum number of backup snapshots that are open on one node.
 const BACKUP_COUNT_MAX: usize = 4;
 
-/// A client that asks for nothing for so long has gone.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// A snapshot is dropped if its client requests nothing for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often it is looked whether one has gone, and whether the disk is short of room.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How often to check for an idle client and for low disk space.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What may be noted, in bytes, of keys that change while a snapshot of their shard is under way.
-const NOTE_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Maximum memory that a view may use for the old state of keys that change during the backup.
+const COPY_ON_WRITE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 const _: () = {
     assert!(limits::KEY_SIZE_MAX + limits::VALUE_SIZE_MAX + ENTRY_OVERHEAD + 8 <= BODY_SIZE_MAX);
@@ -72,18 +71,20 @@ pub(crate) struct Backup {
     group: u32,
     view: Rc<SnapshotView>,
     pin: Cell<Option<Pin>>,
-    position: LogIndex,
+    /// The applied index at which the snapshot was taken.
+    log_index: LogIndex,
+    /// The group's time at that index. Keys that had expired by then are left out.
     taken_ms: u64,
-    asked_us: Cell<u64>,
-    making: RefCell<Making>,
+    last_request_us: Cell<u64>,
+    parts: RefCell<PartState>,
 }
 
-/// The part that was made last, and the next one.
+/// The last part of a backup, and the requests for the next one.
 #[derive(Default)]
-struct Making {
-    made_count: u64,
+struct PartState {
+    built_count: u64,
     last: Option<Reply>,
-    /// Who waits for the next one; nobody: it is not being made.
+    /// Requests that wait for the next part. It is being built if there are any.
     waiting: Vec<oneshot::Sender<Reply>>,
 }
 
@@ -107,7 +108,8 @@ impl Backups {
         })
     }
 
-    /// The leader's part of `begin`. `confirmed`: a quorum has just confirmed it.
+    /// Opens a snapshot on the leader. `confirmed` means that a quorum has just confirmed the
+    /// leader.
     pub(crate) fn begin_backup(
         self: &Rc<Self>,
         number: u32,
@@ -118,9 +120,9 @@ impl Backups {
         if !group.is_leader() {
             return Attempt::Unserved(Unserved::Leader(group.leader()));
         }
-        let known = self.backups.borrow().get(&id).cloned();
-        if let Some(backup) = known {
-            return Attempt::Answered(self.introduced(&backup)); // The answer was lost.
+        let existing = self.backups.borrow().get(&id).cloned();
+        if let Some(backup) = existing {
+            return Attempt::Answered(self.begin_reply(&backup)); // A retry: the reply was lost.
         }
         if BACKUP_COUNT_MAX <= self.backups.borrow().len() {
             return Attempt::Answered(ErrorKind::Busy.reply(format_args!(
@@ -139,47 +141,50 @@ impl Backups {
         if !confirmed {
             self.leader.observe_lease(group);
         }
-        // Before the cut: what it refers to must stay.
+        // Pin before opening the view, so that every value it refers to stays in the log.
         let pin = match planted(Bug::BackupNotPinned) {
             true => None,
             false => Some(self.storage.engine_mut().pin()),
         };
-        let view = group.open_view(self.context.slots_of(number), NOTE_BYTES_MAX);
+        let view = group.open_view(self.context.slots_of(number), COPY_ON_WRITE_BYTES_MAX);
         let backup = Rc::new(Backup {
             group: group.number(),
             view,
             pin: Cell::new(pin),
-            position: group.machine().applied,
+            log_index: group.machine().applied,
             taken_ms: group.time_ms(),
-            asked_us: Cell::new(runtime::clock::monotonic_us()),
-            making: RefCell::default(),
+            last_request_us: Cell::new(runtime::clock::monotonic_us()),
+            parts: RefCell::default(),
         });
         self.backups.borrow_mut().insert(id, Rc::clone(&backup));
         drop(runtime::spawn(Rc::clone(self).watch_backup(id)));
-        Attempt::Answered(self.introduced(&backup))
+        Attempt::Answered(self.begin_reply(&backup))
     }
 
-    fn introduced(&self, backup: &Backup) -> Reply {
-        let numbers = [self.context.replica().0, backup.position.0, backup.taken_ms];
+    /// Builds the reply to `Task::BackupBegin`: the holder, the log index and the time.
+    fn begin_reply(&self, backup: &Backup) -> Reply {
+        let numbers = [self.context.replica().0, backup.log_index.0, backup.taken_ms];
         Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).to_vec())
     }
 
-    /// What only the holder can do, whoever leads. `None`: something else was asked for.
+    /// Serves `Task::BackupNext` and `Task::BackupEnd`, whether or not this node is still the
+    /// leader. Returns `None` for any other task.
     pub(crate) fn attempt_backup(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
         match *task {
-            Task::BackupNext { id, index } => Some(match self.part_of_backup(id, index) {
+            Task::BackupNext { id, index } => Some(match self.request_part(id, index) {
                 Ok(attempt) => attempt,
                 Err(refusal) => Attempt::Answered(refusal.into()),
             }),
             Task::BackupEnd { id } => {
-                self.give_up_backup(id);
+                self.close_backup(id);
                 Some(Attempt::Answered(Reply::OK))
             }
             _ => None,
         }
     }
 
-    fn part_of_backup(
+    /// Returns the last part again, or starts to build the next one. Fails for any other `index`.
+    fn request_part(
         self: &Rc<Self>,
         id: u64,
         index: u64,
@@ -191,65 +196,66 @@ impl Backups {
                  too much, or the disk was short of room",
             )
         })?;
-        backup.asked_us.set(runtime::clock::monotonic_us());
-        let mut making = backup.making.borrow_mut();
-        if index + 1 == making.made_count
-            && let Some(last) = &making.last
+        backup.last_request_us.set(runtime::clock::monotonic_us());
+        let mut parts = backup.parts.borrow_mut();
+        if index + 1 == parts.built_count
+            && let Some(last) = &parts.last
         {
             return Ok(Attempt::Answered(last.clone()));
         }
-        if index != making.made_count {
-            let due = making.made_count;
-            return Err(gone(&format!("part {index} was asked for, and part {due} is due")));
+        if index != parts.built_count {
+            let expected = parts.built_count;
+            return Err(gone(&format!("part {index} was asked for, and part {expected} is due")));
         }
         let (sender, receiver) = oneshot::channel();
-        making.waiting.push(sender);
-        if making.waiting.len() == 1 {
+        parts.waiting.push(sender);
+        if parts.waiting.len() == 1 {
             let (this, backup) = (Rc::clone(self), Rc::clone(&backup));
-            drop(runtime::spawn(async move { this.make_part(id, &backup).await }));
+            drop(runtime::spawn(async move { this.build_part(id, &backup).await }));
         }
         Ok(Attempt::Part(receiver))
     }
 
-    /// Makes the next part, for everybody who waits for it.
-    async fn make_part(&self, id: u64, backup: &Backup) {
+    /// Builds the next part and sends it to all requests that wait for it.
+    async fn build_part(&self, id: u64, backup: &Backup) {
         let reply = match self.next_part(backup).await {
             Ok(reply) => reply,
             Err(reason) => {
-                self.give_up_backup(id);
+                self.close_backup(id);
                 reason.into()
             }
         };
-        let mut making = backup.making.borrow_mut();
-        making.made_count += 1;
-        making.last = Some(reply.clone());
-        for waiting in making.waiting.drain(..) {
+        let mut parts = backup.parts.borrow_mut();
+        parts.built_count += 1;
+        parts.last = Some(reply.clone());
+        for waiting in parts.waiting.drain(..) {
             let _gone = waiting.send(reply.clone());
         }
     }
 
+    /// Reads the next non-empty part from the view. Returns a null reply after the last part.
     async fn next_part(&self, backup: &Backup) -> Result<Reply, RequestError> {
         let mut part = PartBuilder::new(backup.group - 1);
         while part.count() == 0 {
-            let Some(view_entry) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await
-            else {
+            let Some(entries) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await else {
                 return Err(gone("the shard has changed too much since it was begun"));
             };
-            if view_entry.is_empty() && backup.view.is_over() {
+            if entries.is_empty() && backup.view.is_over() {
                 return Ok(Reply::Null);
             }
-            let take = |view_entry: &ViewEntry, value: &[u8]| {
-                if !is_over(view_entry.expires_at_ms, backup.taken_ms) {
-                    let ViewEntry { key, expires_at_ms, .. } = view_entry;
+            let take = |entry: &ViewEntry, value: &[u8]| {
+                if !is_over(entry.expires_at_ms, backup.taken_ms) {
+                    let ViewEntry { key, expires_at_ms, .. } = entry;
                     part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
                 }
             };
-            if let Err(key) = self.fetcher.read_view_values(view_entry, take).await {
+            if let Err(key) = self.fetcher.read_view_values(entries, take).await {
                 if backup.view.is_broken() || self.context.is_closing() {
-                    // It was given up meanwhile, and its pin with it: nothing is known of the value.
+                    // The snapshot was dropped and its pin released, so the failed read does not
+                    // imply corruption.
                     return Err(gone("it is not held any more"));
                 }
-                let _moved_on = self.fetcher.damaged(&key);
+                let _unserved = self.fetcher.damaged(&key);
                 let key = key.escape_ascii();
                 return Err(gone(&format!(
                     "the value of `{key}` is damaged on the disk of the node that holds it (if that stays so, write it anew, or delete it)"
@@ -260,27 +266,29 @@ impl Backups {
         Ok(Reply::Bulk(part.finish()))
     }
 
-    /// Waits until a snapshot is given up, or has to be.
+    /// Drops the snapshot when its client is idle, its view is invalid, its pin holds space that
+    /// the log needs, or the node shuts down.
     async fn watch_backup(self: Rc<Self>, id: u64) {
         loop {
-            runtime::sleep(PAUSE).await;
+            runtime::sleep(POLL_INTERVAL).await;
             let Some(backup) = self.backups.borrow().get(&id).cloned() else { return };
-            let silent_us = runtime::clock::monotonic_us().saturating_sub(backup.asked_us.get());
-            let is_silent =
-                SILENCE_MAX.as_micros() as u64 <= silent_us && !planted(Bug::BackupHeldForEver);
-            if is_silent
+            let idle_us =
+                runtime::clock::monotonic_us().saturating_sub(backup.last_request_us.get());
+            let is_idle =
+                IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
+            if is_idle
                 || backup.view.is_broken()
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {
                 let shard = backup.group - 1;
-                tracing::info!(shard, is_silent, "a snapshot for a backup was given up");
-                self.give_up_backup(id);
+                tracing::info!(shard, is_silent = is_idle, "a snapshot for a backup was given up");
+                self.close_backup(id);
             }
         }
     }
 
-    fn give_up_backup(&self, id: u64) {
+    fn close_backup(&self, id: u64) {
         let backup = self.backups.borrow_mut().remove(&id);
         if let Some(backup) = backup {
             backup.view.invalidate();
@@ -296,7 +304,7 @@ impl Backups {
     }
 }
 
-/// What the client hears when it has to begin again.
-pub(crate) fn gone(why: &str) -> RequestError {
-    ErrorKind::SnapshotGone.error(format_args!("{why}: begin again"))
+/// Returns the `NOSNAPSHOT` error, which tells the client to restart the shard's backup.
+pub(crate) fn gone(reason: &str) -> RequestError {
+    ErrorKind::SnapshotGone.error(format_args!("{reason}: begin again"))
 }

@@ -1,15 +1,19 @@
-//! Bringing up to date who lags, while clients write on.
+//! Brings a lagging follower up to date while clients continue to write.
 //!
 //! ```text
-//! core: CatchUp ─▶ has the log all it lacks? ──yes─▶ read some ─▶ Recalled ─▶ the core sends it, and asks
-//!                              │ no                                           for more when there is room
+//! Effect::CatchUp ─▶ entries still in the log? ──yes──▶ read a batch ──▶ Input::Recalled
+//!                              │ no
 //!                              ▼
-//!                       wait for a turn ─▶ send the state (`snapshot`) ─▶ SnapshotEnded ─▶ the core asks
-//!                                                                         for what was written meanwhile
+//!                     wait for a permit ──▶ send a snapshot ──▶ Input::SnapshotEnded
 //! ```
 //!
-//! **Invariant.** From the moment on at which a state is taken until its receiver has all that was written
-//! behind it, the log gives nothing back of that, unless clients are refused for want of room.
+//! After either input the core sends the follower what it can, and emits another `Effect::CatchUp`
+//! if the follower still needs entries that are not in memory.
+//!
+//! **Invariant.** From when a snapshot is taken until the follower has the entries after it, those
+//! entries stay pinned in the log. Otherwise, under a steady write load, each snapshot would be
+//! followed by another. The pins are released early if they block client writes or the follower
+//! stops making progress.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,29 +30,32 @@ use crate::snapshot::send::SnapshotSender;
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, payload_size};
 
-/// So many states a node sends at a time. Who lost its disk lacks those of all shards: one after the other
-/// each is there soon, and little is written meanwhile.
+/// Maximum number of snapshots that a node sends at once. A node that lost its disk needs all
+/// shards. With few transfers at a time each finishes quickly, and few entries accumulate during
+/// it.
 pub(crate) const SNAPSHOT_COUNT_MAX: usize = 2;
 
-/// For so many groups a node reads entries back at a time: who was away lacks those of all shards.
+/// Maximum number of concurrent log fetches. A node that was away lags in all shards at once.
 pub(crate) const LOG_FETCH_COUNT_MAX: usize = 4;
 
-/// What is read back at a time: so many entries, and so many bytes, unless one has more.
-const RECALLED_COUNT_MAX: usize = 1_024;
+/// Maximum number of entries in one log fetch.
+const FETCH_ENTRY_COUNT_MAX: usize = 1_024;
 
-const RECALLED_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum size of one log fetch, unless its first entry is larger.
+const FETCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// So many of them side by side: reads for clients must find the disk free.
+/// Maximum number of concurrent reads in one log fetch. It is low to leave the disk free for client
+/// reads.
 const READS_AHEAD_MAX: usize = 16;
 
-/// The first pause for a follower that does not accept its entries.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Initial backoff for a follower that does not accept its entries. It doubles each time.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest of the pauses for who does not take what it lacks, each twice as long as the one before.
-const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(3_200);
+/// Maximum backoff for such a follower.
+const BACKOFF_MAX: Duration = Duration::from_millis(3_200);
 
-/// After a snapshot that was not taken.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Delay after a snapshot that was not installed.
+const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Brings lagging followers up to date, from the log or by a snapshot.
 pub(crate) struct CatchUp {
@@ -57,17 +64,19 @@ pub(crate) struct CatchUp {
     peers: Rc<Peers>,
     groups: Rc<Groups>,
     snapshot_sender: Rc<SnapshotSender>,
-    snapshot_turns: Semaphore,
-    recall_turns: Semaphore,
+    snapshot_permits: Semaphore,
+    fetch_permits: Semaphore,
 }
 
-/// Keeps in the log what a laggard of one group lacks, and no more than as much again of what it has got: one pin for
-/// all the time that it lags would keep everything that any shard writes meanwhile.
-struct Hold<'a> {
+/// Two pins that advance with a lagging follower. They keep the entries that it still needs, and at
+/// most as many again that it already has. A single pin for the whole catch-up would keep
+/// everything that any shard writes meanwhile.
+struct LogPins<'a> {
     catch_up: &'a CatchUp,
     number: u32,
+    /// Keeps the needed entries up to `applied`.
     older: Pin,
-    /// Holds all entries behind `applied`.
+    /// Keeps all entries after `applied`.
     newer: Pin,
     applied: LogIndex,
 }
@@ -86,113 +95,126 @@ impl CatchUp {
             peers: Rc::clone(peers),
             groups: Rc::clone(groups),
             snapshot_sender: Rc::clone(snapshot_sender),
-            snapshot_turns: Semaphore::new(SNAPSHOT_COUNT_MAX),
-            recall_turns: Semaphore::new(LOG_FETCH_COUNT_MAX),
+            snapshot_permits: Semaphore::new(SNAPSHOT_COUNT_MAX),
+            fetch_permits: Semaphore::new(LOG_FETCH_COUNT_MAX),
         })
     }
 
+    /// Serves the core's requests for one follower until it has caught up or is gone.
     pub(crate) async fn run_catch_up(
         self: Rc<Self>,
         number: u32,
         to: ReplicaId,
         lagging_follower: Rc<LaggingFollower>,
     ) {
-        let mut hold = Hold::new(&self, number);
-        // Where it began to ask, and where it will go on if all that was read arrives.
+        let mut pins = LogPins::new(&self, number);
+        // `start` is the first index of the current run of consecutive fetches. `end` is the index
+        // that the core requests next if all fetched entries arrive.
         let (mut start, mut end) = (None, None);
-        let (mut pause, mut is_retry) = (Duration::ZERO, false);
-        while let Some(first) =
-            lagging_follower.next(&self.quota, || self.awaits(number, to, end)).await
+        let (mut backoff, mut is_retry) = (Duration::ZERO, false);
+        while let Some(first) = lagging_follower
+            .next_request(&self.quota, || self.is_ack_outstanding(number, to, end))
+            .await
         {
-            let needed = first.min(self.groups.acknowledged(number, to).unwrap_or_default().next());
-            lagging_follower.hold_from(Some(needed));
-            hold.move_to(needed);
+            let needed = first.min(self.groups.match_index(number, to).unwrap_or_default().next());
+            lagging_follower.retain_from(Some(needed));
+            pins.advance_to(needed);
             if end != Some(first) {
-                // Once the network may have lost it. Twice, its log is full: others' disks must not fill up for
-                // that, nor be read all the time.
+                // One restart from the same index may be packet loss. A second suggests that the
+                // follower's log is full. Then unpin and back off, so that this node's disk is
+                // neither filled nor read continuously.
                 let is_refused = start.replace(first) == Some(first);
                 if !is_refused {
-                    pause = Duration::ZERO;
-                } else if pause == Duration::ZERO {
-                    pause = PAUSE;
+                    backoff = Duration::ZERO;
+                } else if backoff == Duration::ZERO {
+                    backoff = BACKOFF_MIN;
                 } else {
-                    drop(hold);
-                    runtime::sleep(pause).await;
-                    pause = REFUSAL_PAUSE_MAX.min(2 * pause);
-                    hold = Hold::new(&self, number);
+                    drop(pins);
+                    runtime::sleep(backoff).await;
+                    backoff = BACKOFF_MAX.min(2 * backoff);
+                    pins = LogPins::new(&self, number);
                 }
             }
             if self.quota.is_blocked_by_pins() {
-                hold = Hold::new(&self, number); // Clients go first.
+                pins = LogPins::new(&self, number); // Free the pinned space for clients.
             }
-            let goes_on = end == Some(first) || self.has_entries(number, first);
-            if goes_on && let Some(payloads) = self.read_entries(number, first).await {
+            let is_in_log = end == Some(first) || self.has_entries(number, first);
+            if is_in_log && let Some(payloads) = self.read_entries(number, first).await {
                 end = Some(LogIndex(first.0 + payloads.len() as u64));
                 self.groups.step(number, Input::Recalled { to, after: first.previous(), payloads });
                 continue;
             }
-            drop(hold); // Who waits for its turn needs nothing yet.
-            lagging_follower.hold_from(None);
-            let turn = self.snapshot_turns.acquire().await;
-            hold = Hold::new(&self, number);
+            drop(pins); // Nothing has to be kept until the snapshot is taken.
+            lagging_follower.retain_from(None);
+            let permit = self.snapshot_permits.acquire().await;
+            pins = LogPins::new(&self, number);
             let is_installed = !planted(Bug::StateNeverSent)
-                && self.snapshot_sender.send_state(number, to, is_retry).await;
+                && self.snapshot_sender.transfer_snapshot(number, to, is_retry).await;
             is_retry = !is_installed;
-            drop(turn);
+            drop(permit);
             if !is_installed {
-                drop(hold);
-                runtime::sleep(RETRY_PAUSE).await;
-                hold = Hold::new(&self, number);
+                drop(pins);
+                runtime::sleep(SNAPSHOT_RETRY_DELAY).await;
+                pins = LogPins::new(&self, number);
             }
-            // Whoever was elected meanwhile may have asked for what it lacked before that.
+            // If this node was re-elected during the transfer, the core may have requested entries
+            // that the snapshot covers.
             lagging_follower.clear_request();
             self.groups.step(number, Input::SnapshotEnded { to });
         }
-        drop(hold);
-        self.groups.forget_lagging_follower(number, to);
+        drop(pins);
+        self.groups.end_catch_up(number, to);
     }
 
-    /// Whether a peer has yet to vouch for entries that it was sent, up to before `end`, and it costs little to wait.
-    fn awaits(&self, number: u32, peer: ReplicaId, end: Option<LogIndex>) -> bool {
+    /// Whether to keep waiting for `peer` to acknowledge the entries before `end`: it has not yet,
+    /// it is responsive, and the pins hold no space that the log needs.
+    fn is_ack_outstanding(&self, number: u32, peer: ReplicaId, end: Option<LogIndex>) -> bool {
         let is_behind = end.is_some_and(|end| {
-            self.groups.acknowledged(number, peer).is_some_and(|has| has.next() < end)
+            self.groups.match_index(number, peer).is_some_and(|matched| matched.next() < end)
         });
         is_behind && self.peers.is_responsive(peer) && !self.quota.is_pressed_by_pins()
     }
 
-    /// Whether the log has all entries from a slot on. A beginning is of no use if a state has to follow; and who has
-    /// given up its keys to make room for that state would get them back.
+    /// Whether no segment with an entry from `first` on has been released. Sending only a prefix is
+    /// useless if a snapshot must follow, and would refill a follower that discarded its keys to
+    /// make space for that snapshot.
     fn has_entries(&self, number: u32, first: LogIndex) -> bool {
         let (group, engine) = (self.groups.get(number), self.storage.engine());
         let mut before = None;
-        let missing = group.core().status().first.0.saturating_sub(first.0); // The core has the rest.
+        // The rest is in memory.
+        let missing = group.core().status().first.0.saturating_sub(first.0);
         let segments = group
             .entry_locations()
             .locations_from(first)
             .take(missing as usize)
-            .map(|place| place.segment);
+            .map(|location| location.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
         segments.all(|segment| engine.has_segment(segment)) || planted(Bug::ReplayedInVain)
     }
 
-    /// Entries out of the log, from a slot on. `None`: the first one is not there any more.
+    /// Reads a batch of consecutive entries from the log, starting at `first`. Returns `None` if
+    /// that entry is no longer available or is corrupt.
     async fn read_entries(&self, number: u32, first: LogIndex) -> Option<Vec<Payload>> {
-        let _turn = self.recall_turns.acquire().await;
-        let places = {
+        let _permit = self.fetch_permits.acquire().await;
+        let locations = {
             let (group, engine) = (self.groups.get(number), self.storage.engine());
-            let places = group.entry_locations().locations_from(first).take(RECALLED_COUNT_MAX);
-            to_be_read(places.take_while(|place| engine.has_segment(place.segment)))
+            let locations =
+                group.entry_locations().locations_from(first).take(FETCH_ENTRY_COUNT_MAX);
+            limit_to_fetch_size(
+                locations.take_while(|location| engine.has_segment(location.segment)),
+            )
         };
         let (mut payloads, mut bytes) = (Vec::new(), 0);
-        'reading: for some in places.chunks(READS_AHEAD_MAX) {
-            let reads: Vec<_> = some.iter().map(|place| self.storage.begin_read(*place)).collect();
+        'reading: for batch in locations.chunks(READS_AHEAD_MAX) {
+            let reads: Vec<_> =
+                batch.iter().map(|location| self.storage.begin_read(*location)).collect();
             for read in reads {
                 let record = read.await.ok().and_then(Result::ok);
                 let Some(payload) = record.and_then(entry::decode) else {
-                    break 'reading; // It is damaged: what comes behind it is of no use.
+                    break 'reading; // The entries after a corrupt one are unusable.
                 };
                 bytes += payload_size(&payload);
-                if RECALLED_BYTES_MAX < bytes && !payloads.is_empty() {
+                if FETCH_BYTES_MAX < bytes && !payloads.is_empty() {
                     break 'reading;
                 }
                 payloads.push(payload);
@@ -202,25 +224,26 @@ impl CatchUp {
     }
 }
 
-impl<'a> Hold<'a> {
-    /// Of all that the log has now.
-    fn new(catch_up: &'a CatchUp, number: u32) -> Hold<'a> {
+impl<'a> LogPins<'a> {
+    /// Pins everything that the log has now.
+    fn new(catch_up: &'a CatchUp, number: u32) -> LogPins<'a> {
         let applied = catch_up.groups.get(number).machine().applied;
         let mut engine = catch_up.storage.engine_mut();
-        Hold { catch_up, number, older: engine.pin(), newer: engine.pin(), applied }
+        LogPins { catch_up, number, older: engine.pin(), newer: engine.pin(), applied }
     }
 
-    /// Nothing before this slot is needed any more.
-    fn move_to(&mut self, first: LogIndex) {
+    /// Records that the entries before `first` are no longer needed. Once `newer` covers all the
+    /// rest, it becomes `older` and a new pin is taken.
+    fn advance_to(&mut self, first: LogIndex) {
         if self.applied < first {
-            let mut next = Hold::new(self.catch_up, self.number);
+            let mut next = LogPins::new(self.catch_up, self.number);
             std::mem::swap(&mut next.older, &mut self.newer);
             *self = next;
         }
     }
 }
 
-impl Drop for Hold<'_> {
+impl Drop for LogPins<'_> {
     fn drop(&mut self) {
         let mut engine = self.catch_up.storage.engine_mut();
         engine.unpin(self.older);
@@ -228,16 +251,16 @@ impl Drop for Hold<'_> {
     }
 }
 
-/// As many as one part can hold, by what they take in the log; one at least. What is asked of the disk is read,
-/// wanted or not.
-fn to_be_read(places: impl Iterator<Item = Location>) -> Vec<Location> {
+/// Returns the locations that fit in one log fetch by their size on disk, and at least one. The
+/// limit is applied first because an issued read cannot be cancelled.
+fn limit_to_fetch_size(locations: impl Iterator<Item = Location>) -> Vec<Location> {
     let mut bytes = 0;
-    let fits = |place: &Location| {
+    let fits = |location: &Location| {
         let is_first = bytes == 0;
-        bytes += place.size as usize;
-        is_first || bytes <= RECALLED_BYTES_MAX
+        bytes += location.size as usize;
+        is_first || bytes <= FETCH_BYTES_MAX
     };
-    places.take_while(fits).collect()
+    locations.take_while(fits).collect()
 }
 
 #[cfg(test)]

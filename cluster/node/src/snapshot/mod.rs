@@ -1,4 +1,14 @@
-//! HEADER
+//! Transfers the state of a group to lagging followers and to backup clients.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `catch_up` | brings a lagging follower up to date, from the log or with a snapshot |
+//! | `send` | streams a snapshot to a follower |
+//! | `receive` | writes an incoming snapshot to the log and installs it; discards a replica's data |
+//! | `backup` | serves a shard's snapshot to a client, in parts |
+//!
+//! Senders read the keys through a `SnapshotView` while writes continue, and pin the log so that
+//! compaction does not release the values that the view refers to.
 
 pub(crate) use self::backup::{Backups, gone};
 pub(crate) use self::catch_up::CatchUp;

@@ -1,14 +1,15 @@
-//! Handing a group's whole state to a replica whose next entries are gone from memory.
+//! Receives a snapshot from the leader and installs it in place of a group's state.
 //!
-//! The sender takes a cut of the keys at one slot (see `view`) and streams it in chunks, a few ahead of the
-//! receiver's acknowledgements; so is the rest of the state if it is large. The receiver writes every item
-//! to its own log at once, acknowledges a chunk when that is done, so that no network outruns its disk, and
-//! keeps in memory where the items are. One last record makes all of them valid together with the group's
-//! state: a crash leaves all or nothing. Then they take the place of the old keys in memory, in small steps:
-//! other shards are served meanwhile, and this one is answered for by others.
+//! The receiver appends each item to its log at once and keeps only keys and locations in memory.
+//! It acknowledges a chunk after the flush, so the network cannot outrun the disk. A final record
+//! makes all items valid together with the group's state, so a crash leaves all of the snapshot or
+//! none of it.
 //!
-//! **Invariant.** Between a snapshot's first item and its last record, the receiver's log has no item of another one of
-//! the same group: a restart keeps the items of the latest only.
+//! The items then replace the old keys in the index, in small steps. Meanwhile other shards are
+//! served as usual, and other replicas serve this one.
+//!
+//! **Invariant.** Between a snapshot's first item and its final record, the log has no item of
+//! another snapshot of the same group, because replay keeps only the items of the latest one.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::Reader;
 use crate::placement::Placement;
 use crate::replication::Groups;
-use crate::snapshot::send::{ACK_TIMEOUT, PATIENCE};
+use crate::snapshot::send::{ACK_TIMEOUT, POLL_INTERVAL};
 use crate::state_machine::{MetaRecord, SnapshotItems, StateMachine};
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, codec};
@@ -41,7 +42,7 @@ use crate::transport::{Peers, codec};
 mod discard;
 mod space;
 
-/// More of a group's state than this is refused by a receiver, in bytes: no sender has so much.
+/// Maximum size of the encoded state in a snapshot, excluding items. No valid sender reaches it.
 const STATE_SIZE_MAX: usize = 1 << 30;
 
 /// Receives snapshots and installs them in place of a shard's keys.
@@ -52,33 +53,33 @@ pub(crate) struct SnapshotReceiver {
     peers: Rc<Peers>,
     placement: Rc<Placement>,
     groups: Rc<Groups>,
-    /// Snapshots that are arriving, by group.
+    /// Snapshots that are being received, by group number.
     inbound: RefCell<BTreeMap<u32, Inbound>>,
-    /// A checkpoint waits for those, so no other may begin.
-    awaits_snapshots: Cell<bool>,
+    /// A checkpoint is waiting for the snapshots in `inbound`, so new ones are refused.
+    is_paused: Cell<bool>,
     reservation: SpaceReservation,
     snapshots_installed: Cell<u64>,
 }
 
-/// A snapshot that is arriving.
+/// A snapshot that is being received.
 pub(crate) struct Inbound {
     from: ReplicaId,
     pub(crate) begin: SnapshotBegin,
-    /// The group's state, as far as it has arrived.
+    /// The part of the encoded state that has arrived.
     state: Vec<u8>,
     items: SnapshotItems,
     chunks: u64,
-    /// When something of it came last, on this node's monotonic clock.
-    last_remote_reply_us: u64,
-    /// How many checkpoints there were of the group when it began.
+    /// When the last frame arrived, on the monotonic clock.
+    last_frame_us: u64,
+    /// The group's checkpoint count when the transfer began.
     checkpoints: u64,
-    /// What its items take in the log.
+    /// Size of the received items in the log.
     pub(crate) bytes: u64,
 }
 
-/// One that is whole in the log, and not in memory yet.
+/// A snapshot whose final record is appended, but whose keys are not in the index yet.
 struct Sealed {
-    /// Of its last record.
+    /// Sequence number of the final record.
     sequence: Sequence,
     mark: SnapshotMark,
     machine: StateMachine,
@@ -86,13 +87,13 @@ struct Sealed {
     items: SnapshotItems,
 }
 
-/// Tells the sender now and then that a state is being installed: if he hears nothing for a while he gives it up, and
-/// all begins anew.
-struct SignOfLife<'a> {
+/// Sends periodic empty acks while a snapshot is being installed. Without them the sender would
+/// time out and restart the transfer.
+struct KeepAlive<'a> {
     receiver: &'a SnapshotReceiver,
     to: ReplicaId,
     id: u64,
-    given_us: u64,
+    sent_us: u64,
 }
 
 impl SnapshotReceiver {
@@ -112,12 +113,13 @@ impl SnapshotReceiver {
             placement: Rc::clone(placement),
             groups: Rc::clone(groups),
             inbound: RefCell::default(),
-            awaits_snapshots: Cell::default(),
+            is_paused: Cell::default(),
             reservation: SpaceReservation::default(),
             snapshots_installed: Cell::default(),
         })
     }
 
+    /// Starts to receive a snapshot, replacing any incomplete one of the same group, or refuses it.
     pub(crate) fn on_begin(&self, from: ReplicaId, begin: SnapshotBegin) {
         let number = begin.shard;
         let wanted = begin.to == self.context.replica().0
@@ -125,10 +127,10 @@ impl SnapshotReceiver {
             && self.groups.get(number).machine().applied.0 < begin.slot;
         if !wanted {
             let ack = SnapshotAck { id: begin.id, installed: true, ..SnapshotAck::default() };
-            self.peers.send(from, &Frame::SnapshotAck(ack)); // We have that already.
+            self.peers.send(from, &Frame::SnapshotAck(ack)); // This node does not need it.
             return;
         }
-        if self.awaits_snapshots.get() {
+        if self.is_paused.get() {
             return self.refuse_snapshot(from, begin.id, "a checkpoint has to be taken first");
         }
         if !self.admits_snapshot(number) {
@@ -136,48 +138,42 @@ impl SnapshotReceiver {
         }
         let checkpoints = self.groups.get(number).checkpoints();
         let (state, items) = (begin.state.to_vec(), SnapshotItems::default());
-        let last_remote_reply_us = runtime::clock::monotonic_us();
-        let inbound = Inbound {
-            from,
-            begin,
-            state,
-            items,
-            chunks: 0,
-            last_remote_reply_us,
-            checkpoints,
-            bytes: 0,
-        };
-        // With the bug, a checkpoint does not find it here, and so does not give it up.
-        let place = if planted(Bug::SnapshotAcrossCheckpoint) { !number } else { number };
-        self.inbound.borrow_mut().insert(place, inbound);
+        let last_frame_us = runtime::clock::monotonic_us();
+        let inbound =
+            Inbound { from, begin, state, items, chunks: 0, last_frame_us, checkpoints, bytes: 0 };
+        // With the planted bug the entry gets a wrong key, so a checkpoint does not abandon it.
+        let key = if planted(Bug::SnapshotAcrossCheckpoint) { !number } else { number };
+        self.inbound.borrow_mut().insert(key, inbound);
     }
 
-    /// The sender will begin anew, if it is to.
-    fn refuse_snapshot(&self, to: ReplicaId, id: u64, why: &str) {
-        let ack = SnapshotAck { id, refused: why.to_owned(), ..SnapshotAck::default() };
+    /// Tells the sender to stop. It starts another transfer if one is still needed.
+    fn refuse_snapshot(&self, to: ReplicaId, id: u64, reason: &str) {
+        let ack = SnapshotAck { id, refused: reason.to_owned(), ..SnapshotAck::default() };
         self.peers.send(to, &Frame::SnapshotAck(ack));
     }
 
+    /// Appends a chunk's items to the log, and acknowledges the chunk once they are durable.
     pub(crate) fn on_chunk(self: &Rc<Self>, from: ReplicaId, chunk: SnapshotChunk) {
         if self.context.is_closing() {
             return;
         }
-        let mut all = self.inbound.borrow_mut();
-        let Some(inbound) = all.values_mut().find(|inbound| inbound.begin.id == chunk.id) else {
+        let mut transfers = self.inbound.borrow_mut();
+        let Some(inbound) = transfers.values_mut().find(|inbound| inbound.begin.id == chunk.id)
+        else {
             return self.refuse_snapshot(from, chunk.id, "it has been given up, or is there");
         };
         if !self.has_space_for_snapshot(inbound.begin.shard) {
             if self.quota.is_out_of_space() {
                 self.note_abandoned(inbound);
             }
-            all.retain(|_, inbound| inbound.begin.id != chunk.id);
+            transfers.retain(|_, inbound| inbound.begin.id != chunk.id);
             return self.refuse_snapshot(from, chunk.id, "there is no room for it now");
         }
         let state_size = inbound.state.len() + chunk.state.len();
         if inbound.from != from || inbound.chunks != chunk.index || STATE_SIZE_MAX < state_size {
-            return; // A piece is missing: the sender will give up and start over.
+            return; // The sender will time out and restart the transfer.
         }
-        inbound.last_remote_reply_us = runtime::clock::monotonic_us();
+        inbound.last_frame_us = runtime::clock::monotonic_us();
         self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
         let mut written = None;
@@ -196,8 +192,8 @@ impl SnapshotReceiver {
             let (sequence, location) = self.storage.append(&record);
             written = Some(sequence);
             inbound.bytes += u64::from(location.size);
-            let understood = inbound.items.add(&payload, LogIndex(item.version), location);
-            understood.expect("made just now");
+            let added = inbound.items.add(&payload, LogIndex(item.version), location);
+            added.expect("the payload was encoded above");
         }
         inbound.chunks += 1;
         let ack = SnapshotAck { id: chunk.id, chunks_taken: inbound.chunks, ..Default::default() };
@@ -213,53 +209,57 @@ impl SnapshotReceiver {
         }));
     }
 
-    /// Forgets those that arrive no more. Whether any is left.
+    /// Drops the transfers that have timed out, and returns whether any remain.
     pub(crate) fn are_snapshots_arriving(&self) -> bool {
         let now_us = runtime::clock::monotonic_us();
-        let patience_us = 2 * ACK_TIMEOUT.as_micros() as u64;
-        let mut all = self.inbound.borrow_mut();
-        all.retain(|_, inbound| now_us.saturating_sub(inbound.last_remote_reply_us) < patience_us);
-        !all.is_empty()
+        let timeout_us = 2 * ACK_TIMEOUT.as_micros() as u64;
+        let mut transfers = self.inbound.borrow_mut();
+        transfers.retain(|_, inbound| now_us.saturating_sub(inbound.last_frame_us) < timeout_us);
+        !transfers.is_empty()
     }
 
+    /// Installs the snapshot if all of its chunks have arrived.
     pub(crate) fn on_end(self: &Rc<Self>, from: ReplicaId, end: SnapshotEnd) {
-        let mut all = self.inbound.borrow_mut();
-        let found = all.iter().find(|(_, inbound)| inbound.begin.id == end.id);
-        let Some(place) = found.map(|(place, _)| *place) else { return };
-        let inbound = all.remove(&place).expect("found just now");
-        drop(all);
+        let mut transfers = self.inbound.borrow_mut();
+        let found = transfers.iter().find(|(_, inbound)| inbound.begin.id == end.id);
+        let Some(key) = found.map(|(key, _)| *key) else { return };
+        let inbound = transfers.remove(&key).expect("the key was found above");
+        drop(transfers);
         if inbound.from != from || inbound.chunks != end.chunk_count {
             return;
         }
         let this = Rc::clone(self);
         if planted(Bug::ArrivalsInterleave) {
-            return drop(runtime::spawn(async move { this.take_over(inbound) }));
+            return drop(runtime::spawn(async move { this.seal_and_install(inbound) }));
         }
-        this.take_over(inbound);
+        this.seal_and_install(inbound);
     }
 
-    /// Its last record is appended at once: the very next frame may begin another snapshot.
-    fn take_over(self: Rc<Self>, inbound: Inbound) {
+    /// Seals the snapshot and spawns its installation. Sealing must not wait for the task, because
+    /// the next frame may begin another snapshot of the same group.
+    fn seal_and_install(self: Rc<Self>, inbound: Inbound) {
         let (number, from, id) = (inbound.begin.shard, inbound.from, inbound.begin.id);
         let Some(sealed) = self.seal(number, inbound) else {
             return self.refuse_snapshot(from, id, "it has been overtaken");
         };
         drop(runtime::spawn(async move {
-            if self.install(number, sealed, SignOfLife::new(&self, from, id)).await.is_some() {
+            if self.install(number, sealed, KeepAlive::new(&self, from, id)).await.is_some() {
                 let ack = SnapshotAck { id, installed: true, ..SnapshotAck::default() };
                 self.peers.send(from, &Frame::SnapshotAck(ack));
             }
         }));
     }
 
-    /// `None`: it was malformed, or has been overtaken.
+    /// Validates a complete snapshot, marks the group as installing and appends the final record.
+    /// Returns `None` if the snapshot is malformed or obsolete, or the node is shutting down.
     fn seal(&self, number: u32, inbound: Inbound) -> Option<Sealed> {
         if self.context.is_closing() {
             return None;
         }
         let Inbound { begin, state, items, checkpoints, .. } = inbound;
         let mut reader = Reader::new(&state);
-        let discarded_upto = self.groups.get(number).machine().discarded_upto; // Not the sender's.
+        // Local to this replica.
+        let discarded_upto = self.groups.get(number).machine().discarded_upto;
         let machine = StateMachine {
             discarded_upto,
             ..StateMachine::decode(&mut Reader::new(reader.sized()?))?
@@ -280,12 +280,12 @@ impl SnapshotReceiver {
             return None;
         }
         let mut group = self.groups.get_mut(number);
-        let chosen = group.committed();
-        if mark.slot <= chosen || group.is_installing() || group.is_leader() {
+        let commit = group.committed();
+        if mark.slot <= commit || group.is_installing() || group.is_leader() {
             return None;
         }
         if checkpoints != group.checkpoints() && !planted(Bug::SnapshotAcrossCheckpoint) {
-            return None; // A restart would not see the items: they are before its beginning.
+            return None; // Replay would start at the checkpoint and miss the items before it.
         }
         group.begin_install();
         let (id, promised) = (begin.id, group.core().status().promised);
@@ -295,22 +295,23 @@ impl SnapshotReceiver {
         Some(Sealed { sequence, mark, machine, map: decoded, items })
     }
 
-    /// `None`: the node ends.
-    async fn install(&self, number: u32, sealed: Sealed, sign: SignOfLife<'_>) -> Option<()> {
+    /// Waits until the final record is durable, then replaces the group's keys and state. Returns
+    /// `None` if the node shuts down first.
+    async fn install(&self, number: u32, sealed: Sealed, keep_alive: KeepAlive<'_>) -> Option<()> {
         let Sealed { sequence, mark, machine, map, items } = sealed;
         if !planted(Bug::SnapshotBeforeFlush) {
             self.storage.flushed(sequence).await;
         }
         if number != PLACEMENT_GROUP {
-            self.replace_keys(number, items, sign).await?;
+            self.replace_keys(number, items, keep_alive).await?;
         }
         let mut group = self.groups.get_mut(number);
 
         let (applied, digest) = (machine.applied, machine.digest);
         group.finish_install(machine);
         observe(self.context.replica(), number, || Fact::Installed { applied, state: digest });
-        let (slot, voters) = (mark.slot, mark.configuration.clone());
-        observe(self.context.replica(), number, || Fact::Voters { slot, voters });
+        let (index, voters) = (mark.slot, mark.configuration.clone());
+        observe(self.context.replica(), number, || Fact::Voters { slot: index, voters });
 
         count(&self.snapshots_installed);
         self.groups.step_group(&mut group, Input::SnapshotInstalled(mark));
@@ -321,25 +322,25 @@ impl SnapshotReceiver {
         Some(())
     }
 
-    /// As `clear_shard`, and puts others in their place.
+    /// Removes a shard's keys like `clear_shard`, then inserts `items` in small steps.
     async fn replace_keys(
         &self,
         number: u32,
         mut items: SnapshotItems,
-        mut sign: SignOfLife<'_>,
+        mut keep_alive: KeepAlive<'_>,
     ) -> Option<()> {
         if !planted(Bug::SnapshotKeepsOldKeys) {
-            self.clear_keys(number, || sign.give()).await?;
+            self.clear_keys(number, || keep_alive.send_if_due()).await?;
         }
         while items.install_piece(&mut self.storage.store_mut()) {
-            sign.give();
-            self.let_others_run().await?;
+            keep_alive.send_if_due();
+            self.yield_step().await?;
         }
         Some(())
     }
 
-    /// Forgets the keys of a shard, in small steps. Its group must hear nothing meanwhile (`installing`): neither
-    /// the old state is there nor another one.
+    /// Removes all keys of a shard in small steps. The group must be marked as installing, because
+    /// its state is inconsistent meanwhile. Returns `None` if the node shuts down first.
     pub(crate) async fn clear_shard(&self, number: u32) -> Option<()> {
         self.clear_keys(number, || ()).await
     }
@@ -350,15 +351,15 @@ impl SnapshotReceiver {
         while !slots.is_empty() {
             self.storage.store_mut().clear_some(&mut slots);
             after_each();
-            self.let_others_run().await?;
+            self.yield_step().await?;
         }
         Some(())
     }
 
-    /// `None`: the node ends.
-    async fn let_others_run(&self) -> Option<()> {
+    /// Yields to other tasks. Returns `None` if the node is shutting down.
+    async fn yield_step(&self) -> Option<()> {
         match buggify(BuggifyPoint::KeyByKey) {
-            true => runtime::sleep(Duration::from_millis(1)).await, // As if there were many keys.
+            true => runtime::sleep(Duration::from_millis(1)).await, // Simulates a large shard.
             false => runtime::yield_now().await,
         }
         (!self.context.is_closing()).then_some(())
@@ -366,10 +367,10 @@ impl SnapshotReceiver {
 
     /// Refuses new snapshots while a checkpoint waits for those in flight.
     pub(crate) fn set_paused(&self, is_paused: bool) {
-        self.awaits_snapshots.set(is_paused);
+        self.is_paused.set(is_paused);
     }
 
-    /// Abandons the snapshot that is arriving for a group, if there is one.
+    /// Abandons the snapshot that is being received for a group, if there is one.
     pub(crate) fn abandon(self: &Rc<Self>, number: u32) {
         if let Some(inbound) = self.inbound.borrow_mut().remove(&number) {
             self.note_abandoned(&inbound);
@@ -380,21 +381,23 @@ impl SnapshotReceiver {
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.snapshots_installed = self.snapshots_installed.get();
         status.snapshots_arriving = self.inbound.borrow().len();
-        status.snapshots_arrived_bytes = self.inbound.borrow().values().map(|it| it.bytes).sum();
+        status.snapshots_arrived_bytes =
+            self.inbound.borrow().values().map(|inbound| inbound.bytes).sum();
     }
 }
 
-impl SignOfLife<'_> {
-    fn new(receiver: &SnapshotReceiver, to: ReplicaId, id: u64) -> SignOfLife<'_> {
-        SignOfLife { receiver, to, id, given_us: 0 }
+impl KeepAlive<'_> {
+    fn new(receiver: &SnapshotReceiver, to: ReplicaId, id: u64) -> KeepAlive<'_> {
+        KeepAlive { receiver, to, id, sent_us: 0 }
     }
 
-    fn give(&mut self) {
+    /// Sends an empty ack unless one was sent recently.
+    fn send_if_due(&mut self) {
         let now_us = runtime::clock::monotonic_us();
-        if PATIENCE.as_micros() as u64 <= now_us.saturating_sub(self.given_us) {
-            self.given_us = now_us;
-            let nothing_new = SnapshotAck { id: self.id, ..SnapshotAck::default() };
-            self.receiver.peers.send(self.to, &Frame::SnapshotAck(nothing_new));
+        if POLL_INTERVAL.as_micros() as u64 <= now_us.saturating_sub(self.sent_us) {
+            self.sent_us = now_us;
+            let empty_ack = SnapshotAck { id: self.id, ..SnapshotAck::default() };
+            self.receiver.peers.send(self.to, &Frame::SnapshotAck(empty_ack));
         }
     }
 }

@@ -1,4 +1,9 @@
-//! HEADER
+//! Streams a snapshot of a group to a follower whose next entries are no longer in the log.
+//!
+//! The sender opens a view at the applied index and sends `SnapshotBegin` with the encoded state,
+//! chunks with the rest of that state and then the keys, and `SnapshotEnd`. At most
+//! `CHUNKS_AHEAD_MAX` chunks are unacknowledged when the next is read. A failed transfer is not
+//! resumed: `catch_up` starts a new one.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,23 +31,25 @@ use crate::state_machine::{SnapshotView, ViewEntry, meta_record};
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, codec};
 
-/// A chunk is closed when its items hold this much.
+/// Target size of the items in one chunk.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// How many chunks may be on their way.
+/// Number of unacknowledged chunks above which the sender waits.
 const CHUNKS_AHEAD_MAX: u64 = 8;
 
-/// A receiver that acknowledges nothing for so long is given up, for now.
+/// The transfer is aborted if the receiver sends no ack for this long.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often it is looked whether the sender can afford to wait.
-pub(super) const PATIENCE: Duration = Duration::from_millis(100);
+/// How often a waiting sender checks whether to abort. Also the interval of the receiver's
+/// keep-alive acks.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long to wait for room on the way to it.
-const SEND_PAUSE: Duration = Duration::from_millis(20);
+/// Delay before retrying when the send queue to the receiver is full.
+const SEND_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// For one that is silent for so long, the sender does not let its own room run short.
-const SILENCE: Duration = Duration::from_secs(1);
+/// After this long without an ack, the sender aborts if its pin holds space that the log needs.
+/// Also the interval of the sender's keep-alive chunks.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends snapshots to followers.
 pub(crate) struct SnapshotSender {
@@ -58,23 +65,23 @@ pub(crate) struct SnapshotSender {
     snapshots_sent: Cell<u64>,
 }
 
-/// A snapshot on its way to a peer.
+/// What the receiver has reported about one transfer.
 #[derive(Default)]
 pub(crate) struct Outbound {
-    taken: Cell<u64>,
-    ended: Cell<bool>,
-    /// The receiver takes no more of it.
+    chunks_acked: Cell<u64>,
+    is_installed: Cell<bool>,
+    /// The receiver has refused the rest of the snapshot.
     refused: Cell<bool>,
-    news: Notify,
+    wakeup: Notify,
 }
 
-/// Chunks on their way to one receiver.
+/// The sending side of one transfer. Dropping it unregisters the transfer.
 struct Stream<'a> {
     sender: &'a SnapshotSender,
     to: ReplicaId,
     id: u64,
     outbound: Rc<Outbound>,
-    /// How many have been sent.
+    /// Number of chunks sent.
     sent: u64,
 }
 
@@ -101,10 +108,12 @@ impl SnapshotSender {
         })
     }
 
-    /// Sends a group's state to a replica that lags, unless that is another's task by now, or it has gone.
-    /// Whether it is installed there. To be called with a pin: what the keys are now must stay readable
-    /// until all of it has been sent. `is_retry`: the last one was not installed, for all that is known here.
-    pub(crate) async fn send_state(
+    /// Sends a snapshot to a follower and returns whether it was installed. Sends nothing if this
+    /// node is no longer the leader or the follower is unresponsive.
+    ///
+    /// The caller must hold a pin, so that the current values stay readable until they are sent.
+    /// `is_retry` means that the previous snapshot is not known to be installed.
+    pub(crate) async fn transfer_snapshot(
         self: &Rc<Self>,
         number: u32,
         to: ReplicaId,
@@ -119,14 +128,14 @@ impl SnapshotSender {
             drop(self.send_snapshot(number, to).await);
         }
         let installed = match self.send_snapshot(number, to).await {
-            Some(stream) => stream.wait(|outbound| outbound.ended.get()).await.is_some(),
+            Some(stream) => stream.wait(|outbound| outbound.is_installed.get()).await.is_some(),
             None => false,
         };
         tracing::info!(group = number, peer = to.0, installed, "snapshot sent");
         installed
     }
 
-    /// Sends all of it. `None`: the receiver did not take it.
+    /// Sends all frames of one snapshot. Returns `None` if the transfer failed.
     async fn send_snapshot(self: &Rc<Self>, number: u32, to: ReplicaId) -> Option<Stream<'_>> {
         let id = runtime::random_u64().max(1);
         let (mut begin, view) = self.begin_snapshot(number, to, id)?;
@@ -141,18 +150,18 @@ impl SnapshotSender {
         }
         loop {
             let size = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_BYTES };
-            let view_entry = stream.keep_alive(self.fetcher.next_view_keys(&view, size)).await??;
-            if view_entry.is_empty() {
+            let entries = stream.keep_alive(self.fetcher.next_view_keys(&view, size)).await??;
+            if entries.is_empty() {
                 if view.is_over() {
                     break;
                 }
                 runtime::yield_now().await;
                 continue;
             }
-            let mut items = Vec::with_capacity(view_entry.len());
-            let take = |view_entry: &ViewEntry, value: &[u8]| items.push(item(view_entry, value));
+            let mut items = Vec::with_capacity(entries.len());
+            let take = |entry: &ViewEntry, value: &[u8]| items.push(item(entry, value));
             if let Err(key) =
-                stream.keep_alive(self.fetcher.read_view_values(view_entry, take)).await?
+                stream.keep_alive(self.fetcher.read_view_values(entries, take)).await?
             {
                 let key = key.escape_ascii();
                 tracing::error!(%key, "a value cannot be read, so that its shard cannot be sent: write it anew, or delete it");
@@ -165,6 +174,7 @@ impl SnapshotSender {
         self.peers.send(to, &Frame::SnapshotEnd(end)).then_some(stream)
     }
 
+    /// Opens a view at the applied index and builds the first frame, with the whole encoded state.
     fn begin_snapshot(
         &self,
         number: u32,
@@ -173,13 +183,13 @@ impl SnapshotSender {
     ) -> Option<(SnapshotBegin, Rc<SnapshotView>)> {
         let mut group = self.groups.get_mut(number);
         if group.is_installing() {
-            return None; // Its keys are of no one slot.
+            return None; // The keys do not match any single log index.
         }
-        let slot = group.machine().applied;
+        let index = group.machine().applied;
         if let Some(lagging_follower) = group.lagging_follower(to) {
-            lagging_follower.note_snapshot(slot);
+            lagging_follower.note_snapshot(index);
         }
-        let configuration = group.core().configuration_at(slot)?;
+        let configuration = group.core().configuration_at(index)?;
         let mut state = Vec::new();
         put_bytes(&mut state, &group.machine().encode());
         let map =
@@ -191,23 +201,23 @@ impl SnapshotSender {
             shard: number,
             from: self.context.replica().0,
             to: to.0,
-            slot: slot.0,
+            slot: index.0,
             configuration: Some(codec::voters_to(configuration)),
             state: state.into(),
         };
         let slots = if number == PLACEMENT_GROUP { 0..0 } else { self.context.slots_of(number) };
-        // Without a limit: who lags must be brought up to date, whatever is written meanwhile. (There is a
-        // note at most for each key that the shard has now.)
+        // The view has no memory limit, because the follower must catch up at any write rate. It
+        // saves at most one old version of each key that the shard has now.
         let view = group.open_view(slots, usize::MAX);
         Some((begin, view))
     }
 
     pub(crate) fn on_ack(&self, ack: SnapshotAck) {
         if let Some(outbound) = self.outbound.borrow().get(&ack.id) {
-            outbound.taken.set(outbound.taken.get().max(ack.chunks_taken));
-            outbound.ended.set(outbound.ended.get() || ack.installed);
+            outbound.chunks_acked.set(outbound.chunks_acked.get().max(ack.chunks_taken));
+            outbound.is_installed.set(outbound.is_installed.get() || ack.installed);
             outbound.refused.set(outbound.refused.get() || !ack.refused.is_empty());
-            outbound.news.notify_one();
+            outbound.wakeup.notify_one();
         }
     }
 
@@ -230,65 +240,68 @@ impl Stream<'_> {
         Stream { sender, to, id, outbound, sent: 0 }
     }
 
-    /// Sends empty chunks while the next one takes its time: the receiver forgets whom it does not hear of.
+    /// Runs `work` and sends empty chunks meanwhile, because the receiver drops an idle transfer.
     async fn keep_alive<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         loop {
-            match runtime::timeout(SILENCE, work.as_mut()).await {
+            match runtime::timeout(IDLE_INTERVAL, work.as_mut()).await {
                 Ok(done) => return Some(done),
                 Err(_) => self.send(SnapshotChunk::default()).await?,
             }
         }
     }
 
-    /// Sends the next chunk, and waits while too many are on their way.
+    /// Sends the next chunk, then waits while too many are unacknowledged. Returns `None` if the
+    /// transfer is aborted.
     async fn send(&mut self, chunk: SnapshotChunk) -> Option<()> {
-        if self.is_over() {
-            return None; // A sender that is slower than its receiver never waits.
+        if self.is_aborted() {
+            return None; // Checked here too, because a slow sender never blocks in `wait`.
         }
         let chunk = SnapshotChunk { id: self.id, index: self.sent, ..chunk };
         let frame = Frame::SnapshotChunk(chunk);
         let mut waited = Duration::ZERO;
-        // Others' messages may fill the link for a moment: that is no reason to begin anew.
+        // Other traffic can fill the send queue briefly, which should not abort the transfer.
         while !self.sender.peers.send(self.to, &frame) {
             if ACK_TIMEOUT <= waited || !self.sender.peers.is_responsive(self.to) {
                 return None;
             }
-            runtime::sleep(SEND_PAUSE).await;
-            waited += SEND_PAUSE;
+            runtime::sleep(SEND_RETRY_DELAY).await;
+            waited += SEND_RETRY_DELAY;
         }
         self.sent += 1;
         let sent = self.sent;
-        self.wait(|outbound| sent <= outbound.taken.get() + CHUNKS_AHEAD_MAX).await
+        self.wait(|outbound| sent <= outbound.chunks_acked.get() + CHUNKS_AHEAD_MAX).await
     }
 
-    /// `None`: it was refused, nothing was heard for too long, or what is held for the receiver is needed here.
-    /// One that is out of room itself takes nothing for a while, and must not pull the sender down with it.
-    async fn wait(&self, enough: impl Fn(&Outbound) -> bool) -> Option<()> {
-        let mut silent = Duration::ZERO;
-        while !enough(&self.outbound) {
-            match runtime::timeout(PATIENCE, self.outbound.news.notified()).await {
-                Ok(()) => silent = Duration::ZERO,
-                Err(_) => silent += PATIENCE,
+    /// Waits for acks until `is_done` holds. Returns `None` if the receiver refuses or times out,
+    /// or the pin holds space that this node needs. A receiver with a full disk must not cause the
+    /// sender's disk to fill up too.
+    async fn wait(&self, is_done: impl Fn(&Outbound) -> bool) -> Option<()> {
+        let mut idle = Duration::ZERO;
+        while !is_done(&self.outbound) {
+            match runtime::timeout(POLL_INTERVAL, self.outbound.wakeup.notified()).await {
+                Ok(()) => idle = Duration::ZERO,
+                Err(_) => idle += POLL_INTERVAL,
             }
-            let is_idle = SILENCE <= silent && self.sender.quota.is_pressed_by_pins();
-            if self.is_over() || is_idle || ACK_TIMEOUT <= silent {
+            let needs_space = IDLE_INTERVAL <= idle && self.sender.quota.is_pressed_by_pins();
+            if self.is_aborted() || needs_space || ACK_TIMEOUT <= idle {
                 return None;
             }
         }
         Some(())
     }
 
-    fn is_over(&self) -> bool {
+    /// Whether the receiver has refused the snapshot, or pins block client writes on this node.
+    fn is_aborted(&self) -> bool {
         self.outbound.refused.get() || self.sender.quota.is_blocked_by_pins()
     }
 }
 
-fn item(view_entry: &ViewEntry, value: &[u8]) -> SnapshotItem {
+fn item(entry: &ViewEntry, value: &[u8]) -> SnapshotItem {
     SnapshotItem {
-        key: view_entry.key.clone(),
+        key: entry.key.clone(),
         value: Bytes::copy_from_slice(value),
-        version: view_entry.version,
-        expires_at_ms: view_entry.expires_at_ms,
+        version: entry.version,
+        expires_at_ms: entry.expires_at_ms,
     }
 }

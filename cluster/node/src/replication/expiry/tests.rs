@@ -12,10 +12,9 @@ use crate::common;
 use crate::server::Node;
 use crate::state_machine::Clock;
 
-/// Goal: keys end in the shards that this node leads, whatever others' shards have left behind here.
-/// Method: more leftovers than one look takes in, all longer overdue, in a shard that it does not lead.
+/// A shard that the node does not lead has several scans' worth of keys with earlier deadlines.
 #[test]
-fn leftovers_are_not_in_the_way_of_expiry() {
+fn overdue_keys_of_other_shards_do_not_block_expiry() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 2), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -24,55 +23,56 @@ fn leftovers_are_not_in_the_way_of_expiry() {
         let keys =
             |number| (0..).map(|index| format!("{index}")).filter(move |key| group(key) == number);
         node.groups.get_mut(2).role = Role::Follower { leader: None };
-        for key in keys(2).take(3 * LOOK_COUNT_MAX) {
-            let (key, home) = (key.as_bytes(), Some((Location::default(), 0)));
-            node.storage.store_mut().put(slots::slot(key), key, b"", 1, 1, home);
+        for key in keys(2).take(3 * SCAN_COUNT_MAX) {
+            let (key, pointer) = (key.as_bytes(), Some((Location::default(), 0)));
+            node.storage.store_mut().put(slots::slot(key), key, b"", 1, 1, pointer);
         }
         for key in keys(1).take(3) {
             assert_eq!(common::run(&node, &["SET", &key, "v", "PX", "1"]).await, Reply::OK);
         }
-        let gone = async {
-            while 3 * LOOK_COUNT_MAX < node.storage.store().len() {
+        let deleted = async {
+            while 3 * SCAN_COUNT_MAX < node.storage.store().len() {
                 runtime::sleep(Duration::from_millis(5)).await;
             }
         };
-        runtime::timeout(Duration::from_secs(10), gone).await.expect("they are deleted");
+        runtime::timeout(Duration::from_secs(10), deleted).await.expect("they are deleted");
     });
 }
 
-/// Alone, with one shard, and so many keys of one `{tag}` that are long over; their names have so many bytes.
+/// Starts a single node with one shard and `count` expired keys of about `size` bytes, all with the
+/// same hash tag.
 async fn node_with_overdue(count: usize, size: usize) -> Rc<Node> {
     let config = common::config(&common::cluster(1, 1), 0);
     let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
     common::serving(&[&node]).await;
     for key in (0..count).map(|index| format!("{{tag}}{index:size$}")) {
-        let (key, home) = (key.as_bytes(), Some((Location::default(), 0)));
-        node.storage.store_mut().put(slots::slot(key), key, b"", 1, 1, home);
+        let (key, pointer) = (key.as_bytes(), Some((Location::default(), 0)));
+        node.storage.store_mut().put(slots::slot(key), key, b"", 1, 1, pointer);
     }
     node
 }
 
-/// Goal: one shard keeps up with as many keys as all of them do. Method: what one turn proposes, and whether it asks
-/// for the next one.
+/// One step deletes all scanned keys of a shard in one entry, or requests another step if they do
+/// not fit.
 #[test]
-fn nothing_that_is_over_waits_for_the_next_round() {
-    for (count, size, is_more) in [(4_000, 8, false), (100, 4_000, true)] {
+fn expired_keys_do_not_wait_for_the_next_tick() {
+    for (count, size, has_more) in [(4_000, 8, false), (100, 4_000, true)] {
         runtime::block_on(async {
             let node = node_with_overdue(count, size).await;
-            assert_eq!(node.expiry.expire_keys(&mut ExpiryCursor::default()), is_more);
-            let last = node.groups.get(1).expiring;
+            assert_eq!(node.expiry.expire_keys(&mut ExpiryCursor::default()), has_more);
+            let last = node.groups.get(1).expiry_index;
             while node.groups.get(1).machine.applied < last {
                 runtime::yield_now().await;
             }
-            assert!(is_more || node.storage.store().is_empty());
+            assert!(has_more || node.storage.store().is_empty());
         });
     }
 }
 
-/// Goal: expiry does not rest while keys are over. Method: more of them than a round takes, twice over, since the node
-/// does its own chores beside.
+/// Uses more than twice as many keys as one call deletes, because the node's background task
+/// deletes some too.
 #[test]
-fn expiry_rests_when_all_is_done() {
+fn expiry_continues_until_no_expired_key_is_left() {
     runtime::block_on(async {
         let node = node_with_overdue(0, 0).await;
         for key in (0..200_000_u32).map(u32::to_le_bytes) {
@@ -83,9 +83,9 @@ fn expiry_rests_when_all_is_done() {
     });
 }
 
-/// Goal: a node that stops while keys expire closes its log. Method: an append would end this very process.
+/// An append to the closing log would end the test process.
 #[test]
-fn expiry_ends_with_its_node() {
+fn expiry_stops_when_the_node_stops() {
     runtime::block_on(async {
         let node = node_with_overdue(10, 8).await;
         runtime::either(node.stop(), node.expire(&mut ExpiryCursor::default())).await;
@@ -93,46 +93,52 @@ fn expiry_ends_with_its_node() {
     });
 }
 
-/// Goal: keys with long names end like others. Method: as many at once as one entry could never hold, with one
-/// `{tag}`, so that they are one shard's, and with one deadline.
+/// The keys have the same hash tag and deadline, and together exceed the size of one entry.
 #[test]
-fn long_names_end_in_several_entries() {
+fn long_keys_expire_in_several_entries() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 1), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         common::serving(&[&node]).await;
-        let end_ms = (node.groups.get(1).time_ms() + 400).to_string();
+        let expires_at_ms = (node.groups.get(1).time_ms() + 400).to_string();
         for index in 0..600 {
             let key = format!("{{tag}}{index}{}", "n".repeat(4_000));
-            let set = ["SET", &key, "v", "PXAT", &end_ms];
+            let set = ["SET", &key, "v", "PXAT", &expires_at_ms];
             assert_eq!(common::run(&node, &set).await, Reply::OK);
         }
-        let gone = async {
+        let deleted = async {
             while !node.storage.store().is_empty() {
                 runtime::sleep(Duration::from_millis(5)).await;
             }
         };
-        runtime::timeout(Duration::from_secs(10), gone).await.expect("they are deleted");
+        runtime::timeout(Duration::from_secs(10), deleted).await.expect("they are deleted");
     });
 }
 
-/// Goal: deadlines that are not this node's to act on cost it one look a beat, and hold up no new one of its own.
-/// Method: a shard whose time is an hour ahead makes all that the other has look due; then that one is followed, and
-/// they are.
+/// Deadlines that the node must skip cost one scan per tick and do not delay a newly expired key.
+/// In the first case they look due because another shard's time is an hour ahead. In the second
+/// they are due, in a shard that the node follows.
 #[test]
-fn the_deadlines_of_others_are_not_walked_again_and_again() {
+fn skipped_deadlines_are_not_rescanned_continuously() {
     for is_ahead in [true, false] {
         runtime::block_on(async {
             let config = common::config(&common::cluster(1, 2), 0);
             let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
             common::serving(&[&node]).await;
-            let put = |number, name: &str, count, end_ms| {
-                let keys = (0..).map(|index| format!("{name}{index}").into_bytes());
+            let put = |number, prefix: &str, count, expires_at_ms| {
+                let keys = (0..).map(|index| format!("{prefix}{index}").into_bytes());
                 for key in
                     keys.filter(|key| node.context.group_of(slots::slot(key)) == number).take(count)
                 {
-                    let home = Some((Location::default(), 0));
-                    node.storage.store_mut().put(slots::slot(&key), &key, b"", 1, end_ms, home);
+                    let pointer = Some((Location::default(), 0));
+                    node.storage.store_mut().put(
+                        slots::slot(&key),
+                        &key,
+                        b"",
+                        1,
+                        expires_at_ms,
+                        pointer,
+                    );
                 }
             };
             let now = Moment::now();
@@ -141,41 +147,43 @@ fn the_deadlines_of_others_are_not_walked_again_and_again() {
             } else {
                 node.groups.get_mut(2).role = Role::Follower { leader: None };
             }
-            put(2, "other", 20 * LOOK_COUNT_MAX, if is_ahead { now.wall_ms + 600_000 } else { 1 });
-            let mut walk = ExpiryCursor::default();
-            let busy_count = (0..60).filter(|_| node.expiry.expire_keys(&mut walk)).count();
+            put(2, "other", 20 * SCAN_COUNT_MAX, if is_ahead { now.wall_ms + 600_000 } else { 1 });
+            let mut cursor = ExpiryCursor::default();
+            let busy_count = (0..60).filter(|_| node.expiry.expire_keys(&mut cursor)).count();
             assert_eq!(busy_count, if is_ahead { 0 } else { 20 });
-            while walk.round != Due::default() {
-                node.expiry.expire_keys(&mut walk);
+            while cursor.rescan != Due::default() {
+                node.expiry.expire_keys(&mut cursor);
             }
-            node.expiry.expire_keys(&mut walk);
+            node.expiry.expire_keys(&mut cursor);
             let own = if is_ahead { 2 } else { 1 };
             put(own, "own", 1, now.wall_ms);
-            node.expiry.expire_keys(&mut walk);
+            node.expiry.expire_keys(&mut cursor);
             assert!(is_deleting(&node.groups.get(own)));
         });
     }
 }
 
-/// Goal: no more names are copied than an entry takes, and none while the last entry is on its way.
+/// A scan copies no more keys than fit in an entry, and none while the previous entry is in flight.
 #[test]
-fn a_look_takes_what_can_be_proposed() {
+fn scan_collects_only_keys_that_can_be_proposed() {
     runtime::block_on(async {
         let node = node_with_overdue(1_000, 4_000).await;
         let size = || {
-            node.expiry.look_at_deadlines(Due::default(), 1, &node.expiry.times_of_led()).over[&1]
+            node.expiry.scan_deadlines(Due::default(), 1, &node.expiry.led_group_times()).expired
+                [&1]
                 .size
         };
-        assert!((NAMES_SIZE_MAX - 4_005..=NAMES_SIZE_MAX).contains(&size()));
+        assert!((KEYS_SIZE_MAX - 4_005..=KEYS_SIZE_MAX).contains(&size()));
         assert!(node.expiry.expire_keys(&mut ExpiryCursor::default()));
         assert_eq!(size(), 0);
     });
 }
 
-/// Goal: what is evaluated behind a deletion finds the key over, though the wall clock is set back before that is applied.
-/// Else it would come to nothing, and be overtaken by its connection's next write.
+/// A write that is evaluated after a proposed deletion must see the key as expired, even if the
+/// wall clock is set back. Otherwise it would fail its conditions, and the next write of its
+/// connection would overtake it.
 #[test]
-fn time_does_not_go_back_behind_a_deletion() {
+fn time_does_not_go_back_after_a_proposed_deletion() {
     runtime::block_on(async {
         let node = node_with_overdue(1, 8).await;
         let before = Moment::now();

@@ -1,13 +1,12 @@
-//! Values whose bytes are damaged on this node's disk, and where to get them: every other replica of the
-//! shard has the same value under the same version.
+//! Repairs values that are corrupt on this node's disk with copies from other replicas.
 //!
-//! **Invariant.** A key has one value under one version, on every replica: versions are slots of the
-//! shard's log. So a replica that has the key under that version has the value, however far behind or
-//! ahead it is, and one that has another version says nothing.
+//! **Invariant.** A version is a log index, so a key and a version identify the same value on every
+//! replica. Any replica that has that version can supply it, however far behind or ahead it is. A
+//! replica with another version supplies nothing.
 //!
-//! **Invariant.** While a checkpoint is being taken no key is moved to another place in the log: the
-//! checkpoint may have said already where the key is, and that it is somewhere else now no record in the
-//! log's order says. (A write may move it: its entry is behind the checkpoint's mark.)
+//! **Invariant.** No value is relocated while a checkpoint is in progress. The checkpoint may
+//! already have recorded the old location, and replay would find no record of the move. A client
+//! write may still replace the value, because its entry follows the checkpoint's mark.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,75 +31,84 @@ use crate::replication::leader::Attempt;
 use crate::storage::Hold;
 use crate::transport::Answer;
 
-/// A replica that has not answered within this is not waited for.
+/// How long to wait for one replica's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long is waited for a checkpoint, or for room in the log, before looking again.
-const WAIT: Duration = Duration::from_millis(5);
+/// How often to retry a rewrite while a checkpoint is in progress or the engine is busy.
+const REWRITE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// What became of a value that should have been found somewhere.
+/// The result of repairing a value that the scrubber did not find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RepairOutcome {
-    /// It could be read all the same, or nobody needs it any more: nothing was damaged.
+    /// The value was readable after all, or the index no longer refers to it.
     Sound,
-    /// It came from memory or from another replica, and has a new place.
+    /// The value was recovered from memory or another replica, and written to a new location.
     Moved,
-    /// Nobody has it who can be asked, or there is no room to write it.
+    /// No reachable replica has the value, or the log has no space for it.
     Left,
 }
 
-/// What the others say of a value.
-pub(crate) enum Asked {
+/// The result of asking the other replicas for a value.
+pub(crate) enum PeerValue {
     Value(Bytes),
-    /// Every replica has answered, and it is damaged on all of them.
-    Nobody,
-    /// Some replica has not been asked, or has not answered.
-    Unsure,
+    /// Every other replica answered that its copy is corrupt too.
+    AllCorrupt,
+    /// Some replica was not asked or gave no definite answer.
+    Inconclusive,
 }
 
 impl ValueFetcher {
-    /// A value whose bytes cannot be read here: another replica's. It is put back, unless a checkpoint is
-    /// being taken; then the look at its segment, which this asks for, mends it.
-    pub(crate) async fn fetch_from_replicas(&self, wanted: Lost) -> Asked {
+    /// Gets a value whose read failed from another replica, and schedules a scrub of its segment.
+    /// The value is rewritten at once if possible. Otherwise, as during a checkpoint, that scrub
+    /// repairs it.
+    pub(crate) async fn fetch_from_replicas(&self, lost: Lost) -> PeerValue {
         if self.context.is_closing() {
-            return Asked::Unsure; // Reads are given up then: nothing is known of the value.
+            // Shutdown cancels reads, so the failure does not imply corruption.
+            return PeerValue::Inconclusive;
         }
-        let (Lost { slot, version, home, .. }, key) = (&wanted, &wanted.key);
-        let now = match self.storage.store().peek_unspilled(*slot, key) {
+        let (Lost { slot, version, home: pointer, .. }, key) = (&lost, &lost.key);
+        let current = match self.storage.store().peek_unspilled(*slot, key) {
             Some(found) if found.version == *version => match found.value {
-                Value::Memory(value) => return Asked::Value(Bytes::copy_from_slice(value)),
+                Value::Memory(value) => return PeerValue::Value(Bytes::copy_from_slice(value)),
                 Value::Log(location, index) => Some((location, index)),
             },
-            Some(_) | None => (!self.is_elsewhere(&wanted)).then_some(*home),
+            Some(_) | None => (!self.is_unreferenced(&lost)).then_some(*pointer),
         };
-        if now != Some(*home) {
-            // It has moved on since the read was asked for, and its segment may be gone.
-            if let Some((location, index)) = now
+        if current != Some(*pointer) {
+            // The index no longer points at that location, so the read may have failed only because
+            // its segment was released.
+            if let Some((location, index)) = current
                 && let Some(value) = self.storage.read_value(location, index).await
             {
-                return Asked::Value(value);
+                return PeerValue::Value(value);
             }
-            let (segment, offset) = (home.0.segment, u64::from(home.0.offset));
+            let (segment, offset) = (pointer.0.segment, u64::from(pointer.0.offset));
             if self.storage.engine().durable_end(segment) <= offset {
-                return Asked::Unsure;
+                return PeerValue::Inconclusive;
             }
         }
         count(&self.damaged_reads);
-        self.observe_damage(*slot);
-        self.storage.damage().suspect(home.0.segment);
-        let asked = self.ask_others(&wanted).await;
-        if let Asked::Value(value) = &asked
+        self.observe_corruption(*slot);
+        self.storage.damage().suspect(pointer.0.segment);
+        let answer = self.query_replicas(&lost).await;
+        if let PeerValue::Value(value) = &answer
             && !self.storage.is_checkpointing()
             && !self.quota.is_out_of_space_to_move()
-            && let Err(error) = self.put_back_now(&wanted, value)
+            && let Err(error) = self.try_rewrite(&lost, value)
         {
             tracing::debug!(%error, "a mended value waits for the look at its segment");
         }
-        asked
+        answer
     }
 
-    /// Gives a value that was not found where it should be another place.
-    pub(crate) async fn repair_value(&self, lost: &Lost, asks_others: bool) -> RepairOutcome {
+    /// Rewrites a value that the scrubber did not find at its location. It does so even if the
+    /// value is readable, because a restart may not find it either. Other replicas are asked only
+    /// if `may_query_replicas` is set.
+    pub(crate) async fn repair_value(
+        &self,
+        lost: &Lost,
+        may_query_replicas: bool,
+    ) -> RepairOutcome {
         let resident = match self.storage.store().peek_unspilled(lost.slot, &lost.key) {
             Some(Found { version, value: Value::Memory(value), .. }) if version == lost.version => {
                 Some(Bytes::copy_from_slice(value))
@@ -110,105 +118,107 @@ impl ValueFetcher {
         let (location, index) = lost.home;
         let (value, outcome) = match self.storage.read_value(location, index).await {
             Some(value) => (Some(value), RepairOutcome::Sound),
-            None if self.is_elsewhere(lost) => return RepairOutcome::Sound,
+            None if self.is_unreferenced(lost) => return RepairOutcome::Sound,
             None if self.context.is_closing() => return RepairOutcome::Left,
             None => {
-                self.observe_damage(lost.slot);
-                let value = match (resident, asks_others) {
+                self.observe_corruption(lost.slot);
+                let value = match (resident, may_query_replicas) {
                     (Some(value), _) => Some(value),
                     (None, false) => None,
-                    (None, true) => match self.ask_others(lost).await {
-                        Asked::Value(value) => Some(value),
-                        Asked::Nobody | Asked::Unsure => None,
+                    (None, true) => match self.query_replicas(lost).await {
+                        PeerValue::Value(value) => Some(value),
+                        PeerValue::AllCorrupt | PeerValue::Inconclusive => None,
                     },
                 };
                 (value, RepairOutcome::Moved)
             }
         };
         match value {
-            Some(value) if self.put_back(lost, &value).await => outcome,
-            // Without room it stays where it is; it can be read.
+            Some(value) if self.rewrite(lost, &value).await => outcome,
+            // The value could not be rewritten, but it is readable where it is.
             Some(_) if outcome == RepairOutcome::Sound => outcome,
-            Some(_) | None if self.is_elsewhere(lost) => RepairOutcome::Sound,
+            Some(_) | None if self.is_unreferenced(lost) => RepairOutcome::Sound,
             Some(_) | None => RepairOutcome::Left,
         }
     }
 
-    fn observe_damage(&self, slot: u16) {
+    fn observe_corruption(&self, slot: u16) {
         let group = group_of(slot, self.context.config().cluster.shard_count);
         observe(self.context.replica(), group, || Fact::ValueDamaged);
     }
 
-    /// Whether the index does not refer to this place for this key any more.
-    fn is_elsewhere(&self, lost: &Lost) -> bool {
+    /// Whether the index no longer has this location for this key.
+    fn is_unreferenced(&self, lost: &Lost) -> bool {
         !self.storage.store().refers_to(lost.slot, &lost.key, lost.home)
     }
 
-    /// Asks the other replicas of the shard that can be reached, one after the other.
-    async fn ask_others(&self, wanted: &Lost) -> Asked {
-        let group = group_of(wanted.slot, self.context.config().cluster.shard_count);
-        let key = Bytes::copy_from_slice(&wanted.key);
-        let task = Task::Value { key, version: wanted.version };
+    /// Asks the shard's other responsive replicas for the value, one at a time.
+    async fn query_replicas(&self, lost: &Lost) -> PeerValue {
+        let group = group_of(lost.slot, self.context.config().cluster.shard_count);
+        let key = Bytes::copy_from_slice(&lost.key);
+        let task = Task::Value { key, version: lost.version };
         let request = Request::new(group, task);
-        let (heard, silent) = self.holders_of(group);
-        let mut is_certain = silent.is_empty();
-        for replica in heard {
+        let (responsive, unresponsive) = self.other_replicas(group);
+        let mut is_certain = unresponsive.is_empty();
+        for replica in responsive {
             let deadline = runtime::clock::monotonic_us() + ANSWER_TIMEOUT.as_micros() as u64;
             match self.forwarder.forward(replica, &request, deadline).await {
-                Answer::Reply(Reply::Bulk(value)) if self.may_be(wanted, &value) => {
-                    return Asked::Value(value);
+                Answer::Reply(Reply::Bulk(value)) if self.has_expected_size(lost, &value) => {
+                    return PeerValue::Value(value);
                 }
                 Answer::Reply(Reply::Null) => (),
-                // An older release, for one.
+                // For example, the replica runs an older release.
                 Answer::Reply(_) | Answer::Unserved(_) | Answer::Lost => is_certain = false,
             }
         }
-        if is_certain { Asked::Nobody } else { Asked::Unsure }
+        if is_certain { PeerValue::AllCorrupt } else { PeerValue::Inconclusive }
     }
 
-    /// The other replicas of a shard: those that are heard of, and those that are not.
-    fn holders_of(&self, number: u32) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
-        let mut holders = {
+    /// Returns the shard's other replicas, split into responsive and unresponsive ones.
+    fn other_replicas(&self, number: u32) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
+        let mut replicas = {
             let group = self.groups.get(number);
             group.core.configuration().voters.clone()
         };
         let map = self.placement.map();
         let shard = map.shards().get((number as usize).wrapping_sub(1));
-        holders.extend(shard.into_iter().flat_map(|shard| shard.voters.voters.iter().copied()));
-        holders.sort_unstable();
-        holders.dedup();
-        holders.retain(|holder| !self.context.is_self(*holder));
-        holders.into_iter().partition(|holder| self.placement.is_responsive(*holder))
+        replicas.extend(shard.into_iter().flat_map(|shard| shard.voters.voters.iter().copied()));
+        replicas.sort_unstable();
+        replicas.dedup();
+        replicas.retain(|replica| !self.context.is_self(*replica));
+        replicas.into_iter().partition(|replica| self.placement.is_responsive(*replica))
     }
 
-    /// What the index knows of a value does not speak against this one.
-    fn may_be(&self, wanted: &Lost, value: &[u8]) -> bool {
+    /// Whether `value` has the size that the index records for this version, if it still has that
+    /// version.
+    fn has_expected_size(&self, lost: &Lost, value: &[u8]) -> bool {
         let store = self.storage.store();
-        let found = store.peek_unspilled(wanted.slot, &wanted.key);
-        let same = found.filter(|found| found.version == wanted.version);
+        let found = store.peek_unspilled(lost.slot, &lost.key);
+        let same = found.filter(|found| found.version == lost.version);
         same.is_none_or(|found| found.size as usize == value.len())
     }
 
-    /// Writes a value aside and lets the index refer to that, unless the key has moved on meanwhile.
-    /// `false`: there is no room for it, or no time left.
-    async fn put_back(&self, lost: &Lost, value: &[u8]) -> bool {
+    /// Writes the value to the cold stream and updates the index, unless the key has changed or
+    /// moved meanwhile. Waits for a running checkpoint. Returns `false` if the log has no space or
+    /// the node is stopping.
+    async fn rewrite(&self, lost: &Lost, value: &[u8]) -> bool {
         loop {
             if self.context.is_stopping() || self.quota.is_out_of_space_to_move() {
                 return false;
             }
             if !self.storage.is_checkpointing() {
-                match self.put_back_now(lost, value) {
+                match self.try_rewrite(lost, value) {
                     Ok(()) => return true,
                     Err(EngineError::Busy { .. }) => (),
                     Err(_) => return false,
                 }
             }
-            runtime::sleep(WAIT).await;
+            runtime::sleep(REWRITE_RETRY_DELAY).await;
         }
     }
 
-    fn put_back_now(&self, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
-        if self.is_elsewhere(lost) || planted(Bug::MendNotKept) {
+    fn try_rewrite(&self, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
+        if self.is_unreferenced(lost) || planted(Bug::MendNotKept) {
             return Ok(());
         }
         let group = group_of(lost.slot, self.context.config().cluster.shard_count);
@@ -220,27 +230,31 @@ impl ValueFetcher {
         Ok(())
     }
 
-    /// What any replica can say: the value of a key, if it has that very version, or that it is damaged here,
-    /// too. `None`: something else was asked for.
+    /// Serves `Task::Value` on any replica. Replies with the value if the key has exactly that
+    /// version, or with null if it is corrupt here too. Returns `None` for any other task.
     pub(crate) fn attempt_value(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
         let Task::Value { key, version } = task else { return None };
         let slot = slots::slot(key);
         let group = group_of(slot, self.context.config().cluster.shard_count);
         let applied = self.groups.get(group).machine.applied;
         if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
-            return Some(Attempt::Unserved(Unserved::Busy)); // It will have it.
+            return Some(Attempt::Unserved(Unserved::Busy)); // Not applied here yet.
         }
         let store = self.storage.store();
         if store.may_be_spilled(slot, key) {
             let (sender, receiver) = oneshot::channel();
-            drop(runtime::spawn(Rc::clone(self).tell_shelved(key.clone(), *version, sender)));
+            drop(runtime::spawn(Rc::clone(self).serve_spilled_value(
+                key.clone(),
+                *version,
+                sender,
+            )));
             return Some(Attempt::Part(receiver));
         }
         let found = store.peek(slot, key);
-        let is_it =
+        let has_version =
             |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
-        let Some(found) = found.filter(is_it) else {
-            // One of the two is behind: it says nothing of the value.
+        let Some(found) = found.filter(has_version) else {
+            // The key has changed since, so this replica knows nothing about that version.
             return Some(Attempt::Unserved(Unserved::Busy));
         };
         let (location, index) = match found.value {
@@ -254,15 +268,16 @@ impl ValueFetcher {
         drop(runtime::spawn(async move {
             let value = this.storage.read_value(location, index).await;
             if value.is_none() && !this.context.is_closing() {
-                this.storage.damage().suspect(location.segment); // Damaged here, too.
+                this.storage.damage().suspect(location.segment); // Corrupt here too.
             }
             let _gone = sender.send(value.map_or(Reply::Null, Reply::Bulk));
         }));
         Some(Attempt::Part(receiver))
     }
 
-    /// The same of a key that may be shelved. Where there is nothing to say, `sender` is dropped.
-    async fn tell_shelved(
+    /// Serves `Task::Value` for a key that may be spilled. Drops `sender` if this replica does not
+    /// have that version.
+    async fn serve_spilled_value(
         self: Rc<Self>,
         key: Bytes,
         version: u64,

@@ -3,76 +3,73 @@ use evenkeel_engine::disk::memory::MemoryDisk;
 use super::*;
 use crate::api::KEYSPACE_DEFAULT;
 use crate::common;
-use crate::replication::follower_read::Freshness;
 use crate::server::Node;
 
 fn at(monotonic_us: u64, wall_ms: u64) -> Moment {
     Moment { monotonic_us, wall_ms }
 }
 
-fn following(asked: Moment) -> FollowerState {
-    let mut following = FollowerState::default();
-    following.learn(Freshness { asked, time_ms: 7 });
-    following
+fn queried_at(sent_at: Moment) -> FollowerState {
+    let mut follower_state = FollowerState::default();
+    follower_state.record(Freshness { sent_at, time_ms: 7 });
+    follower_state
 }
 
-/// Goal: the allowance ends when it does, by whichever clock says so first. Method: one microsecond before, and
-/// then; a machine that slept, as its wall clock knows; a wall clock that jumped back.
+/// The bound is exceeded as soon as either clock shows it. Covers the exact boundary, a suspended
+/// machine and a wall clock that jumped back.
 #[test]
-fn a_state_is_young_by_both_clocks() {
-    let known = following(at(1_000_000, 50_000));
-    let time = |now| known.time_within(now, 200_000, 0);
+fn staleness_is_measured_by_both_clocks() {
+    let state = queried_at(at(1_000_000, 50_000));
+    let time = |now| state.time_within(now, 200_000, 0);
     assert_eq!(time(at(1_199_999, 50_200)), Some(7));
     assert_eq!(time(at(1_200_000, 50_200)), None);
-    assert_eq!(time(at(1_000_010, 50_200)), Some(7), "a millisecond may be of rounding");
-    assert_eq!(time(at(1_000_010, 50_201)), None, "it slept, and the monotonic clock with it");
+    assert_eq!(time(at(1_000_010, 50_200)), Some(7), "one millisecond may be a rounding error");
+    assert_eq!(time(at(1_000_010, 50_201)), None, "the monotonic clock was suspended");
     assert_eq!(time(at(1_100_000, 3)), Some(7));
-    assert_eq!(FollowerState::default().time_within(at(0, 0), u64::MAX, 0), None, "never asked");
+    assert_eq!(FollowerState::default().time_within(at(0, 0), u64::MAX, 0), None, "no query yet");
 }
 
-/// Goal: what a leader has told a client is in any state that the client is shown later. Method: questions that
-/// left before its answer came, at the same moment, and after.
+/// A client must not see a state older than a reply that it got from a leader.
 #[test]
-fn a_question_counts_for_a_client_if_it_left_after_its_last_answer() {
-    let known = following(at(1_000, 0));
+fn query_counts_only_if_sent_after_the_last_reply_to_the_client() {
+    let state = queried_at(at(1_000, 0));
     let time =
-        |last_remote_reply_us| known.time_within(at(1_001, 0), 1_000_000, last_remote_reply_us);
+        |last_remote_reply_us| state.time_within(at(1_001, 0), 1_000_000, last_remote_reply_us);
     assert_eq!([time(999), time(1_000), time(1_001)], [Some(7), None, None]);
 }
 
-/// Goal: what this node said while it led, by its own time, is not unsaid by what it knew before.
+/// Such a query could contradict the replies that this node gave as leader.
 #[test]
-fn what_was_known_before_this_node_led_counts_no_more() {
-    let mut known = following(at(1_000, 0));
-    let time = |known: &FollowerState| known.time_within(at(1_001, 0), 1_000_000, 0);
-    assert_eq!(time(&known), Some(7));
-    known.led_us = 1_000;
-    assert_eq!(time(&known), None);
-}
-
-/// Goal: an answer that comes late does not make a state older than it is known to be.
-#[test]
-fn the_newest_question_counts() {
-    let mut following = following(at(2_000, 0));
-    following.learn(Freshness { asked: at(1_000, 0), time_ms: 6 });
-    assert_eq!(following.time_within(at(2_500, 0), 1_000, 0), Some(7));
+fn query_sent_before_a_leadership_change_is_ignored() {
+    let mut state = queried_at(at(1_000, 0));
+    let time = |state: &FollowerState| state.time_within(at(1_001, 0), 1_000_000, 0);
+    assert_eq!(time(&state), Some(7));
+    state.leadership_changed_us = 1_000;
+    assert_eq!(time(&state), None);
 }
 
 #[test]
-fn what_a_leader_tells_survives_the_way() {
+fn late_answer_does_not_replace_a_newer_one() {
+    let mut follower_state = queried_at(at(2_000, 0));
+    follower_state.record(Freshness { sent_at: at(1_000, 0), time_ms: 6 });
+    assert_eq!(follower_state.time_within(at(2_500, 0), 1_000, 0), Some(7));
+}
+
+#[test]
+fn read_index_round_trips() {
     let ballot = Ballot { round: 3, replica: ReplicaId(u64::MAX) };
-    let told = ReadIndex { ballot, chosen: LogIndex(9), time_ms: 1 << 42 };
-    assert_eq!(ReadIndex::read(&told.reply()), Some(told));
+    let read_index = ReadIndex { ballot, chosen: LogIndex(9), time_ms: 1 << 42 };
+    assert_eq!(ReadIndex::read(&read_index.encode()), Some(read_index));
     assert_eq!(ReadIndex::read(&Reply::Array(vec![Reply::Integer(1)])), None);
     assert_eq!(
         ReadIndex::read(&Reply::error("ERR a request for no shard")),
         None,
-        "an older release"
+        "the reply of an older release"
     );
 }
 
-/// Three nodes with one shard.
-async fn leader_last() -> Vec<Rc<Node>> {
+/// Starts three nodes with one shard. The shard's leader is last in the result.
+async fn start_cluster() -> Vec<Rc<Node>> {
     let cluster = common::cluster(3, 1);
     let starting = [0, 1, 2].map(|index| {
         runtime::spawn(Node::start(common::config(&cluster, index), Box::new(MemoryDisk::new())))
@@ -86,47 +83,52 @@ async fn leader_last() -> Vec<Rc<Node>> {
     nodes
 }
 
-/// Goal: a replica's answer is as old as its question, though the key has changed since. Method: of two reads that wait
-/// at a follower, the first gives up and hears the third value from the leader; then the other may go on, with the second.
+/// A follower's reply is only as fresh as its query. Of two pipelined reads, the first falls back
+/// to the leader and sees the third value. The second then resumes on the follower, which has only
+/// the second value, and must not return it.
 #[test]
-fn what_a_replica_has_caught_up_with_may_be_old_by_then() {
+fn follower_read_is_not_older_than_an_earlier_read_of_its_pipeline() {
     runtime::block_on(async {
-        let nodes = leader_last().await;
+        let nodes = start_cluster().await;
         let (follower, leader) = (&nodes[0], &nodes[2]);
         let group = || follower.groups.get_mut(1);
         let set =
             async |value| assert_eq!(common::run(leader, &["SET", "key", value]).await, Reply::OK);
         set("1").await;
 
-        group().following.asking = QUESTION_COUNT_MAX; // So the test answers.
+        group().follower_state.queries_in_flight = QUERY_COUNT_MAX; // Leaves the queries to the test.
         let order = PipelineOrder::new();
         order.set_reads_replicas(true);
         let get =
             || runtime::spawn(common::begin(follower, KEYSPACE_DEFAULT, &["GET", "key"], &order));
         let reads = [get(), get()];
         set("2").await;
-        let told = ReadIndex::read(&leader.leader.told(&leader.groups.get(1))).unwrap();
-        follower.groups.step(1, Input::Chosen { ballot: told.ballot, upto: told.chosen });
-        follower.follower_reads.applied(1, told.chosen).await;
-        group().installing = true; // It hears no more.
+        let read_index =
+            ReadIndex::read(&leader.leader.progress_reply(&leader.groups.get(1))).unwrap();
+        follower
+            .groups
+            .step(1, Input::Chosen { ballot: read_index.ballot, upto: read_index.chosen });
+        follower.follower_reads.wait_for_applied(1, read_index.chosen).await;
+        group().installing = true; // The follower now drops all messages.
         set("3").await;
 
-        let mut waiting = std::mem::take(&mut group().following.waiting).into_iter();
+        let mut waiting = std::mem::take(&mut group().follower_state.waiting).into_iter();
         drop(waiting.next());
         let [first, second] = reads;
         assert_eq!(first.await, Some(Reply::bulk("3")));
         group().installing = false;
-        let _has_given_up = waiting.next().map(|second| second.send(told.time_ms));
+        let _may_have_timed_out = waiting.next().map(|second| second.send(read_index.time_ms));
         assert_eq!(second.await, Some(Reply::bulk("3")));
     });
 }
 
-/// Goal: a read that its node began as the leader and answers as a replica counts from then. Method: it needs the disk,
-/// the one behind it is answered at once, and before the first goes on the key changes and another node leads.
+/// The first read starts on the leader and waits for the disk, while the second is answered at
+/// once. The key and the leader change before the first resumes as a follower read. The second must
+/// not return an older value than the first.
 #[test]
-fn a_read_that_outlasts_its_leader_is_asked_anew() {
+fn pipelined_reads_stay_ordered_across_a_leader_change() {
     runtime::block_on(async {
-        let nodes = leader_last().await;
+        let nodes = start_cluster().await;
         let node = &nodes[2];
         let set =
             async |key, value| assert_eq!(common::run(node, &["SET", key, value]).await, Reply::OK);

@@ -1,10 +1,8 @@
-//! Entries that are chosen and cannot be applied yet, because keys of theirs may be shelved (`shelving`).
+//! Applies committed entries and reports the results to their proposers.
 //!
-//! The names are asked for as soon as an entry is appended, so they mostly come while it is flushed and sent around. If
-//! not, its group stalls: it goes on accepting, and applies when they are there.
-//!
-//! **Invariant.** A leader that is stalled answers no read. Other replicas may have applied what it has not, and have told
-//! clients of it.
+//! An entry can be applied only when none of its keys is spilled. The reload starts when the entry
+//! is appended, so it usually finishes during the flush and replication. Otherwise the group stalls
+//! until it does (see `stall`).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,25 +24,29 @@ use crate::replication::groups::Groups;
 use crate::state_machine::{MetaRecord, Outcome, VERSION_OF_NONE};
 use crate::storage::{Hold, to_log_record};
 
-/// So many chosen entries have their keys fetched side by side: more would not stay close to the processor.
-const APPLIED_ABREAST: u64 = 64;
+/// Maximum number of committed entries whose keys are prefetched together. More would not stay in
+/// the CPU cache.
+const PREFETCH_ENTRY_COUNT_MAX: u64 = 64;
 
-/// So many entries are looked at at a time,
-const AHEAD_ENTRY_COUNT_MAX: u64 = 256;
+/// Maximum number of unapplied entries that are checked for spilled keys in one reload.
+const RELOAD_ENTRY_COUNT_MAX: u64 = 256;
 
-/// or fewer, that lack so many names: the first one is not applied before all have come.
-const AHEAD_NAME_COUNT_MAX: usize = 64;
+/// A reload takes no further entries once it has this many keys, because the first entry is not
+/// applied until all of them are loaded.
+const RELOAD_KEY_COUNT_MAX: usize = 64;
 
-/// A page takes as long as so many records, about.
+/// Reading one index page costs about as much as reading this many records.
 const RECORDS_PER_PAGE: usize = 32;
 
-/// More keys at once would push the first of them out again; one entry may have thousands.
-const APPLIED_KEYS_ABREAST: usize = 256;
+/// A prefetch takes no further entries once it has this many keys, because more would evict the
+/// first ones from the CPU cache. One entry can have thousands of keys.
+const PREFETCH_KEY_COUNT_MAX: usize = 256;
 
 impl Groups {
-    /// Applies what is chosen, as far as it can be (`stall`), and tells who waits.
+    /// Applies committed entries up to the first one that needs a spilled key, and wakes the
+    /// requests that wait for them.
     pub(crate) fn apply(self: &Rc<Self>, group: &mut Group) {
-        let mut warm = group.machine.applied;
+        let mut prefetched = group.machine.applied;
         while group.is_stalled() {
             let next = group.core.entry(group.machine.applied.next());
             if next.is_some_and(|next| self.needs_spilled_keys(&next.payload)) {
@@ -53,64 +55,74 @@ impl Groups {
                 self.reload_spilled_keys(group);
                 break;
             }
-            if warm == group.machine.applied {
-                warm = group.stall.chosen.min(LogIndex(warm.0 + APPLIED_ABREAST));
-                self.prefetch_committed(group, warm);
+            if prefetched == group.machine.applied {
+                prefetched =
+                    group.stall.commit.min(LogIndex(prefetched.0 + PREFETCH_ENTRY_COUNT_MAX));
+                self.prefetch_committed(group, prefetched);
             }
             self.apply_next(group);
         }
         group.clock.hear(group.machine.time_ms, now().0);
-        group.has_moved();
+        group.on_applied();
     }
 
     fn apply_next(&self, group: &mut Group) {
-        let slot = group.machine.applied.next();
-        let entry = group.core.entry(slot).expect("a chosen entry stays until it is applied");
+        let index = group.machine.applied.next();
+        let entry = group.core.entry(index).expect("the core retains unapplied entries");
         let payload = entry::encode(&entry.payload);
         if let Payload::Configuration(voters) = &entry.payload {
             let voters = voters.clone();
-            observe(self.context.replica(), group.number, || Fact::Voters { slot, voters });
-            // Else the disk learns that they are chosen from the next entry, which may be long in coming: after a restart
-            // this replica would look for a quorum of those who voted before, and they may be gone for good.
+            observe(self.context.replica(), group.number, || Fact::Voters { slot: index, voters });
+            // Append a record that carries this commit index. Otherwise it would reach the disk
+            // only with the next entry, which may be much later. After a restart this replica would
+            // then need a quorum of the previous voters, which may be gone permanently.
             let promised = MetaRecord::Promised(group.core.promised()).encode();
-            self.storage.append(&to_log_record(group.number, slot, &promised));
+            self.storage.append(&to_log_record(group.number, index, &promised));
         }
-        let home = group.unapplied.remove(slot).expect("appended before it was chosen here");
-        let held = group
+        let location =
+            group.unapplied.remove(index).expect("an entry is appended before it is applied");
+        let retain_from = group
             .lagging_followers
             .values()
-            .filter_map(|lagging_follower| lagging_follower.held())
+            .filter_map(|lagging_follower| lagging_follower.retained_from())
             .min();
-        group.entry_locations.push(slot, home, self.context.history_max(), held);
+        group.entry_locations.push(index, location, self.context.history_max(), retain_from);
         group.copy_on_write(&payload, &self.storage.store());
-        let outcome = group.machine.apply(slot, &payload, home, &mut self.storage.store_mut());
+        let outcome = group.machine.apply(index, &payload, location, &mut self.storage.store_mut());
         observe(self.context.replica(), group.number, || Fact::Chosen {
-            slot,
+            slot: index,
             digest: digest(0, &payload),
         });
         let state = group.machine.digest;
-        observe(self.context.replica(), group.number, || Fact::Applied { slot, state });
+        observe(self.context.replica(), group.number, || Fact::Applied { slot: index, state });
         let outcome = match outcome {
             Outcome::Placement(command) => {
                 Outcome::Applied(reply::encode(&self.placement.apply_command(&command)).into())
             }
             outcome => outcome,
         };
-        settle_overlay(group, slot, &payload);
-        self.settle_waiter(group, slot, &payload, outcome);
+        prune_overlay(group, index, &payload);
+        self.complete_waiter(group, index, &payload, outcome);
     }
 
-    fn settle_waiter(&self, group: &mut Group, slot: LogIndex, payload: &Bytes, outcome: Outcome) {
-        if let Some(waiter) = group.waiting.remove(slot.0) {
-            let is_its_own = waiter.payload == *payload;
-            if is_its_own && waiter.changes && !matches!(outcome, Outcome::Applied(_)) {
+    /// Reports the outcome of an applied entry if this leader has a proposal at its index.
+    fn complete_waiter(
+        &self,
+        group: &mut Group,
+        index: LogIndex,
+        payload: &Bytes,
+        outcome: Outcome,
+    ) {
+        if let Some(waiter) = group.waiters.remove(index.0) {
+            let is_own_entry = waiter.payload == *payload;
+            if is_own_entry && waiter.has_writes && !matches!(outcome, Outcome::Applied(_)) {
                 group.invalidate_speculation();
             }
             let outcome = match (outcome, waiter.reply) {
                 (Outcome::Applied(_), Some(reply)) => Outcome::Applied(reply),
                 (outcome, _) => outcome,
             };
-            waiter.recipient.tell(if is_its_own {
+            waiter.recipient.deliver(if is_own_entry {
                 ProposalResult::Settled(outcome)
             } else {
                 ProposalResult::Displaced
@@ -118,7 +130,7 @@ impl Groups {
         }
     }
 
-    /// Whether an entry would have to wait.
+    /// Whether the entry refers to a key that may be spilled, and so cannot be applied yet.
     pub(crate) fn needs_spilled_keys(&self, payload: &Payload) -> bool {
         let (store, Payload::Application(payload)) = (self.storage.store(), payload) else {
             return false;
@@ -127,26 +139,28 @@ impl Groups {
             && keys_of(payload).any(|key| store.may_be_spilled(slots::slot(key), key))
     }
 
-    /// Has the names fetched that a group's next entries lack, and goes on applying then.
+    /// Starts a task that reloads the spilled keys of the group's unapplied entries and then
+    /// resumes applying. Does nothing if that task is running.
     pub(crate) fn reload_spilled_keys(self: &Rc<Self>, group: &mut Group) {
-        if std::mem::replace(&mut group.stall.is_fetching, true) {
+        if std::mem::replace(&mut group.stall.is_reloading, true) {
             return;
         }
         let (this, number) = (Rc::clone(self), group.number);
         drop(runtime::spawn(async move {
-            while this.fetch_next_names(number).await.is_some() {}
-            this.get_mut(number).stall.is_fetching = false;
+            while this.reload_next_keys(number).await.is_some() {}
+            this.get_mut(number).stall.is_reloading = false;
         }));
     }
 
-    /// `None`: there is nothing to do.
-    async fn fetch_next_names(self: &Rc<Self>, number: u32) -> Option<()> {
+    /// Reloads one batch of keys and applies the entries that waited for them. Returns `None` when
+    /// the task should end.
+    async fn reload_next_keys(self: &Rc<Self>, number: u32) -> Option<()> {
         let mut hold = Hold::default();
-        let missing = self.next_lacking(number, &mut hold)?;
+        let missing = self.next_spilled_keys(number, &mut hold)?;
         if missing.is_empty() && !self.get(number).is_stalled() {
             return None;
         }
-        for slot in self.crowded_buckets(&missing) {
+        for slot in self.buckets_to_reload(&missing) {
             self.spill.reload_bucket(slot, &mut hold).await?;
         }
         self.spill.reload_keys(&missing, &mut hold, &mut |_, _, _| ()).await?;
@@ -159,14 +173,16 @@ impl Groups {
         Some(())
     }
 
-    /// Of the keys that the next entries name, those that may be shelved. No other key of their entries will be. `None`: the group's
-    /// keys are being replaced, or the node ends.
-    fn next_lacking(&self, number: u32, hold: &mut Hold) -> Option<Vec<Bytes>> {
+    /// Returns the keys of the next unapplied entries that may be spilled. Adds the hash slots of
+    /// those entries to `hold`, so that their other keys are not spilled meanwhile.
+    ///
+    /// Returns `None` if the group's keys are being replaced or the node is shutting down.
+    fn next_spilled_keys(&self, number: u32, hold: &mut Hold) -> Option<Vec<Bytes>> {
         let (group, store) = (self.get(number), self.storage.store());
         let mut missing = Vec::new();
-        let slots =
-            (1..=AHEAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
-        for entry in slots.map_while(|slot| group.core.entry(slot)) {
+        let indexes =
+            (1..=RELOAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
+        for entry in indexes.map_while(|index| group.core.entry(index)) {
             let Payload::Application(payload) = &entry.payload else { continue };
             let before = missing.len();
             let keys = keys_of(payload).filter(|key| store.may_be_spilled(slots::slot(key), key));
@@ -174,40 +190,42 @@ impl Groups {
             if before != missing.len() {
                 self.spill.hold(hold, keys_of(payload).map(slots::slot));
             }
-            if AHEAD_NAME_COUNT_MAX <= missing.len() {
+            if RELOAD_KEY_COUNT_MAX <= missing.len() {
                 break;
             }
         }
         (!group.installing && !self.context.is_closing()).then_some(missing)
     }
 
-    /// Buckets that have so many of these keys that their pages are less to read: a flush goes through one after the other.
-    fn crowded_buckets(&self, keys: &[Bytes]) -> Vec<u16> {
+    /// Returns the first hash slot of each bucket that has so many of `keys` that reading its index
+    /// pages is cheaper than reading their records. `FLUSHDB` causes this, because it deletes one
+    /// bucket after another.
+    fn buckets_to_reload(&self, keys: &[Bytes]) -> Vec<u16> {
         let (store, mut counts) = (self.storage.store(), BTreeMap::<u16, usize>::new());
         for key in keys {
             *counts.entry(store.bucket_slots(slots::slot(key)).start).or_default() += 1;
         }
-        let is_crowded = |slot: &u16, count: &mut usize| {
+        let is_cheaper = |slot: &u16, count: &mut usize| {
             RECORDS_PER_PAGE <= *count
                 && RECORDS_PER_PAGE * store.bucket_pages(*slot).len() < *count
         };
-        counts.retain(is_crowded);
+        counts.retain(is_cheaper);
         counts.into_keys().collect()
     }
 
-    /// The same for entries that are about to be applied, up to `upto`. It has been a while since they were
-    /// evaluated, if they were at all.
+    /// Prefetches the keys of the unapplied entries up to `upto` into the CPU cache. A follower has
+    /// not touched them yet, and the leader last did when it evaluated the writes.
     pub(crate) fn prefetch_committed(&self, group: &Group, upto: LogIndex) {
         let first = group.machine.applied.0 + 1;
         if group.number == PLACEMENT_GROUP || upto.0 <= first {
-            return; // A single one has nobody beside it.
+            return; // A single entry has no other lookups to overlap with.
         }
         let mut hints = Vec::with_capacity((upto.0 - first) as usize + 1);
-        for slot in first..=upto.0 {
-            if APPLIED_KEYS_ABREAST <= hints.len() {
+        for index in first..=upto.0 {
+            if PREFETCH_KEY_COUNT_MAX <= hints.len() {
                 break;
             }
-            let entry = group.core.entry(LogIndex(slot));
+            let entry = group.core.entry(LogIndex(index));
             let Some(Payload::Application(payload)) = entry.map(|entry| &entry.payload) else {
                 continue;
             };
@@ -221,25 +239,28 @@ impl Groups {
     }
 }
 
-fn settle_overlay(group: &mut Group, slot: LogIndex, payload: &Bytes) {
+/// Removes the writes of an applied entry from the leader's overlay.
+fn prune_overlay(group: &mut Group, index: LogIndex, payload: &Bytes) {
     if group.number == PLACEMENT_GROUP || !group.is_leader() {
         return;
     }
-    let batch = Batch::decode(payload).expect("checked when it entered the log");
+    let batch = Batch::decode(payload).expect("entries are validated before they are appended");
     for operation in batch.operations() {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-        group.overlay.settle(key, slot);
+        group.overlay.settle(key, index);
     }
 }
 
-/// All that applying an entry may look at.
+/// Returns all keys that applying the entry may look up: those of its conditions and its
+/// operations.
 fn keys_of(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let batch = Batch::decode(payload).expect("checked when it entered the log");
+    let batch = Batch::decode(payload).expect("entries are validated before they are appended");
     let conditions = match context(batch.context()) {
         Some(Context::Write(write)) => Some(write.conditions),
         _ => None,
     };
-    let conditions = conditions.into_iter().flatten().filter(|(_, it)| *it != VERSION_OF_NONE);
+    let conditions =
+        conditions.into_iter().flatten().filter(|(_, version)| *version != VERSION_OF_NONE);
     let changed = batch.operations().map(|operation| {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
         key

@@ -1,4 +1,8 @@
-//! HEADER
+//! Drops incoming entries that this node has no disk space or memory for.
+//!
+//! A failed append ends the process, and the core cannot refuse an entry once it has accepted it.
+//! So entries are dropped before they reach the core. To the sender this looks like packet loss,
+//! and the other replicas continue without this node.
 
 use std::rc::Rc;
 
@@ -12,12 +16,12 @@ use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::transport::payload_size;
 
-/// A group that is stalled with so many entries takes no more.
-const BEHIND_COUNT_MAX: u64 = 4_096;
+/// A stalled group takes no more entries once this many are committed but not applied.
+const STALLED_ENTRY_COUNT_MAX: u64 = 4_096;
 
 impl Groups {
-    /// Drops those of a leader's values, from slot `first` on, that there is no room for, as if the network had
-    /// lost them: the others go on without this node.
+    /// Truncates the payloads of an `Accept` to those that fit. `first` is the index of the first
+    /// payload.
     pub(crate) fn trim_to_free_space(
         &self,
         number: u32,
@@ -29,65 +33,71 @@ impl Groups {
             return payloads.clear();
         }
         if self.storage.engine().free_space() == u64::MAX {
-            return; // Nothing is known to limit it.
+            return; // No limit is known.
         }
         let segment = self.storage.engine().segment_size();
-        let mut room = self.quota.room().to_move;
-        if room < compaction::HEADROOM_DELETE_SEGMENTS * segment {
+        let mut headroom = self.quota.room().to_move;
+        if headroom < compaction::HEADROOM_DELETE_SEGMENTS * segment {
             self.quota.count_deferred(payloads.len() as u64);
-            if !self.replaces_open(number, ballot, first) {
+            if !self.replaces_unapplied(number, ballot, first) {
                 return payloads.clear();
             }
             self.quota.grant_room();
-            room = self.quota.room().to_move;
+            headroom = self.quota.room().to_move;
         }
-        if room < compaction::HEADROOM_DELETE_SEGMENTS * segment {
-            return payloads.clear(); // The disk itself has none.
+        if headroom < compaction::HEADROOM_DELETE_SEGMENTS * segment {
+            return payloads.clear(); // The device is full, so no space could be granted.
         }
-        // Whatever is taken costs twice its size now, at worst, and twice again what is owed.
-        let mut left = (room - compaction::HEADROOM_DELETE_SEGMENTS * segment) / 4;
+        // An entry takes up to twice its size now, and as much again is reserved for appending it
+        // again at the next checkpoint.
+        let mut left = (headroom - compaction::HEADROOM_DELETE_SEGMENTS * segment) / 4;
         let fitting = payloads.iter().take_while(|payload| {
             let size = (payload_size(payload) + RECORD_OVERHEAD_MAX) as u64;
             let fits = size <= left;
             left = left.saturating_sub(size);
             fits
         });
-        let count = fitting.count().max(1); // A record is small beside what is left.
+        let count = fitting.count().max(1); // One record is small relative to the headroom.
         payloads.truncate(count);
     }
 
-    /// Whether a leader's value takes the place of one that is not applied. What is open holds back room until it
-    /// is applied, and that needs its leader's values: without them a full log would stay as it is.
-    fn replaces_open(&self, number: u32, ballot: Ballot, slot: LogIndex) -> bool {
+    /// Whether the entry at `index` would replace an unapplied entry of an older ballot.
+    ///
+    /// Such an entry gets space beyond the limit. Unapplied entries reserve space until they are
+    /// applied, which requires the new leader's values. If those were dropped, a full log would
+    /// stay full.
+    fn replaces_unapplied(&self, number: u32, ballot: Ballot, index: LogIndex) -> bool {
         let group = self.get(number);
         let is_older = |entry: &Entry| entry.ballot < ballot;
-        group.unapplied.has(slot) && group.core.entry(slot).is_some_and(is_older)
+        group.unapplied.contains(index) && group.core.entry(index).is_some_and(is_older)
     }
 
-    /// Whether there is room for what another replica has accepted, and for what is open here. A candidate
-    /// writes all of it if it wins; without room for that it had better not.
+    /// Whether the log has space for this replica's unapplied entries and for those in a peer's
+    /// `Promise`. A candidate must append all of them if it wins, so without the space it must not
+    /// win.
     pub(crate) fn has_space_for(&self, number: u32, accepted: &[Entry]) -> bool {
         if !self.can_reappend_unapplied(number) {
             return false;
         }
         let group = self.get(number);
-        let news = accepted.iter().filter(|entry| !group.unapplied.has(entry.slot));
-        let sizes = news.map(|entry| payload_size(&entry.payload) + RECORD_OVERHEAD_MAX);
+        let new_entries = accepted.iter().filter(|entry| !group.unapplied.contains(entry.slot));
+        let sizes = new_entries.map(|entry| payload_size(&entry.payload) + RECORD_OVERHEAD_MAX);
         let least = compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
         4 * sizes.sum::<usize>() as u64 <= self.quota.room().to_move.saturating_sub(least)
     }
 
-    /// Whether a group's open entries can be appended once more. A device that fills up without notice leaves less
-    /// room than was counted on, and an append that is refused ends the process.
+    /// Whether the device has space to append the group's unapplied entries again. That space is
+    /// reserved, but the device can fill up unexpectedly, and a failed append ends the process.
     pub(crate) fn can_reappend_unapplied(&self, number: u32) -> bool {
         let group = self.get(number);
         !self.storage.engine().device_lacks_space_for(group.unapplied.sizes())
     }
 
-    /// Whether so much waits for names that no more may come: it is all in memory.
+    /// Whether a stalled group must stop taking entries. Unapplied entries stay in memory, so their
+    /// number and size are bounded.
     pub(crate) fn is_far_behind(&self, group: &Group) -> bool {
         group.is_stalled()
-            && (group.machine.applied.0 + BEHIND_COUNT_MAX <= group.stall.chosen.0
+            && (group.machine.applied.0 + STALLED_ENTRY_COUNT_MAX <= group.stall.commit.0
                 || PENDING_SIZE_MAX as u64 <= self.storage.unapplied_bytes())
     }
 

@@ -1,7 +1,7 @@
-//! Executes what the cores decide, and tells them what came of it.
+//! Steps the consensus cores, executes their effects, and feeds them ticks and disk completions.
 //!
-//! **Invariant.** A message with `after` leaves only once the engine has reported the records of that
-//! token durable. Nothing in here knows why a message is sent.
+//! **Invariant.** A message with an `after` token is sent only when the engine has reported the
+//! records of that token durable. The driver enforces this without knowing what the message means.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -25,50 +25,53 @@ use crate::replication::groups::Groups;
 use crate::state_machine::MetaRecord;
 use crate::storage::to_log_record;
 
-/// A batch of records on its way to the disk.
+/// The records of one `Effect::Persist`, appended but not durable yet.
 pub(crate) struct Unflushed {
+    /// Sequence number of the last record.
     sequence: Sequence,
     pub(crate) since: Micros,
     group: u32,
     token: Token,
-    /// So many of `Node::unflushed_facts` are about it.
+    /// Number of elements of `Groups::unflushed_facts` that belong to this batch.
     fact_count: usize,
 }
 
 impl Groups {
-    /// Appends again what is accepted and not applied.
+    /// Appends the group's unapplied entries again, so that a replay from a new checkpoint finds
+    /// them. Returns the sequence number of the last one.
     pub(crate) fn reappend_unapplied(&self, group: &mut Group) -> Option<Sequence> {
         let last = group.core.status().last;
-        let mut slot = group.machine.applied.next();
+        let mut index = group.machine.applied.next();
         let mut upto = None;
-        while slot <= last {
-            if let Some(entry) = group.core.entry(slot) {
+        while index <= last {
+            if let Some(entry) = group.core.entry(index) {
                 let payload = entry::encode(&entry.payload);
                 let record = Record {
                     kind: RecordKind::Entry,
                     stream: group.number,
-                    position: slot.0,
+                    position: index.0,
                     stamp: [entry.ballot.round, entry.ballot.replica.0],
                     commit: group.machine.applied.0,
                     payload: &payload,
                 };
                 let (sequence, location) = self.storage.append(&record);
                 upto = Some(sequence);
-                group.unapplied.insert(slot, location);
+                group.unapplied.insert(index, location);
             }
-            slot = slot.next();
+            index = index.next();
         }
         upto
     }
 
-    /// Hands one input to a group and executes everything that follows from it.
+    /// Passes an input to a group and executes its effects. Drops the input if the group cannot
+    /// take it now.
     pub(crate) fn step(self: &Rc<Self>, group: u32, input: Input) {
         if self.context.is_closing() {
-            return; // As if the process had ended.
+            return; // Equivalent to a crash before this input.
         }
         let mut group = self.get_mut(group);
         if group.installing && !matches!(input, Input::Persisted(_)) {
-            return; // As if the network had lost it, or the tick came late.
+            return; // Equivalent to a lost message or a late tick.
         }
         if group.must_ignore(&input) {
             return;
@@ -76,6 +79,8 @@ impl Groups {
         self.step_group(&mut group, input);
     }
 
+    /// Steps a borrowed group without the checks of `step`, until its effects produce no further
+    /// input.
     pub(crate) fn step_group(self: &Rc<Self>, group: &mut Group, input: Input) {
         let (mut effects, mut inputs) = self.scratch.take();
         let mut next = Some(input);
@@ -100,9 +105,10 @@ impl Groups {
     ) {
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
-                let is_again = entries.first().is_some_and(|entry| group.unapplied.has(entry.slot));
+                let is_reappend =
+                    entries.first().is_some_and(|entry| group.unapplied.contains(entry.slot));
                 let persist = || self.persist(group, token, hard_state, &entries, commit);
-                if is_again {
+                if is_reappend {
                     self.quota.with_space_for_reappend(persist)
                 } else {
                     persist()
@@ -113,19 +119,19 @@ impl Groups {
             }
             Effect::Send { to, message, after } => match after {
                 Some(token) if group.persisted < token && !planted(Bug::VouchBeforeFlush) => {
-                    group.hold(token, to, message);
+                    group.hold_message(token, to, message);
                 }
                 Some(_) | None => self.peers.consensus(to, group.number, message),
             },
             Effect::Commit(upto) => {
                 let was_stalled = group.is_stalled();
-                group.stall.chosen = upto;
+                group.stall.commit = upto;
                 if !was_stalled {
                     self.apply(group);
                     inputs.push_back(Input::Applied(group.machine.applied));
                 }
             }
-            Effect::Proposed(_, slot, _) => group.proposed = Some(Proposed::At(slot)),
+            Effect::Proposed(_, index, _) => group.proposed = Some(Proposed::At(index)),
             Effect::Refused(_, refusal) => {
                 let (leader, busy) = match refusal {
                     Refusal::NotLeader { leader } => (leader, false),
@@ -133,7 +139,7 @@ impl Groups {
                 };
                 group.proposed = Some(Proposed::Refused { leader, busy });
             }
-            Effect::ReadReady(id, slot, _) => group.allow_read(id, slot),
+            Effect::ReadReady(id, index, _) => group.allow_read(id, index),
             Effect::ReadRefused(id, _) => {
                 if let Some(sender) = group.reads.remove(&id) {
                     let _gone = sender.send(ReadOutcome::Refused);
@@ -145,7 +151,7 @@ impl Groups {
     }
 
     fn role_changed(&self, group: &mut Group, role: Role) {
-        let led = group.is_leader();
+        let was_leader = group.is_leader();
         group.role = role;
         if role == Role::Leader {
             let status = group.core.status();
@@ -160,15 +166,15 @@ impl Groups {
             Role::Leader => self.forwarder.leader_changed(group.number, self.context.replica()),
             Role::Follower { leader: None } | Role::Candidate => (),
         }
-        if led && !group.is_leader() {
+        if was_leader && !group.is_leader() {
             for waiter in group.abandon_waiters().into_values() {
-                waiter.recipient.tell(ProposalResult::Unknown);
+                waiter.recipient.deliver(ProposalResult::Unknown);
             }
         }
-        if led != group.is_leader() {
-            group.following.note_leadership_change();
-            group.expiring = LogIndex(0); // What was proposed may never be applied.
-            tracing::debug!(group = group.number, leads = !led, "leadership changed");
+        if was_leader != group.is_leader() {
+            group.follower_state.note_leadership_change();
+            group.expiry_index = LogIndex(0); // What was proposed may never be applied.
+            tracing::debug!(group = group.number, leads = !was_leader, "leadership changed");
             count(&self.leader_changes);
         }
         observe(self.context.replica(), group.number, || Fact::Role {
@@ -212,19 +218,24 @@ impl Groups {
                 group.unapplied.insert(entry.slot, location);
             }
             if observed() {
-                let (slot, ballot) = (entry.slot, entry.ballot);
-                facts.push_back(Fact::AcceptDurable { slot, ballot, digest: digest(0, &payload) });
+                let (index, ballot) = (entry.slot, entry.ballot);
+                facts.push_back(Fact::AcceptDurable {
+                    slot: index,
+                    ballot,
+                    digest: digest(0, &payload),
+                });
             }
         }
-        let sequence = sequence.expect("a batch of records is not empty");
+        let sequence = sequence.expect("a `Persist` effect has at least one record");
         let (group, fact_count) = (group.number, facts.len() - facts_before);
         let unflushed = Unflushed { sequence, since: now(), group, token, fact_count };
         self.unflushed.borrow_mut().push_back(unflushed);
     }
 
-    /// The disk has everything up to `sequence`: tell the cores, release what waited for it. A core hears once
-    /// of all its records that were flushed together. `flushed` is empty, and room for their numbers.
-    fn durable(self: &Rc<Self>, sequence: Sequence, flushed: &mut Vec<u32>) {
+    /// Handles a flush up to `sequence`: sends the messages that were held for it and notifies the
+    /// cores. Each core gets one `Input::Persisted` for all of its batches. `flushed` is an empty
+    /// scratch buffer for group numbers.
+    fn on_flushed(self: &Rc<Self>, sequence: Sequence, flushed: &mut Vec<u32>) {
         let now = now();
 
         while let Some(done) = self.next_flushed(sequence) {
@@ -240,12 +251,13 @@ impl Groups {
         for number in flushed.drain(..) {
             let mut group = self.get_mut(number);
             let token = group.persisted;
-            while group.held.front().is_some_and(|(held, ..)| *held <= token) {
-                let (_, to, message) = group.held.pop_front().expect("looked at just now");
+            while group.held_messages.front().is_some_and(|(held, ..)| *held <= token) {
+                let (_, to, message) =
+                    group.held_messages.pop_front().expect("the queue is not empty");
                 self.peers.consensus(to, number, message);
             }
             if !self.context.is_closing() {
-                // It may have something to append, and the log takes no more.
+                // Skipped during shutdown, because the step may append to the closing log.
                 self.step_group(&mut group, Input::Persisted(token));
             }
         }
@@ -255,7 +267,8 @@ impl Groups {
         self.unflushed.borrow_mut().pop_front_if(|front| front.sequence <= sequence)
     }
 
-    /// Runs for as long as the node: the engine's completions.
+    /// Handles the engine's completions until the log is closed. Ends the process if the disk
+    /// fails.
     pub(crate) async fn run_engine(self: Rc<Self>) {
         let (mut events, mut flushed) = (Vec::new(), Vec::new());
         loop {
@@ -268,7 +281,7 @@ impl Groups {
             for event in events.drain(..) {
                 let on_durable = |sequence: Sequence| {
                     self.peers.set_durable(sequence.0);
-                    self.durable(sequence, &mut flushed);
+                    self.on_flushed(sequence, &mut flushed);
                 };
                 if !self.storage.complete(event, on_durable) {
                     return;
@@ -277,16 +290,17 @@ impl Groups {
         }
     }
 
-    /// Runs for as long as the node: time, for every group.
+    /// Ticks the groups until the node shuts down.
     pub(crate) async fn run_ticks(self: Rc<Self>) {
-        let mut reported = self.storage.last_flush();
+        let mut last_flush = self.storage.last_flush();
         while !self.context.is_closing() {
             runtime::sleep(self.until_next_tick()).await;
-            let before = std::mem::replace(&mut reported, self.storage.last_flush());
-            let others_wait = before != reported && !self.unflushed.borrow().is_empty();
+            let before = std::mem::replace(&mut last_flush, self.storage.last_flush());
+            // Repeating the last token tells a core that the disk is busy and not hung.
+            let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
             let now = now();
             for (number, group) in (0..).zip(&self.groups) {
-                if others_wait {
+                if is_disk_busy {
                     let persisted = group.borrow().persisted;
                     self.step(number, Input::Persisted(persisted));
                 }
@@ -297,39 +311,39 @@ impl Groups {
         }
     }
 
-    /// Whether something has waited for the disk for so long that whoever leads here had better not.
+    /// Whether an append is pending and the disk has completed no flush for the maximum election
+    /// timeout. This node should then transfer leadership.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let unflushed = self.unflushed.borrow();
         let Some(oldest) = unflushed.front() else { return false };
-        let silent = now().since(oldest.since.max(self.storage.last_flush()));
-        self.context.config().timing.election_max < silent
+        let idle = now().since(oldest.since.max(self.storage.last_flush()));
+        self.context.config().timing.election_max < idle
     }
 
-    /// A node that has nothing to do wakes up for its heartbeats only. What happens while it sleeps makes
-    /// nothing due before the next one.
+    /// Returns the time until a core is due, at most until the next heartbeat. An input during the
+    /// sleep cannot make a core due before that heartbeat, so the sleep is never interrupted.
     fn until_next_tick(&self) -> Duration {
         let now = now();
         let groups = self.groups.iter().map(|group| group.borrow());
-        // One that installs a snapshot, or lacks what it once had, does not hear of time: what is due there
-        // stays so.
-        let hears = |group: &std::cell::Ref<'_, Group>| {
+        // Skip the groups that ignore ticks. They would stay due, and this task would spin.
+        let takes_ticks = |group: &std::cell::Ref<'_, Group>| {
             !group.installing && !group.must_ignore(&Input::Tick)
         };
-        let due = groups.filter(hears).map(|group| group.core.due_at()).min();
+        let due = groups.filter(takes_ticks).map(|group| group.core.due_at()).min();
         let next_heartbeat = self.context.config().timing.next_heartbeat(now);
         Duration::from_micros(
             due.map_or(next_heartbeat, |due| due.min(next_heartbeat)).since(now).0,
         )
     }
 
-    /// Hands over the shards whose requests wait for a disk that answers nothing. Their cores would notice only if they
-    /// had something to write.
+    /// Transfers leadership of the groups that wait for a read from a hung disk. A core detects a
+    /// hung disk only when it has a write pending.
     pub(crate) fn transfer_if_reads_stall(self: &Rc<Self>) {
         let Some(since) = self.storage.oldest_read() else {
             return;
         };
-        let heard = self.storage.last_completion();
-        if now().since(since.max(heard)) <= self.context.config().timing.election_max
+        let last_completion = self.storage.last_completion();
+        if now().since(since.max(last_completion)) <= self.context.config().timing.election_max
             || core_bugs::planted(core_bugs::Bug::HungLeaderBeatsOn)
         {
             return;

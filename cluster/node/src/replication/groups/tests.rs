@@ -6,10 +6,10 @@ use crate::common;
 use crate::config::NodeConfig;
 use crate::server::Node;
 
-/// Goal: what a node holds for laggards does not grow with the number of its groups, and no more of them pay for that
-/// than must. Method: two shards with somebody who needs everything.
+/// The bound covers all groups together, and only the group with the most locations loses them. Two
+/// shards each have a follower that needs every entry.
 #[test]
-fn the_longest_history_is_given_up() {
+fn entry_location_limit_releases_the_largest_group() {
     runtime::block_on(async {
         let config = NodeConfig { history_max: 0, ..common::config(&common::cluster(1, 2), 0) };
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -22,7 +22,7 @@ fn the_longest_history_is_given_up() {
             }
         };
         for (number, count) in [(1, 10), (2, 20)] {
-            set(number, 1).await; // Its session is open.
+            set(number, 1).await; // Opens the client session.
             let lagging_follower = Rc::new(LaggingFollower::default());
             lagging_follower.note_snapshot(node.groups.get(number).machine.applied);
             node.groups.get_mut(number).lagging_followers.insert(ReplicaId(9), lagging_follower);

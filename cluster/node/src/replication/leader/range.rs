@@ -1,4 +1,9 @@
-//! HEADER
+//! The leader's side of `KEYRANGE`: scans the ordered index once for all requested shards that this
+//! node leads.
+//!
+//! **Invariant.** The reply lists the groups that it covers, and covers a group only if its lease
+//! holds or a quorum has just confirmed it. The requesting node asks for the other groups
+//! separately.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +20,22 @@ use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, Known, Leader};
 use crate::state_machine::{EXPIRY_SLACK_MS, Missing, look, unordered};
 
-/// So many keys a node looks at for one answer: others may lead most of them.
-const LOOKED_COUNT_MAX: usize = KEY_RANGE_COUNT_MAX;
+/// Maximum number of keys examined for one reply. Most may belong to shards that other nodes lead.
+const SCAN_KEY_COUNT_MAX: usize = KEY_RANGE_COUNT_MAX;
 
 impl Leader {
-    /// The leader's side: a part, of as many of these groups as it may answer for now.
+    /// Returns the first keys of the range in `group` and in each other requested group whose lease
+    /// holds.
     pub(crate) fn attempt_range(
         &self,
         group: &mut Group,
         task: &Task,
-        known: &Known,
+        state: &Known,
     ) -> Attempt<LogIndex> {
-        let Known { confirmed, ref fetched, since_ms } = *known;
-        let Task::Range { command, groups } = task else { unreachable!("asked for ranges only") };
+        let Known { confirmed, ref fetched, since_ms } = *state;
+        let Task::Range { command, groups } = task else {
+            unreachable!("called only for `Task::Range`")
+        };
         let arguments = command.arguments();
         let Ok(Command::KeyRange(range)) = parse(&arguments) else {
             return Attempt::Answered(Reply::error("ERR another node asked for a strange range"));
@@ -44,7 +52,7 @@ impl Leader {
         let mut times = BTreeMap::from([(group.number, time_ms)]);
         for number in groups.iter().filter(|number| **number != group.number) {
             let other = (*number < self.context.group_count()).then(|| self.groups.get(*number));
-            // One that would have to say its time first is asked for by itself.
+            // Skip a group that needs a time-advance entry. It is requested separately.
             if let Some(other) = other.filter(|other| other.lease_holds(now()))
                 && let Some(time_ms) = self.time_for_range(&other, u64::MAX)
             {
@@ -57,7 +65,7 @@ impl Leader {
             return Attempt::Answered(unordered(KEYSPACE_DEFAULT, &self.context.config().name));
         }
         let time_of = |slot| times.get(&self.context.group_of(slot)).copied();
-        match look(&store, &range, LOOKED_COUNT_MAX, fetched, time_of) {
+        match look(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
             Err(keys) => Attempt::Fetch(Missing::Values(keys)),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {
                 Attempt::Answered(part.encode(groups.iter().copied(), &range))
@@ -66,13 +74,17 @@ impl Leader {
         }
     }
 
-    /// By what time a range leaves out keys of a group that are over, as `GroupView::time_for_all`. `None`: the log
-    /// has to say first how late it is.
+    /// Returns the time by which a range scan omits the group's expired keys. As for other scans
+    /// over all keys, that is the time of the last applied entry.
+    ///
+    /// Returns `None` if a time-advance entry is needed first, because a key expired after that
+    /// time and more than `EXPIRY_SLACK_MS` ago. If the log is full, returns the leader's time
+    /// instead.
     fn time_for_range(&self, group: &Group, since_ms: u64) -> Option<u64> {
-        let (slots, said_ms) = (self.context.slots_of(group.number), group.machine.time_ms);
-        let lately_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
-        match self.storage.store().has_expiries_between(&slots, said_ms, lately_ms) {
-            false => Some(said_ms),
+        let (slots, applied_ms) = (self.context.slots_of(group.number), group.machine.time_ms);
+        let cutoff_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
+        match self.storage.store().has_expiries_between(&slots, applied_ms, cutoff_ms) {
+            false => Some(applied_ms),
             true => self.quota.is_out_of_space().then(|| group.time_ms()),
         }
     }

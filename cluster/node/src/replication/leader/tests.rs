@@ -9,10 +9,11 @@ use crate::common;
 use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::server::Node;
 
-/// Goal: who hears that a key is gone hears what the next leader would say, whatever its clock. Method: keys that end
-/// soon, asked for by either way until they are gone; the entries applied by then must say that it is so late.
+/// A key that was reported as expired must stay expired under any later leader. Keys are polled
+/// through the normal and the fast path until they expire, and by then the applied time must have
+/// reached their expiry.
 #[test]
-fn a_key_is_gone_once_the_log_says_that_it_is_so_late() {
+fn key_is_reported_expired_only_after_the_time_is_committed() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 1), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -20,30 +21,32 @@ fn a_key_is_gone_once_the_log_says_that_it_is_so_late() {
         for index in 0..20 {
             let key = format!("key-{index}");
             assert_eq!(common::run(&node, &["SET", &key, "v", "PX", "5"]).await, Reply::OK);
-            let Reply::Integer(end_ms) = common::run(&node, &["PEXPIRETIME", &key]).await else {
-                panic!("it has an end");
+            let Reply::Integer(expires_at_ms) = common::run(&node, &["PEXPIRETIME", &key]).await
+            else {
+                panic!("the key has an expiry time");
             };
-            let at_once =
+            let fast_path =
                 || node.get_now(key.as_bytes(), &PipelineOrder::new(), |value| value.is_none());
             loop {
-                let is_gone = match index % 2 {
+                let is_expired = match index % 2 {
                     0 => common::run(&node, &["GET", &key]).await == Reply::Null,
-                    _ => at_once() == Some(true),
+                    _ => fast_path() == Some(true),
                 };
-                if is_gone {
+                if is_expired {
                     break;
                 }
                 runtime::sleep(Duration::from_millis(1)).await;
             }
-            assert!(end_ms as u64 <= node.groups.get(1).machine.time_ms);
+            assert!(expires_at_ms as u64 <= node.groups.get(1).machine.time_ms);
         }
     });
 }
 
-/// Goal: a write that has nothing to do shares the fate of one before it, and is not refused for what an entry cannot
-/// hold. Method: deletions of keys that are not there, behind a write to their slot and by themselves.
+/// A `DEL` of absent keys needs an entry only after a pending write of its connection to the same
+/// hash slot. If it has too many conditions for an entry, it waits for that write instead of
+/// failing.
 #[test]
-fn what_has_nothing_to_do_keeps_its_place() {
+fn no_op_write_keeps_its_pipeline_order() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 1), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -53,9 +56,9 @@ fn what_has_nothing_to_do_keeps_its_place() {
             let (order, before) = (PipelineOrder::new(), node.groups.get(1).machine.applied.0);
             let set = is_behind
                 .then(|| runtime::spawn(common::begin(&node, 0, &["SET", "{s}a", "2"], &order)));
-            let words: Vec<_> =
+            let arguments: Vec<_> =
                 ["DEL"].into_iter().chain(keys[..key_count].iter().map(String::as_str)).collect();
-            assert_eq!(common::begin(&node, 0, &words, &order).await, Reply::Integer(0));
+            assert_eq!(common::begin(&node, 0, &arguments, &order).await, Reply::Integer(0));
             assert!(set.is_none_or(|set| set.is_finished()));
             node.groups.get(1).machine.applied.0 - before
         };

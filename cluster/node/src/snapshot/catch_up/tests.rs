@@ -6,35 +6,40 @@ use crate::common;
 use crate::server::Node;
 
 #[test]
-fn no_more_is_read_than_a_part_holds() {
-    let count = |size| to_be_read([Location { segment: 1, offset: 0, size }; 16].into_iter()).len();
+fn log_fetch_reads_no_more_than_its_size_limit() {
+    let count = |size| {
+        limit_to_fetch_size([Location { segment: 1, offset: 0, size }; 16].into_iter()).len()
+    };
     assert_eq!([100, 300_000, 1 << 20, 2 << 20].map(count), [16, 3, 1, 1]);
 }
 
-/// Goal: who lags all the time holds back what it lacks, and not all that was written since it began to. Method: one
-/// key is written over and over, by rounds that end with a checkpoint; the laggard is one round behind.
+/// A follower that always lags pins only what it still needs. One key is overwritten in rounds that
+/// each end with a checkpoint, and the follower stays one round behind.
 #[test]
-fn what_a_laggard_has_got_is_given_back() {
+fn pins_advance_with_the_lagging_follower() {
     runtime::block_on(async {
         let mut config = common::config(&common::cluster(1, 1), 0);
         config.engine.segment_size = 64 << 10;
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         common::serving(&[&node]).await;
-        let (mut hold, value) = (Hold::new(&node.catch_up, 1), "v".repeat(40 << 10));
+        let (mut pins, value) = (LogPins::new(&node.catch_up, 1), "v".repeat(40 << 10));
         let next = || node.groups.get(1).machine().applied.next();
-        let mut held_max = 0;
+        let mut retired_max = 0;
         for _ in 0..12 {
             let first = next();
-            // Each takes a segment; eight of them are a reason to give some back.
+            // Each write takes a segment, and eight segments trigger compaction.
             while next().0 < first.0 + 12 || 8 <= node.storage.engine().segments().count() {
                 assert_eq!(common::run(&node, &["SET", "key", &value]).await, Reply::OK);
                 runtime::sleep(Duration::from_millis(10)).await;
-                assert!(next().0 < 2_000, "nothing is given up");
+                assert!(next().0 < 2_000, "compaction frees no segment");
             }
-            hold.move_to(first);
-            assert!(node.catch_up.read_entries(1, first).await.is_some(), "it lacks this");
-            held_max = held_max.max(node.storage.engine().retired_count() as u64);
+            pins.advance_to(first);
+            assert!(
+                node.catch_up.read_entries(1, first).await.is_some(),
+                "needed entries are kept"
+            );
+            retired_max = retired_max.max(node.storage.engine().retired_count() as u64);
         }
-        assert!((1..next().0 / 2).contains(&held_max), "{held_max} segments of {:?}", next());
+        assert!((1..next().0 / 2).contains(&retired_max), "{retired_max} segments of {:?}", next());
     });
 }

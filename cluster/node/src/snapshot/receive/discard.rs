@@ -1,4 +1,8 @@
-//! HEADER
+//! Discards a replica's data, after its shard has moved away or to make space for a snapshot.
+//!
+//! The replica restarts from an empty state, as on a new disk. It keeps its promise and its
+//! configuration, and records in `StateMachine::discarded_upto` how much it must receive again
+//! before it votes freely (see `replication::fencing`).
 
 use evenkeel_core::consensus::{Consensus, HardState, LogIndex, Recovered, SnapshotMark};
 use evenkeel_runtime as runtime;
@@ -9,21 +13,24 @@ use crate::snapshot::receive::SnapshotReceiver;
 use crate::state_machine::{MetaRecord, StateMachine};
 
 impl SnapshotReceiver {
-    /// `chosen`: a majority of others has everything up to there. Not if this replica has more, or is in use.
-    pub(crate) async fn give_up(&self, number: u32, chosen: LogIndex) {
+    /// Discards the keys and entries of this replica. The caller guarantees that a majority of
+    /// other replicas has all entries up to `commit`.
+    ///
+    /// Does nothing if this replica has accepted a later entry, is the leader, or is in use.
+    pub(crate) async fn give_up(&self, number: u32, commit: LogIndex) {
         if self.context.is_closing() || self.is_in_use(number) {
             return;
         }
         let (sequence, machine, recovered) = {
             let mut group = self.groups.get_mut(number);
             let status = group.core().status();
-            if chosen < status.last || group.is_leader() {
-                return; // What it has accepted since may count.
+            if commit < status.last || group.is_leader() {
+                return; // A quorum may depend on the entries that it has accepted since.
             }
             group.begin_install();
-            let discarded_upto = chosen.max(group.machine().discarded_upto);
+            let discarded_upto = commit.max(group.machine().discarded_upto);
             let machine = StateMachine { discarded_upto, ..StateMachine::default() };
-            // Of the last voters that it has accepted, it is not known whether they were ever chosen.
+            // Prefer the applied configuration, because a later one may never be committed.
             let voters = group.core().configuration_at(group.machine().applied).cloned();
             let (promised, configuration) =
                 (status.promised, voters.unwrap_or(status.configuration));
@@ -40,12 +47,12 @@ impl SnapshotReceiver {
                 entries: Vec::new(),
                 commit: LogIndex(0),
             };
-            // From here on a restart may find nothing.
+            // Tell the observer before the append: from here on, a restart may find no data.
             observe(self.context.replica(), number, || Fact::GivenUp);
             (state.append(&self.storage, number), machine, recovered)
         };
         self.storage.flushed(sequence).await;
-        // What was accepted before may have been reported since.
+        // Tell it again, because earlier accepts may have been reported durable during the flush.
         observe(self.context.replica(), number, || Fact::GivenUp);
         if self.clear_shard(number).await.is_none() {
             return;
@@ -63,7 +70,8 @@ impl SnapshotReceiver {
         tracing::info!(group = number, "gave up the keys of a shard that others have");
     }
 
-    /// Whether somebody is being given this replica's keys, or it is being given others'.
+    /// Whether the replica is being read for a snapshot or a catch-up, or is receiving or
+    /// installing a snapshot.
     fn is_in_use(&self, number: u32) -> bool {
         let group = self.groups.get(number);
 

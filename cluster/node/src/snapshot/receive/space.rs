@@ -1,12 +1,17 @@
-//! Snapshots that arrive where room is short.
+//! Makes space for incoming snapshots when the log is nearly full.
 //!
-//! A shard's new keys lie beside its old ones until all of them are there, and nobody says beforehand how many they
-//! are. Several that arrive at once may use up the room before one is whole, be given up, and begin again together; and
-//! compaction by itself keeps only a few segments free. So when one is given up for want of room, more is made than it
-//! had got, and for a while they come one after the other. If no more can be made, the old keys go first.
+//! A snapshot is stored beside the shard's old keys until it is complete, and its size is not known
+//! in advance. Compaction normally keeps only a few segments free, so concurrent snapshots could
+//! fill the log, be abandoned and restart together forever. When a snapshot is abandoned for lack
+//! of space, the receiver therefore:
 //!
-//! **Invariant.** Old keys go only if the state that is being sent is of a slot beyond all that this replica has accepted:
-//! then a majority has chosen that slot without it, and each of them has all slots before.
+//! 1. has compaction free twice the size that had arrived, and refuses snapshots meanwhile;
+//! 2. accepts only one snapshot at a time for a while;
+//! 3. discards the shard's old keys if compaction cannot free enough and a snapshot fails again.
+//!
+//! **Invariant.** The old keys are discarded only if the snapshot's index is higher than any that
+//! this replica has accepted. A majority then committed that index without this replica, and each
+//! of its members has all earlier entries.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -20,76 +25,83 @@ use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::snapshot::receive::{Inbound, SnapshotReceiver};
 
-/// They come one after the other until none has come, and no room was made, for so long.
-const ONE_BY_ONE_US: u64 = 60_000_000;
+/// Snapshots are accepted one at a time until this long after the last chunk or the last compaction
+/// for them.
+const SERIAL_PERIOD_US: u64 = 60_000_000;
 
-/// After so many cycles that left no more room there is none to be made. One says little: clients write meanwhile.
-const FUTILE_COUNT_MAX: u32 = 3;
+/// Compaction for a snapshot stops after this many cycles that gained no space. One is not
+/// conclusive, because clients write meanwhile.
+const FAILED_CYCLES_MAX: u32 = 3;
 
-/// See the module's text.
+/// The state of making space for snapshots.
 #[derive(Default)]
 pub(crate) struct SpaceReservation {
-    /// Until then they come one after the other, by this node's monotonic clock.
+    /// Until this time on the monotonic clock, snapshots are accepted one at a time.
     until_us: Cell<u64>,
-    /// The room that is being made for the next one, in bytes; none may begin meanwhile.
-    room_wanted: Cell<u64>,
-    /// Cycles that were to make it, and did not.
-    futile: Cell<u32>,
-    /// Less was made than was wanted, the last time.
+    /// The headroom in bytes that compaction should reach, or 0. No snapshot is accepted until it
+    /// is 0.
+    headroom_wanted: Cell<u64>,
+    /// Number of compaction cycles that gained no space since the headroom was requested.
+    failed_cycles: Cell<u32>,
+    /// Compaction could not reach the headroom that was last requested.
     is_exhausted: Cell<bool>,
 }
 
 impl SnapshotReceiver {
-    /// Whether a snapshot of this group may begin to arrive now.
+    /// Whether a snapshot of this group may start now.
     pub(crate) fn admits_snapshot(&self, number: u32) -> bool {
         let has_others = || {
-            self.are_snapshots_arriving() && self.inbound.borrow().keys().any(|of| *of != number)
+            self.are_snapshots_arriving()
+                && self.inbound.borrow().keys().any(|other| *other != number)
         };
-        !self.reservation.is_on() || !self.needs_space() && !has_others()
+        !self.reservation.is_active() || !self.needs_space() && !has_others()
     }
 
-    /// One that was arriving is given up; perhaps for want of room.
+    /// Handles an abandoned snapshot. If space is low, starts to make space for the next attempt.
     pub(crate) fn note_abandoned(self: &Rc<Self>, inbound: &Inbound) {
         if !self.quota.is_low_on_space() || planted(Bug::ArrivalsCrowd) {
             return;
         }
-        let (number, slot) = (inbound.begin.shard, LogIndex(inbound.begin.slot));
+        let (number, index) = (inbound.begin.shard, LogIndex(inbound.begin.slot));
         tracing::warn!(
             group = number,
             arrived_bytes = inbound.bytes,
             "a shard that this node is being sent does not fit: room is made for it; if this goes on, give the log \
              more (`disk_bytes_max`)"
         );
-        let room = HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
-        if self.reservation.is_on()
+        let headroom =
+            HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
+        if self.reservation.is_active()
             && self.reservation.is_exhausted.get()
             && number != PLACEMENT_GROUP
         {
-            drop(runtime::spawn(Rc::clone(self).clear_way(number, slot, room)));
+            drop(runtime::spawn(Rc::clone(self).discard_old_keys(number, index, headroom)));
         }
-        self.reservation.want(room);
+        self.reservation.request(headroom);
     }
 
-    /// Gives up the old keys of a shard whose state at `slot` somebody has, and has so much room made.
-    async fn clear_way(self: Rc<Self>, number: u32, slot: LogIndex, room: u64) {
+    /// Discards the shard's old keys if a snapshot at `index` covers all that this replica has
+    /// accepted, then requests `headroom` bytes again.
+    async fn discard_old_keys(self: Rc<Self>, number: u32, index: LogIndex, headroom: u64) {
         let (applied, last) = {
             let group = self.groups.get(number);
             (group.machine().applied, group.core().status().last)
         };
-        if LogIndex(0) < applied && last < slot {
+        if LogIndex(0) < applied && last < index {
             self.give_up(number, last).await;
-            self.reservation.want(room);
+            self.reservation.request(headroom);
         }
     }
 
-    /// A cycle of compaction that makes room for the next one, if that is wanted and there is any to be made.
+    /// Plans a compaction cycle that frees space for a snapshot. Returns `None` if none is needed
+    /// or possible, and ends the request once it is met or has failed.
     pub(crate) fn plan_compaction(&self, corrupt_segments: &BTreeSet<u32>) -> Option<Plan> {
-        let wanted = Some(self.reservation.room_wanted.get()).filter(|wanted| *wanted != 0)?;
+        let wanted = Some(self.reservation.headroom_wanted.get()).filter(|wanted| *wanted != 0)?;
         let (engine, store) = (self.storage.engine(), self.storage.store());
         let missing = wanted.saturating_sub(self.quota.room().to_put);
-        if missing == 0 || FUTILE_COUNT_MAX <= self.reservation.futile.get() {
-            // What waits for a pin will be room.
-            self.reservation.open(0 < missing && engine.retired_count() == 0);
+        if missing == 0 || FAILED_CYCLES_MAX <= self.reservation.failed_cycles.get() {
+            // Retired segments become free space when their pins are released.
+            self.reservation.finish(0 < missing && engine.retired_count() == 0);
             return None;
         }
         let victims = compaction::victims(
@@ -101,29 +113,32 @@ impl SnapshotReceiver {
         );
         if victims.is_empty() {
             self.reservation.note_futile();
-            return None; // The planner may know another way.
+            return None; // The regular planner may still find a plan.
         }
         Some(Plan { victims, is_short: self.quota.is_low_on_space(), ..Plan::default() })
     }
 
-    /// Whether another part of a group's snapshot fits. Entries that are open for want of it hold back room, which
-    /// they give back when it is there: so much may be had beyond the limit. Both would wait for the other else.
+    /// Whether the log can take another chunk of the group's snapshot.
+    ///
+    /// Unapplied entries that wait for the snapshot reserve space until it is installed, so each
+    /// could wait for the other forever. To prevent that, space is granted beyond the limit until
+    /// the grant covers their reservation.
     pub(crate) fn has_space_for_snapshot(&self, number: u32) -> bool {
         if !self.storage.is_backlogged() && self.quota.is_out_of_space() {
-            let held_back = 2 * self.groups.get(number).unapplied().bytes();
-            if self.storage.engine().granted_space() < held_back {
+            let reserved = 2 * self.groups.get(number).unapplied().bytes();
+            if self.storage.engine().granted_space() < reserved {
                 self.quota.grant_space_plus(compaction::HEADROOM_DELETE_SEGMENTS + 1);
             }
         }
         !self.storage.is_backlogged() && !self.quota.is_out_of_space()
     }
 
-    /// Whether compaction is to free space for a snapshot.
+    /// Whether compaction should free space for a snapshot.
     pub(crate) fn needs_space(&self) -> bool {
         self.reservation.needs_space()
     }
 
-    /// Records a compaction cycle that was to free space for a snapshot and freed none.
+    /// Records a compaction cycle for a snapshot that gained no space.
     pub(crate) fn note_futile(&self) {
         self.reservation.note_futile();
     }
@@ -131,39 +146,40 @@ impl SnapshotReceiver {
 
 impl SpaceReservation {
     pub(crate) fn needs_space(&self) -> bool {
-        self.room_wanted.get() != 0
+        self.headroom_wanted.get() != 0
     }
 
-    /// A cycle that was to make room has left no more than there was, or there was none to be planned.
+    /// Counts a cycle that gained no space or could not be planned.
     pub(crate) fn note_futile(&self) {
-        self.futile.set(self.futile.get() + 1);
+        self.failed_cycles.set(self.failed_cycles.get() + 1);
     }
 
-    /// Something has arrived: a shard may take minutes.
+    /// Extends the one-at-a-time period when a chunk arrives, because a transfer can take minutes.
     pub(crate) fn note_arrival(&self) {
-        if self.is_on() {
-            self.go_on();
+        if self.is_active() {
+            self.extend();
         }
     }
 
-    fn is_on(&self) -> bool {
+    /// Whether snapshots are being refused or accepted one at a time.
+    fn is_active(&self) -> bool {
         self.needs_space() || runtime::clock::monotonic_us() < self.until_us.get()
     }
 
-    fn go_on(&self) {
-        self.until_us.set(runtime::clock::monotonic_us() + ONE_BY_ONE_US);
+    fn extend(&self) {
+        self.until_us.set(runtime::clock::monotonic_us() + SERIAL_PERIOD_US);
     }
 
-    fn want(&self, room: u64) {
-        self.room_wanted.set(self.room_wanted.get().max(room));
-        self.futile.set(0);
+    fn request(&self, headroom: u64) {
+        self.headroom_wanted.set(self.headroom_wanted.get().max(headroom));
+        self.failed_cycles.set(0);
         self.is_exhausted.set(false);
     }
 
-    /// The next one may come.
-    fn open(&self, is_exhausted: bool) {
-        self.room_wanted.set(0);
+    /// Ends the request for headroom, so that the next snapshot is accepted.
+    fn finish(&self, is_exhausted: bool) {
+        self.headroom_wanted.set(0);
         self.is_exhausted.set(is_exhausted);
-        self.go_on();
+        self.extend();
     }
 }

@@ -4,19 +4,19 @@ use super::*;
 use crate::common;
 use crate::server::Node;
 
-fn asked(node: &Rc<Node>, version: u64) -> Option<Reply> {
+fn request_value(node: &Rc<Node>, version: u64) -> Option<Reply> {
     let task = Task::Value { key: Bytes::from_static(b"key"), version };
     match node.fetcher.attempt_value(&task) {
         Some(Attempt::Answered(reply)) => Some(reply),
         Some(Attempt::Unserved(Unserved::Busy)) => None,
-        _ => panic!("neither an answer nor a refusal"),
+        _ => panic!("expected a reply or `Busy`"),
     }
 }
 
-/// Goal: a replica gives the value of the version that it is asked for and of no other, and one that is
-/// behind does not say that there is none.
+/// A replica that is ahead or behind answers `Busy`. A null reply would mean that the value is
+/// corrupt.
 #[test]
-fn a_value_is_given_under_its_own_version_only() {
+fn replica_supplies_only_the_requested_version() {
     runtime::block_on(async {
         let config = common::config(&common::cluster(1, 1), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
@@ -28,9 +28,9 @@ fn a_value_is_given_under_its_own_version_only() {
             let store = node.storage.store();
             store.peek(slots::slot(b"key"), b"key").unwrap().version
         };
-        assert_eq!(asked(&node, version), Some(Reply::bulk("new")));
-        assert_eq!(asked(&node, version - 1), None, "it has moved on");
+        assert_eq!(request_value(&node, version), Some(Reply::bulk("new")));
+        assert_eq!(request_value(&node, version - 1), None, "the version is overwritten");
         let applied = node.groups.get(1).machine.applied.0;
-        assert_eq!(asked(&node, applied + 1), None, "it will have it");
+        assert_eq!(request_value(&node, applied + 1), None, "the version is not applied yet");
     });
 }
