@@ -125,6 +125,21 @@ impl Evaluator {
         Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry })
     }
 
+    /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an
+    /// expiry that the leader must commit first. Fails with the data that must be fetched from the
+    /// log first.
+    pub(crate) fn read(
+        &self,
+        group: &Group,
+        request: &Request,
+        fetched: &Fetched,
+        now_ms: u64,
+    ) -> Result<Option<Reply>, Missing> {
+        assert!(request.stamp.is_none(), "a read has no request id");
+        let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
+        Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
+    }
+
     /// Encodes an evaluated write as a proposal. Fails with an error reply if it does not fit in
     /// one entry.
     pub(crate) fn write_proposal<'a>(
@@ -181,21 +196,6 @@ impl Evaluator {
             return true;
         }
         !evaluated.sees_unlogged_expiry || planted(Bug::EndNotKept)
-    }
-
-    /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an
-    /// expiry that the leader must commit first. Fails with the data that must be fetched from the
-    /// log first.
-    pub(crate) fn read(
-        &self,
-        group: &Group,
-        request: &Request,
-        fetched: &Fetched,
-        now_ms: u64,
-    ) -> Result<Option<Reply>, Missing> {
-        assert!(request.stamp.is_none(), "a read has no request id");
-        let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
-        Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
 
     /// Records the accesses of an answered read for the eviction policy.

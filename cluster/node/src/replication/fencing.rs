@@ -58,9 +58,7 @@ impl Group {
     pub(crate) fn abandon_repair(&mut self) {
         self.machine.discarded_upto = LogIndex(0);
     }
-}
 
-impl Group {
     /// Whether the replica has not yet received again all entries that it discarded or lost.
     pub(crate) fn is_missing_accepted_entries(&self) -> bool {
         self.machine.applied < self.machine.discarded_upto

@@ -71,13 +71,54 @@ impl ValueFetcher {
         })
     }
 
-    /// Handles a value that is corrupt here and that no other replica has supplied. One of them may
-    /// still have it, so leadership is transferred.
-    pub(crate) fn damaged(&self, key: &[u8]) -> Unserved {
-        let slot = slots::slot(key);
-        let group = group_of(slot, self.context.config().cluster.shard_count);
-        self.groups.step(group, Input::Transfer(None));
-        Unserved::Damaged
+    /// Like `fetch`, but fails as soon as this node loses leadership. A leader with a hung disk
+    /// transfers leadership, and the request must then move to the new leader instead of timing
+    /// out.
+    pub(crate) async fn fetch_while_leading(
+        &self,
+        number: u32,
+        missing: Missing,
+        fetched: &mut Fetched,
+    ) -> Result<(), Unserved> {
+        // Leadership may have been lost between the first attempt and this call.
+        let deposed = Some(self.groups.get(number))
+            .filter(|group| group.is_leader())
+            .map(|group| Rc::clone(&group.deposed));
+        let deposed = deposed.ok_or(Unserved::Leader(None))?;
+        match runtime::either(self.fetch(missing, fetched), deposed.notified()).await {
+            Either::Left(result) => result,
+            Either::Right(()) => Err(Unserved::Leader(None)),
+        }
+    }
+
+    /// Reads the data that a request is missing from the log into `fetched`.
+    pub(super) async fn fetch(
+        &self,
+        missing: Missing,
+        fetched: &mut Fetched,
+    ) -> Result<(), Unserved> {
+        let mut bytes = fetched.bytes();
+        let Fetched { values, hold, random: saved_random } = fetched;
+        let mut take = |key: &[u8], version, value: &[u8]| {
+            self.storage.store_mut().fill(slots::slot(key), key, version, value);
+            bytes += value.len();
+            if bytes <= RELOADED_VALUE_BYTES_MAX {
+                values
+                    .insert(Bytes::copy_from_slice(key), (version, Bytes::copy_from_slice(value)));
+            }
+        };
+        let reloaded = match missing {
+            Missing::Values(keys) => return self.fetch_values(keys, fetched).await,
+            Missing::Names(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
+            Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
+            Missing::Drawn { random, slot, rank } => {
+                *saved_random = Some(random);
+                self.spill
+                    .reload_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
+                    .await
+            }
+        };
+        reloaded.ok_or(Unserved::Busy)
     }
 
     /// Calls `SnapshotView::next`, after reloading the bucket of the next hash slot if it has
@@ -144,54 +185,18 @@ impl ValueFetcher {
         Ok(())
     }
 
-    /// Like `fetch`, but fails as soon as this node loses leadership. A leader with a hung disk
-    /// transfers leadership, and the request must then move to the new leader instead of timing
-    /// out.
-    pub(crate) async fn fetch_while_leading(
-        &self,
-        number: u32,
-        missing: Missing,
-        fetched: &mut Fetched,
-    ) -> Result<(), Unserved> {
-        // Leadership may have been lost between the first attempt and this call.
-        let deposed = Some(self.groups.get(number))
-            .filter(|group| group.is_leader())
-            .map(|group| Rc::clone(&group.deposed));
-        let deposed = deposed.ok_or(Unserved::Leader(None))?;
-        match runtime::either(self.fetch(missing, fetched), deposed.notified()).await {
-            Either::Left(result) => result,
-            Either::Right(()) => Err(Unserved::Leader(None)),
-        }
+    /// Handles a value that is corrupt here and that no other replica has supplied. One of them may
+    /// still have it, so leadership is transferred.
+    pub(crate) fn damaged(&self, key: &[u8]) -> Unserved {
+        let slot = slots::slot(key);
+        let group = group_of(slot, self.context.config().cluster.shard_count);
+        self.groups.step(group, Input::Transfer(None));
+        Unserved::Damaged
     }
 
-    /// Reads the data that a request is missing from the log into `fetched`.
-    pub(crate) async fn fetch(
-        &self,
-        missing: Missing,
-        fetched: &mut Fetched,
-    ) -> Result<(), Unserved> {
-        let mut bytes = fetched.bytes();
-        let Fetched { values, hold, random: saved_random } = fetched;
-        let mut take = |key: &[u8], version, value: &[u8]| {
-            self.storage.store_mut().fill(slots::slot(key), key, version, value);
-            bytes += value.len();
-            if bytes <= RELOADED_VALUE_BYTES_MAX {
-                values
-                    .insert(Bytes::copy_from_slice(key), (version, Bytes::copy_from_slice(value)));
-            }
-        };
-        let reloaded = match missing {
-            Missing::Values(keys) => return self.fetch_values(keys, fetched).await,
-            Missing::Names(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
-            Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
-            Missing::Drawn { random, slot, rank } => {
-                *saved_random = Some(random);
-                self.spill
-                    .reload_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
-                    .await
-            }
-        };
-        reloaded.ok_or(Unserved::Busy)
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.damaged_reads = self.damaged_reads.get();
     }
 
     /// Reads the values of `keys` in concurrent batches. Skips those that are in memory by now.
@@ -245,10 +250,5 @@ impl ValueFetcher {
             PeerValue::AllCorrupt => Err(Unserved::Damaged),
             PeerValue::Inconclusive => Err(self.damaged(&key)),
         }
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.damaged_reads = self.damaged_reads.get();
     }
 }

@@ -116,21 +116,6 @@ impl FollowerReads {
         })
     }
 
-    /// Returns the time at which to evaluate a read if this follower may serve it without a query:
-    /// the client has sent `READONLY`, and the state is within the staleness bound.
-    #[cold]
-    pub(crate) fn time_as_replica(&self, group: &Group, order: &PipelineOrder) -> Option<u64> {
-        let is_allowed = self.staleness_us_max() > 0 && order.reads_replicas();
-        is_allowed.then(|| self.time_if_fresh(group, order.last_remote_reply_us())).flatten()
-    }
-
-    /// Counts a follower read that needed no query.
-    #[cold]
-    pub(crate) fn count_local_read(&self) {
-        count(&self.replica_reads);
-        count(&self.replica_reads_at_once);
-    }
-
     /// Serves a read on this follower. Returns `None` if the read must go to the leader.
     ///
     /// `last_remote_reply_us` is when a leader on another node last replied to the client. The read
@@ -149,13 +134,36 @@ impl FollowerReads {
             .ok()?
     }
 
+    /// Returns the time at which to evaluate a read if this follower may serve it without a query:
+    /// the client has sent `READONLY`, and the state is within the staleness bound.
+    #[cold]
+    pub(crate) fn time_as_replica(&self, group: &Group, order: &PipelineOrder) -> Option<u64> {
+        let is_allowed = self.staleness_us_max() > 0 && order.reads_replicas();
+        is_allowed.then(|| self.time_if_fresh(group, order.last_remote_reply_us())).flatten()
+    }
+
+    /// Counts a follower read that needed no query.
+    #[cold]
+    pub(crate) fn count_local_read(&self) {
+        count(&self.replica_reads);
+        count(&self.replica_reads_at_once);
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.replica_reads = self.replica_reads.get();
+        status.replica_reads_at_once = self.replica_reads_at_once.get();
+        status.replica_questions = self.replica_questions.get();
+    }
+
     async fn read_when_fresh(
         self: &Rc<Self>,
         request: &Request,
         last_remote_reply_us: u64,
     ) -> Option<Reply> {
-        let freshness = self.time_if_fresh(&self.groups.get(request.group), last_remote_reply_us);
-        let time_ms = match freshness {
+        let fresh_time_ms =
+            self.time_if_fresh(&self.groups.get(request.group), last_remote_reply_us);
+        let time_ms = match fresh_time_ms {
             Some(time_ms) => time_ms,
             None if planted(Bug::ReplicaAsksNobody) => 0,
             None => self.join_next_query(request.group)?.await.ok()?,
@@ -177,7 +185,7 @@ impl FollowerReads {
             self.fetcher.fetch(missing, &mut fetched).await.ok()?;
         };
         self.evaluator.record_access(request, &fetched);
-        if freshness.is_some() {
+        if fresh_time_ms.is_some() {
             self.count_local_read();
         } else {
             count(&self.replica_reads);
@@ -296,13 +304,6 @@ impl FollowerReads {
             };
             applied_notify.notified().await;
         }
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.replica_reads = self.replica_reads.get();
-        status.replica_reads_at_once = self.replica_reads_at_once.get();
-        status.replica_questions = self.replica_questions.get();
     }
 }
 

@@ -148,34 +148,73 @@ pub(crate) enum ReadOutcome {
 }
 
 impl Group {
-    /// Lets each open snapshot view save the old state of the keys in `payload`. Must be called
-    /// before the entry is applied.
-    pub(crate) fn copy_on_write(&mut self, payload: &[u8], store: &Store) {
-        if self.views.is_empty() {
-            return;
-        }
-        self.views.retain(|view| view.strong_count() != 0);
-        let batch = Batch::decode(payload).expect("entries are validated before they are appended");
-        for view in &self.views {
-            if let Some(view) = view.upgrade() {
-                view.note(&batch, store);
-            }
+    pub(crate) fn new(
+        number: u32,
+        core: Paxos,
+        machine: StateMachine,
+        unapplied: Unapplied,
+    ) -> Group {
+        let role = core.status().role;
+        let mut clock = Clock::default();
+        clock.hear(machine.time_ms, runtime::clock::monotonic_us());
+        Group {
+            number,
+            core,
+            machine,
+            clock,
+            overlay: Overlay::default(),
+            role,
+            term: LeaderTerm::default(),
+            unapplied,
+            stall: Stall::default(),
+            held_messages: VecDeque::new(),
+            persisted: Token::default(),
+            proposed: None,
+            speculative_index: LogIndex(0),
+            barrier: LogIndex(0),
+            barrier_waiters: Vec::new(),
+            deposed: Rc::default(),
+            expiry_index: LogIndex(0),
+            waiters: Ascending::default(),
+            reads: BTreeMap::new(),
+            next_id: 0,
+            entry_locations: EntryLocations::default(),
+            lagging_followers: BTreeMap::new(),
+            views: Vec::new(),
+            installing: false,
+            repair: Repair::default(),
+            checkpoints: 0,
+            follower_state: FollowerState::default(),
         }
     }
 
-    /// Invalidates all snapshot views. Must be called before the group's keys are replaced or
-    /// discarded.
-    pub(crate) fn invalidate_views(&mut self) {
-        for view in self.views.drain(..) {
-            if let Some(view) = view.upgrade() {
-                view.invalidate();
-            }
-        }
+    /// Creates the group that represents a shard until `recovery::lazy_load` has loaded its keys.
+    pub(crate) fn placeholder(number: u32, core: Paxos, total: UnappliedBytes) -> Group {
+        let unapplied = Unapplied::new(BTreeMap::new(), total);
+        Group { installing: true, ..Group::new(number, core, StateMachine::default(), unapplied) }
     }
 
     /// Replaces the empty index of entry locations by one that recovery has rebuilt.
     pub(crate) fn with_entry_locations(self, entry_locations: EntryLocations) -> Group {
         Group { entry_locations, ..self }
+    }
+
+    /// Replaces the core and the state machine with empty ones after the replica has discarded its
+    /// data.
+    ///
+    /// Panics if a proposal or a held message is pending.
+    pub(crate) fn reset(&mut self, core: Paxos, machine: StateMachine) {
+        assert!(
+            self.waiters.is_empty() && self.held_messages.is_empty(),
+            "only a non-leader with all writes durable is reset"
+        );
+        self.unapplied.clear();
+        self.stall.commit = LogIndex(0);
+        self.invalidate_views();
+        self.follower_state.clear_freshness();
+        self.role = core.status().role;
+        (self.core, self.machine) = (core, machine);
+        (self.persisted, self.installing) = (Token::default(), false);
     }
 
     pub(crate) fn number(&self) -> u32 {
@@ -203,9 +242,56 @@ impl Group {
         &self.entry_locations
     }
 
+    pub(crate) fn is_leader(&self) -> bool {
+        self.role == Role::Leader
+    }
+
+    /// Returns the leader that this replica follows. `None` if it knows none, or is the leader
+    /// itself.
+    pub(crate) fn leader(&self) -> Option<ReplicaId> {
+        match self.role {
+            // A replica that dropped its data ignores ticks, so its leader hint would never expire.
+            Role::Follower { leader } if !self.is_missing_accepted_entries() => leader,
+            Role::Follower { .. } | Role::Candidate | Role::Leader => None,
+        }
+    }
+
+    /// Whether a read may be served from the applied state at `now` without asking a quorum.
+    pub(crate) fn lease_holds(&self, now: Micros) -> bool {
+        let set_back_us = if planted(Bug::LeaseByWallClock) { self.clock.set_back_us() } else { 0 };
+        self.is_leader()
+            && (!self.is_stalled() || planted(Bug::StalledLeaseServed))
+            && self.core.lease_holds(Micros(now.0.saturating_sub(set_back_us)))
+    }
+
     /// Returns the highest index that is applied or known to be committed.
     pub(crate) fn committed(&self) -> LogIndex {
         self.machine.applied.max(self.stall.commit)
+    }
+
+    /// Lets each open snapshot view save the old state of the keys in `payload`. Must be called
+    /// before the entry is applied.
+    pub(crate) fn copy_on_write(&mut self, payload: &[u8], store: &Store) {
+        if self.views.is_empty() {
+            return;
+        }
+        self.views.retain(|view| view.strong_count() != 0);
+        let batch = Batch::decode(payload).expect("entries are validated before they are appended");
+        for view in &self.views {
+            if let Some(view) = view.upgrade() {
+                view.note(&batch, store);
+            }
+        }
+    }
+
+    /// Invalidates all snapshot views. Must be called before the group's keys are replaced or
+    /// discarded.
+    pub(crate) fn invalidate_views(&mut self) {
+        for view in self.views.drain(..) {
+            if let Some(view) = view.upgrade() {
+                view.invalidate();
+            }
+        }
     }
 
     /// Returns the time by which this group judges expiry. It is never earlier than the time of any
@@ -214,7 +300,7 @@ impl Group {
         self.time_ms_at(Moment::now())
     }
 
-    /// `time_ms` for a caller that has read the clocks already.
+    /// Like `time_ms`, for a caller that has already read the clocks.
     pub(crate) fn time_ms_at(&self, now: Moment) -> u64 {
         self.clock.time_ms(now)
     }
@@ -233,7 +319,7 @@ impl Group {
         self.waiters.get(index.0).is_some()
     }
 
-    /// Sets the recipient of a pending proposal's result. If it is not pending, `recipient` is dropped.
+    /// Sets the recipient of a proposal's result. Drops `recipient` if the proposal is not pending.
     pub(crate) fn set_recipient(&mut self, index: LogIndex, recipient: Recipient) {
         if let Some(waiter) = self.waiters.get_mut(index.0) {
             waiter.recipient = recipient;
@@ -296,72 +382,6 @@ impl Group {
     pub(crate) fn unapplied_mut(&mut self) -> &mut Unapplied {
         &mut self.unapplied
     }
-}
-
-impl Group {
-    pub(crate) fn new(
-        number: u32,
-        core: Paxos,
-        machine: StateMachine,
-        unapplied: Unapplied,
-    ) -> Group {
-        let role = core.status().role;
-        let mut clock = Clock::default();
-        clock.hear(machine.time_ms, runtime::clock::monotonic_us());
-        Group {
-            number,
-            core,
-            machine,
-            clock,
-            overlay: Overlay::default(),
-            role,
-            term: LeaderTerm::default(),
-            unapplied,
-            stall: Stall::default(),
-            held_messages: VecDeque::new(),
-            persisted: Token::default(),
-            proposed: None,
-            speculative_index: LogIndex(0),
-            barrier: LogIndex(0),
-            barrier_waiters: Vec::new(),
-            deposed: Rc::default(),
-            expiry_index: LogIndex(0),
-            waiters: Ascending::default(),
-            reads: BTreeMap::new(),
-            next_id: 0,
-            entry_locations: EntryLocations::default(),
-            lagging_followers: BTreeMap::new(),
-            views: Vec::new(),
-            installing: false,
-            repair: Repair::default(),
-            checkpoints: 0,
-            follower_state: FollowerState::default(),
-        }
-    }
-
-    /// Creates the group that represents a shard until `recovery::lazy_load` has loaded its keys.
-    pub(crate) fn placeholder(number: u32, core: Paxos, total: UnappliedBytes) -> Group {
-        let unapplied = Unapplied::new(BTreeMap::new(), total);
-        Group { installing: true, ..Group::new(number, core, StateMachine::default(), unapplied) }
-    }
-
-    /// Replaces the core and the state machine with empty ones after the replica has discarded its
-    /// data.
-    ///
-    /// Panics if a proposal or a held message is pending.
-    pub(crate) fn reset(&mut self, core: Paxos, machine: StateMachine) {
-        assert!(
-            self.waiters.is_empty() && self.held_messages.is_empty(),
-            "only a non-leader with all writes durable is reset"
-        );
-        self.unapplied.clear();
-        self.stall.commit = LogIndex(0);
-        self.invalidate_views();
-        self.follower_state.clear_freshness();
-        self.role = core.status().role;
-        (self.core, self.machine) = (core, machine);
-        (self.persisted, self.installing) = (Token::default(), false);
-    }
 
     /// Holds a message until `token` is durable. It replaces a held message of the same kind, token
     /// and receiver, so that retransmitted requests do not grow the queue while the disk hangs.
@@ -375,28 +395,6 @@ impl Group {
             Some((.., held)) => *held = message,
             None => self.held_messages.push_back((token, to, message)),
         }
-    }
-
-    pub(crate) fn is_leader(&self) -> bool {
-        self.role == Role::Leader
-    }
-
-    /// Returns the leader that this replica follows. `None` if it knows none, or is the leader
-    /// itself.
-    pub(crate) fn leader(&self) -> Option<ReplicaId> {
-        match self.role {
-            // A replica that dropped its data ignores ticks, so its leader hint would never expire.
-            Role::Follower { leader } if !self.is_missing_accepted_entries() => leader,
-            Role::Follower { .. } | Role::Candidate | Role::Leader => None,
-        }
-    }
-
-    /// Whether a read may be served from the applied state at `now` without asking a quorum.
-    pub(crate) fn lease_holds(&self, now: Micros) -> bool {
-        let set_back_us = if planted(Bug::LeaseByWallClock) { self.clock.set_back_us() } else { 0 };
-        self.is_leader()
-            && (!self.is_stalled() || planted(Bug::StalledLeaseServed))
-            && self.core.lease_holds(Micros(now.0.saturating_sub(set_back_us)))
     }
 
     pub(crate) fn next_proposal(&mut self) -> ProposalId {

@@ -99,16 +99,56 @@ impl Groups {
         })
     }
 
-    /// Returns the segments that hold an unapplied entry of any group.
-    pub(crate) fn unapplied_segments(&self) -> BTreeSet<u32> {
-        let mut segments = BTreeSet::new();
-        self.groups.iter().for_each(|group| segments.extend(group.borrow().unapplied.segments()));
-        segments
+    pub(crate) fn get(&self, number: u32) -> Ref<'_, Group> {
+        self.groups[number as usize].borrow()
+    }
+
+    pub(crate) fn get_mut(&self, number: u32) -> RefMut<'_, Group> {
+        self.groups[number as usize].borrow_mut()
+    }
+
+    /// Iterates over the groups by number. Each is borrowed only while it is visited.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
+        self.groups.iter().map(RefCell::borrow)
+    }
+
+    pub(crate) fn leader_of(&self, number: u32) -> Option<ReplicaId> {
+        let group = self.get(number);
+        if group.is_leader() { Some(self.context.replica()) } else { group.leader() }
+    }
+
+    /// Returns the highest index that `peer` has durably acknowledged. `None` if this node does not
+    /// lead the group or does not replicate to that peer.
+    pub(crate) fn match_index(&self, number: u32, peer: ReplicaId) -> Option<LogIndex> {
+        let progress = self.get(number).core.status().progress;
+        let found = progress.into_iter().find(|(replica, _)| *replica == peer);
+        found.map(|(_, index)| index)
+    }
+
+    /// Proposes new voters for a group. The caller checks the group's configuration to see whether
+    /// they were accepted.
+    pub(crate) fn reconfigure(self: &Rc<Self>, group: &mut Group, voters: Configuration) {
+        let id = group.next_proposal();
+        self.step_group(group, Input::Reconfigure(id, voters));
+        group.proposed = None;
+    }
+
+    /// Waits until this node becomes the leader of some group, for at most `limit`.
+    pub(crate) async fn wait_for_election(&self, limit: Duration) {
+        let _either = runtime::timeout(limit, pin!(self.elected.notified())).await;
+    }
+
+    /// Registers the handler for followers that need entries which are no longer in memory.
+    pub(crate) fn on_lagging_follower(
+        &self,
+        handler: impl Fn(u32, ReplicaId, Rc<LaggingFollower>) + 'static,
+    ) {
+        assert!(self.on_lagging_follower.set(Box::new(handler)).is_ok(), "registered once");
     }
 
     /// Records that a follower needs entries from `first` on that are no longer in memory. Starts a
     /// catch-up task unless one is running.
-    pub(crate) fn start_catch_up(&self, group: &mut Group, to: ReplicaId, first: LogIndex) {
+    fn start_catch_up(&self, group: &mut Group, to: ReplicaId, first: LogIndex) {
         if let Some(lagging_follower) = group.lagging_followers.get(&to) {
             return lagging_follower.request_from(first);
         }
@@ -122,12 +162,14 @@ impl Groups {
         );
     }
 
-    /// Returns the highest index that `peer` has durably acknowledged. `None` if this node does not
-    /// lead the group or does not replicate to that peer.
-    pub(crate) fn match_index(&self, number: u32, peer: ReplicaId) -> Option<LogIndex> {
-        let progress = self.get(number).core.status().progress;
-        let found = progress.into_iter().find(|(replica, _)| *replica == peer);
-        found.map(|(_, index)| index)
+    /// Ends the catch-up of a follower. The retained entry locations are released if no other
+    /// follower lags.
+    pub(crate) fn end_catch_up(&self, number: u32, follower: ReplicaId) {
+        let mut group = self.get_mut(number);
+        group.lagging_followers.remove(&follower);
+        if group.lagging_followers.is_empty() {
+            group.entry_locations.release(self.context.history_max());
+        }
     }
 
     /// Bounds the total number of entry locations in groups with lagging followers. Above
@@ -148,53 +190,11 @@ impl Groups {
         }
     }
 
-    pub(crate) fn leader_of(&self, number: u32) -> Option<ReplicaId> {
-        let group = self.get(number);
-        if group.is_leader() { Some(self.context.replica()) } else { group.leader() }
-    }
-
-    pub(crate) fn get(&self, number: u32) -> Ref<'_, Group> {
-        self.groups[number as usize].borrow()
-    }
-
-    pub(crate) fn get_mut(&self, number: u32) -> RefMut<'_, Group> {
-        self.groups[number as usize].borrow_mut()
-    }
-
-    /// Iterates over the groups by number. Each is borrowed only while it is visited.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
-        self.groups.iter().map(RefCell::borrow)
-    }
-
-    /// Registers the function that is called when a follower needs entries that are no longer in memory.
-    pub(crate) fn on_lagging_follower(
-        &self,
-        handler: impl Fn(u32, ReplicaId, Rc<LaggingFollower>) + 'static,
-    ) {
-        assert!(self.on_lagging_follower.set(Box::new(handler)).is_ok(), "registered once");
-    }
-
-    /// Ends the catch-up of a follower. The retained entry locations are released if no other
-    /// follower lags.
-    pub(crate) fn end_catch_up(&self, number: u32, follower: ReplicaId) {
-        let mut group = self.get_mut(number);
-        group.lagging_followers.remove(&follower);
-        if group.lagging_followers.is_empty() {
-            group.entry_locations.release(self.context.history_max());
-        }
-    }
-
-    /// Proposes new voters for a group. The caller checks the group's configuration to see whether
-    /// they were accepted.
-    pub(crate) fn reconfigure(self: &Rc<Self>, group: &mut Group, voters: Configuration) {
-        let id = group.next_proposal();
-        self.step_group(group, Input::Reconfigure(id, voters));
-        group.proposed = None;
-    }
-
-    /// Waits until this node becomes the leader of some group, for at most `limit`.
-    pub(crate) async fn wait_for_election(&self, limit: Duration) {
-        let _either = runtime::timeout(limit, pin!(self.elected.notified())).await;
+    /// Returns the segments that hold an unapplied entry of any group.
+    pub(crate) fn unapplied_segments(&self) -> BTreeSet<u32> {
+        let mut segments = BTreeSet::new();
+        self.groups.iter().for_each(|group| segments.extend(group.borrow().unapplied.segments()));
+        segments
     }
 
     /// Returns the time of the oldest append that is not durable yet.

@@ -112,8 +112,8 @@ impl Leader {
         let mut group = self.groups.get_mut(request.group);
         let group = &mut *group;
         let is_read = request.stamp.is_none() && matches!(request.task, Task::Command(_));
-        let anywhere = is_read && planted(Bug::ReadAnywhere);
-        if anywhere
+        let skips_leader_check = is_read && planted(Bug::ReadAnywhere);
+        if skips_leader_check
             && let Ok(Some(reply)) = self.evaluator.read(group, request, fetched, group.time_ms())
         {
             return Attempt::Answered(reply);
@@ -160,8 +160,8 @@ impl Leader {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR a write came without its session"));
         };
-        if let Some(check_quota) = self.check_quota(&evaluated.writes) {
-            return check_quota;
+        if let Some(refusal) = self.check_quota(&evaluated.writes) {
+            return refusal;
         }
         match self.evaluator.write_proposal(
             group,
@@ -181,93 +181,6 @@ impl Leader {
             Err(_) if request.is_behind => Attempt::Unserved(Unserved::Busy),
             Err(refusal) => Attempt::Answered(refusal),
         }
-    }
-
-    /// Whether a request that writes no key must still go through the replication log. That is so
-    /// if its reply depends on a pending write, if it is a retry, or if the pipeline order requires
-    /// it.
-    fn needs_log(&self, request: &Request, evaluated: &Evaluated) -> bool {
-        // If a write became a no-op only because a key expired, log it anyway. A retry after a
-        // time-advance entry would run after later commands of its pipeline.
-        let depends_on_expiry = request.stamp.is_some()
-            && !self.evaluator.is_valid_after_failover(request, evaluated)
-            && !planted(Bug::UnsurePlaceCounts);
-        let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
-        let needs_log = evaluated.speculative || request.is_copy || is_behind || depends_on_expiry;
-        needs_log && !planted(Bug::SpeculativeReply)
-    }
-
-    /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
-    /// now.
-    fn check_quota(&self, writes: &[Write]) -> Option<Attempt<LogIndex>> {
-        if writes.is_empty() && self.quota.is_out_of_space() {
-            // The entry would hold only a reply, whose size depends on what was read. Wait instead:
-            // once the pending writes are applied, the request may need no entry.
-            self.quota.count_deferred(1);
-            return Some(Attempt::Unserved(Unserved::Busy));
-        }
-        if writes.is_empty() {
-            return None;
-        }
-        let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        self.quota.check_write(puts).map(|refusal| match refusal {
-            WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
-            WriteRefusal::Error(error) => Attempt::Answered(error),
-        })
-    }
-
-    /// Checks whether a write may be evaluated now. Returns `None` if so, and otherwise the saved
-    /// reply of a duplicate or the reason to wait or fail.
-    fn check_write_request(
-        &self,
-        group: &mut Group,
-        request_id: RequestId,
-        confirmed: bool,
-    ) -> Option<Attempt<LogIndex>> {
-        // Entries of earlier leaders are not applied yet. A write evaluated now could fail its
-        // conditions, and later writes of its pipeline would overtake its retry. A quorum
-        // confirmation completes only after those entries are applied.
-        let is_early = !confirmed && group.machine.applied.0 < group.term.opening;
-        if is_early && !planted(Bug::EvaluatedTooEarly) {
-            return Some(self.confirm(group));
-        }
-        match group.machine.sessions.look(request_id) {
-            Seen::New => group.wait_for_barrier().map(Attempt::Later),
-            Seen::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
-            Seen::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
-        }
-    }
-
-    /// Proposes an entry that only advances the group's time. The request is retried after it is
-    /// applied.
-    ///
-    /// A key has expired by this leader's clock, but the next leader's clock may be behind. A key
-    /// must not reappear after a client has seen it expired, so the time is committed before the
-    /// reply. This is rare, because expired keys are deleted promptly.
-    pub(crate) fn propose_time_advance(&self, group: &mut Group, now_ms: u64) -> Attempt<LogIndex> {
-        let context = WriteContext {
-            term_of_evaluation: group.term,
-            time_ms: now_ms,
-            session: RequestId::default(),
-            reply: b"+OK\r\n",
-            // This condition always fails, which makes the caller retry the request.
-            conditions: Conditions::Given(&[(Bytes::new(), VERSION_OF_NONE)]),
-        };
-        let payload = BatchBuilder::new(&context.encode()).finish();
-        self.propose_at(group, now_ms, Proposal::from_payload(payload))
-    }
-
-    /// Returns a reply that depends only on applied state if the lease holds or a quorum has
-    /// confirmed the leader. Otherwise starts a confirmation.
-    fn answer_read(&self, group: &mut Group, reply: Reply, confirmed: bool) -> Attempt<LogIndex> {
-        if confirmed {
-            return Attempt::Answered(reply);
-        }
-        if group.lease_holds(now()) || planted(Bug::LeaseNotChecked) {
-            self.observe_lease(group);
-            return Attempt::Answered(reply);
-        }
-        self.confirm(group)
     }
 
     /// Asks a quorum to confirm that this node is still the leader.
@@ -300,8 +213,47 @@ impl Leader {
         self.propose(group, proposal)
     }
 
+    /// Builds the reply to `Task::Progress`: this leader's ballot, applied index and time.
+    pub(crate) fn progress_reply(&self, group: &Group) -> Reply {
+        let (ballot, applied) = (group.term.ballot, group.machine.applied);
+        ReadIndex { ballot, chosen: applied, time_ms: group.time_ms() }.encode()
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.proposals = self.proposals.get();
+    }
+
+    /// Serves the tasks that involve no keys. Returns `None` for any other task.
+    fn attempt_control(&self, group: &mut Group, task: &Task) -> Option<Attempt<LogIndex>> {
+        match task {
+            Task::OpenSession { nonce } => {
+                let payload = entry::open_session(group.time_ms(), *nonce);
+                Some(self.propose(group, Proposal::from_payload(payload)))
+            }
+            Task::Place(command) => {
+                Some(self.propose(group, Proposal::from_payload(entry::placement(command))))
+            }
+            Task::Transfer(to) => {
+                self.groups.step_group(group, Input::Transfer(*to));
+                Some(Attempt::Answered(Reply::OK))
+            }
+            Task::Describe => Some(Attempt::Answered(self.describe(group))),
+            Task::Command(_)
+            | Task::Transaction { .. }
+            | Task::Flush { .. }
+            | Task::Range { .. }
+            | Task::Versions(_)
+            | Task::Progress
+            | Task::BackupBegin { .. }
+            | Task::BackupNext { .. }
+            | Task::BackupEnd { .. }
+            | Task::Value { .. } => None,
+        }
+    }
+
     /// Proposes an entry and adds its writes to the overlay.
-    pub(crate) fn propose(&self, group: &mut Group, proposal: Proposal<'_>) -> Attempt<LogIndex> {
+    fn propose(&self, group: &mut Group, proposal: Proposal<'_>) -> Attempt<LogIndex> {
         let Proposal { payload, writes, reply, is_final } = proposal;
         // The followers can form a quorum without this node's disk, so without this check entries
         // would pile up here until memory is exhausted.
@@ -337,38 +289,6 @@ impl Leader {
         }
     }
 
-    /// Serves the tasks that involve no keys. Returns `None` for any other task.
-    pub(crate) fn attempt_control(
-        &self,
-        group: &mut Group,
-        task: &Task,
-    ) -> Option<Attempt<LogIndex>> {
-        match task {
-            Task::OpenSession { nonce } => {
-                let payload = entry::open_session(group.time_ms(), *nonce);
-                Some(self.propose(group, Proposal::from_payload(payload)))
-            }
-            Task::Place(command) => {
-                Some(self.propose(group, Proposal::from_payload(entry::placement(command))))
-            }
-            Task::Transfer(to) => {
-                self.groups.step_group(group, Input::Transfer(*to));
-                Some(Attempt::Answered(Reply::OK))
-            }
-            Task::Describe => Some(Attempt::Answered(self.describe(group))),
-            Task::Command(_)
-            | Task::Transaction { .. }
-            | Task::Flush { .. }
-            | Task::Range { .. }
-            | Task::Versions(_)
-            | Task::Progress
-            | Task::BackupBegin { .. }
-            | Task::BackupNext { .. }
-            | Task::BackupEnd { .. }
-            | Task::Value { .. } => None,
-        }
-    }
-
     /// Builds the reply to `Task::Describe`: the leader, the learner or 0, the maximum lag, then
     /// the voters.
     fn describe(&self, group: &Group) -> Reply {
@@ -388,15 +308,91 @@ impl Leader {
         Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).collect())
     }
 
-    /// Builds the reply to `Task::Progress`: this leader's ballot, applied index and time.
-    pub(crate) fn progress_reply(&self, group: &Group) -> Reply {
-        let (ballot, applied) = (group.term.ballot, group.machine.applied);
-        ReadIndex { ballot, chosen: applied, time_ms: group.time_ms() }.encode()
+    /// Returns a reply that depends only on applied state if the lease holds or a quorum has
+    /// confirmed the leader. Otherwise starts a confirmation.
+    fn answer_read(&self, group: &mut Group, reply: Reply, confirmed: bool) -> Attempt<LogIndex> {
+        if confirmed {
+            return Attempt::Answered(reply);
+        }
+        if group.lease_holds(now()) || planted(Bug::LeaseNotChecked) {
+            self.observe_lease(group);
+            return Attempt::Answered(reply);
+        }
+        self.confirm(group)
     }
 
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.proposals = self.proposals.get();
+    /// Checks whether a write may be evaluated now. Returns `None` if so, and otherwise the saved
+    /// reply of a duplicate or the reason to wait or fail.
+    fn check_write_request(
+        &self,
+        group: &mut Group,
+        request_id: RequestId,
+        confirmed: bool,
+    ) -> Option<Attempt<LogIndex>> {
+        // Entries of earlier leaders are not applied yet. A write evaluated now could fail its
+        // conditions, and later writes of its pipeline would overtake its retry. A quorum
+        // confirmation completes only after those entries are applied.
+        let is_early = !confirmed && group.machine.applied.0 < group.term.opening;
+        if is_early && !planted(Bug::EvaluatedTooEarly) {
+            return Some(self.confirm(group));
+        }
+        match group.machine.sessions.look(request_id) {
+            Seen::New => group.wait_for_barrier().map(Attempt::Later),
+            Seen::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
+            Seen::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
+        }
+    }
+
+    /// Whether a request that writes no key must still go through the replication log. That is so
+    /// if its reply depends on a pending write, if it is a retry, or if the pipeline order requires
+    /// it.
+    fn needs_log(&self, request: &Request, evaluated: &Evaluated) -> bool {
+        // If a write became a no-op only because a key expired, log it anyway. A retry after a
+        // time-advance entry would run after later commands of its pipeline.
+        let depends_on_expiry = request.stamp.is_some()
+            && !self.evaluator.is_valid_after_failover(request, evaluated)
+            && !planted(Bug::UnsurePlaceCounts);
+        let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
+        let needs_log = evaluated.speculative || request.is_copy || is_behind || depends_on_expiry;
+        needs_log && !planted(Bug::SpeculativeReply)
+    }
+
+    /// Proposes an entry that only advances the group's time. The request is retried after it is
+    /// applied.
+    ///
+    /// A key has expired by this leader's clock, but the next leader's clock may be behind. A key
+    /// must not reappear after a client has seen it expired, so the time is committed before the
+    /// reply. This is rare, because expired keys are deleted promptly.
+    fn propose_time_advance(&self, group: &mut Group, now_ms: u64) -> Attempt<LogIndex> {
+        let context = WriteContext {
+            term_of_evaluation: group.term,
+            time_ms: now_ms,
+            session: RequestId::default(),
+            reply: b"+OK\r\n",
+            // This condition always fails, which makes the caller retry the request.
+            conditions: Conditions::Given(&[(Bytes::new(), VERSION_OF_NONE)]),
+        };
+        let payload = BatchBuilder::new(&context.encode()).finish();
+        self.propose_at(group, now_ms, Proposal::from_payload(payload))
+    }
+
+    /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
+    /// now.
+    fn check_quota(&self, writes: &[Write]) -> Option<Attempt<LogIndex>> {
+        if writes.is_empty() && self.quota.is_out_of_space() {
+            // The entry would hold only a reply, whose size depends on what was read. Wait instead:
+            // once the pending writes are applied, the request may need no entry.
+            self.quota.count_deferred(1);
+            return Some(Attempt::Unserved(Unserved::Busy));
+        }
+        if writes.is_empty() {
+            return None;
+        }
+        let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
+        self.quota.check_write(puts).map(|refusal| match refusal {
+            WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
+            WriteRefusal::Error(error) => Attempt::Answered(error),
+        })
     }
 }
 

@@ -13,7 +13,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 /// slightly.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
 
-/// Maximum size of the entries that all shards together keep in memory for that purpose.
+/// Maximum size of the applied entries that all shards together keep in memory.
 const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
 
 /// Builds a group's core with its share of this node's memory limits.

@@ -16,8 +16,6 @@
 //! and no write after its log index. If the client is idle, the pin holds space that the log needs,
 //! or too many keys change, the whole snapshot is dropped and the client gets `NOSNAPSHOT`.
 
-use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::error::RequestError;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,6 +25,7 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::{Pin, limits};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::backup::{BODY_SIZE_MAX, ENTRY_OVERHEAD, Entry, PART_SIZE, PartBuilder};
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
@@ -67,13 +66,13 @@ pub(crate) struct Backups {
 }
 
 /// A snapshot that a client fetches from this replica.
-pub(crate) struct Backup {
+struct Backup {
     group: u32,
     view: Rc<SnapshotView>,
     pin: Cell<Option<Pin>>,
     /// The applied index at which the snapshot was taken.
     log_index: LogIndex,
-    /// The group's time at that index. Keys that had expired by then are left out.
+    /// The group's time when it was taken. Keys that had expired by then are left out.
     taken_ms: u64,
     last_request_us: Cell<u64>,
     parts: RefCell<PartState>,
@@ -161,12 +160,6 @@ impl Backups {
         Attempt::Answered(self.begin_reply(&backup))
     }
 
-    /// Builds the reply to `Task::BackupBegin`: the holder, the log index and the time.
-    fn begin_reply(&self, backup: &Backup) -> Reply {
-        let numbers = [self.context.replica().0, backup.log_index.0, backup.taken_ms];
-        Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).to_vec())
-    }
-
     /// Serves `Task::BackupNext` and `Task::BackupEnd`, whether or not this node is still the
     /// leader. Returns `None` for any other task.
     pub(crate) fn attempt_backup(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
@@ -180,6 +173,49 @@ impl Backups {
                 Some(Attempt::Answered(Reply::OK))
             }
             _ => None,
+        }
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.snapshots_held = self.backups.borrow().len();
+    }
+
+    /// Builds the reply to `Task::BackupBegin`: the holder, the log index and the time.
+    fn begin_reply(&self, backup: &Backup) -> Reply {
+        let numbers = [self.context.replica().0, backup.log_index.0, backup.taken_ms];
+        Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).to_vec())
+    }
+
+    /// Drops the snapshot when its client is idle, its view is invalid, its pin holds space that
+    /// the log needs, or the node shuts down.
+    async fn watch_backup(self: Rc<Self>, id: u64) {
+        loop {
+            runtime::sleep(POLL_INTERVAL).await;
+            let Some(backup) = self.backups.borrow().get(&id).cloned() else { return };
+            let idle_us =
+                runtime::clock::monotonic_us().saturating_sub(backup.last_request_us.get());
+            let is_idle =
+                IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
+            if is_idle
+                || backup.view.is_broken()
+                || self.quota.is_pressed_by_pins()
+                || self.context.is_closing()
+            {
+                let shard = backup.group - 1;
+                tracing::info!(shard, is_silent = is_idle, "a snapshot for a backup was given up");
+                self.close_backup(id);
+            }
+        }
+    }
+
+    fn close_backup(&self, id: u64) {
+        let backup = self.backups.borrow_mut().remove(&id);
+        if let Some(backup) = backup {
+            backup.view.invalidate();
+            if let Some(pin) = backup.pin.take() {
+                self.storage.engine_mut().unpin(pin);
+            }
         }
     }
 
@@ -264,43 +300,6 @@ impl Backups {
             runtime::yield_now().await;
         }
         Ok(Reply::Bulk(part.finish()))
-    }
-
-    /// Drops the snapshot when its client is idle, its view is invalid, its pin holds space that
-    /// the log needs, or the node shuts down.
-    async fn watch_backup(self: Rc<Self>, id: u64) {
-        loop {
-            runtime::sleep(POLL_INTERVAL).await;
-            let Some(backup) = self.backups.borrow().get(&id).cloned() else { return };
-            let idle_us =
-                runtime::clock::monotonic_us().saturating_sub(backup.last_request_us.get());
-            let is_idle =
-                IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
-            if is_idle
-                || backup.view.is_broken()
-                || self.quota.is_pressed_by_pins()
-                || self.context.is_closing()
-            {
-                let shard = backup.group - 1;
-                tracing::info!(shard, is_silent = is_idle, "a snapshot for a backup was given up");
-                self.close_backup(id);
-            }
-        }
-    }
-
-    fn close_backup(&self, id: u64) {
-        let backup = self.backups.borrow_mut().remove(&id);
-        if let Some(backup) = backup {
-            backup.view.invalidate();
-            if let Some(pin) = backup.pin.take() {
-                self.storage.engine_mut().unpin(pin);
-            }
-        }
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.snapshots_held = self.backups.borrow().len();
     }
 }
 

@@ -33,10 +33,10 @@ use crate::transport::{Peers, payload_size};
 /// Maximum number of snapshots that a node sends at once. A node that lost its disk needs all
 /// shards. With few transfers at a time each finishes quickly, and few entries accumulate during
 /// it.
-pub(crate) const SNAPSHOT_COUNT_MAX: usize = 2;
+const SNAPSHOT_COUNT_MAX: usize = 2;
 
 /// Maximum number of concurrent log fetches. A node that was away lags in all shards at once.
-pub(crate) const LOG_FETCH_COUNT_MAX: usize = 4;
+const LOG_FETCH_COUNT_MAX: usize = 4;
 
 /// Maximum number of entries in one log fetch.
 const FETCH_ENTRY_COUNT_MAX: usize = 1_024;
@@ -181,7 +181,7 @@ impl CatchUp {
     fn has_entries(&self, number: u32, first: LogIndex) -> bool {
         let (group, engine) = (self.groups.get(number), self.storage.engine());
         let mut before = None;
-        // The rest is in memory.
+        // Entries from the core's first index on are in memory.
         let missing = group.core().status().first.0.saturating_sub(first.0);
         let segments = group
             .entry_locations()

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `catch_up` | brings a lagging follower up to date, from the log or with a snapshot |
 //! | `send` | streams a snapshot to a follower |
-//! | `receive` | writes an incoming snapshot to the log and installs it; discards a replica's data |
+//! | `receive` | stores and installs an incoming snapshot; discards a replica's data |
 //! | `backup` | serves a shard's snapshot to a client, in parts |
 //!
 //! Senders read the keys through a `SnapshotView` while writes continue, and pin the log so that

@@ -62,9 +62,9 @@ pub(crate) struct SnapshotReceiver {
 }
 
 /// A snapshot that is being received.
-pub(crate) struct Inbound {
+struct Inbound {
     from: ReplicaId,
-    pub(crate) begin: SnapshotBegin,
+    begin: SnapshotBegin,
     /// The part of the encoded state that has arrived.
     state: Vec<u8>,
     items: SnapshotItems,
@@ -74,7 +74,7 @@ pub(crate) struct Inbound {
     /// The group's checkpoint count when the transfer began.
     checkpoints: u64,
     /// Size of the received items in the log.
-    pub(crate) bytes: u64,
+    bytes: u64,
 }
 
 /// A snapshot whose final record is appended, but whose keys are not in the index yet.
@@ -146,12 +146,6 @@ impl SnapshotReceiver {
         self.inbound.borrow_mut().insert(key, inbound);
     }
 
-    /// Tells the sender to stop. It starts another transfer if one is still needed.
-    fn refuse_snapshot(&self, to: ReplicaId, id: u64, reason: &str) {
-        let ack = SnapshotAck { id, refused: reason.to_owned(), ..SnapshotAck::default() };
-        self.peers.send(to, &Frame::SnapshotAck(ack));
-    }
-
     /// Appends a chunk's items to the log, and acknowledges the chunk once they are durable.
     pub(crate) fn on_chunk(self: &Rc<Self>, from: ReplicaId, chunk: SnapshotChunk) {
         if self.context.is_closing() {
@@ -209,15 +203,6 @@ impl SnapshotReceiver {
         }));
     }
 
-    /// Drops the transfers that have timed out, and returns whether any remain.
-    pub(crate) fn are_snapshots_arriving(&self) -> bool {
-        let now_us = runtime::clock::monotonic_us();
-        let timeout_us = 2 * ACK_TIMEOUT.as_micros() as u64;
-        let mut transfers = self.inbound.borrow_mut();
-        transfers.retain(|_, inbound| now_us.saturating_sub(inbound.last_frame_us) < timeout_us);
-        !transfers.is_empty()
-    }
-
     /// Installs the snapshot if all of its chunks have arrived.
     pub(crate) fn on_end(self: &Rc<Self>, from: ReplicaId, end: SnapshotEnd) {
         let mut transfers = self.inbound.borrow_mut();
@@ -233,6 +218,41 @@ impl SnapshotReceiver {
             return drop(runtime::spawn(async move { this.seal_and_install(inbound) }));
         }
         this.seal_and_install(inbound);
+    }
+
+    /// Drops the transfers that have timed out, and returns whether any remain.
+    pub(crate) fn are_snapshots_arriving(&self) -> bool {
+        let now_us = runtime::clock::monotonic_us();
+        let timeout_us = 2 * ACK_TIMEOUT.as_micros() as u64;
+        let mut transfers = self.inbound.borrow_mut();
+        transfers.retain(|_, inbound| now_us.saturating_sub(inbound.last_frame_us) < timeout_us);
+        !transfers.is_empty()
+    }
+
+    /// Refuses new snapshots while a checkpoint waits for those in flight.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.is_paused.set(is_paused);
+    }
+
+    /// Abandons the snapshot that is being received for a group, if there is one.
+    pub(crate) fn abandon(self: &Rc<Self>, number: u32) {
+        if let Some(inbound) = self.inbound.borrow_mut().remove(&number) {
+            self.note_abandoned(&inbound);
+        }
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.snapshots_installed = self.snapshots_installed.get();
+        status.snapshots_arriving = self.inbound.borrow().len();
+        status.snapshots_arrived_bytes =
+            self.inbound.borrow().values().map(|inbound| inbound.bytes).sum();
+    }
+
+    /// Tells the sender to stop. It starts another transfer if one is still needed.
+    fn refuse_snapshot(&self, to: ReplicaId, id: u64, reason: &str) {
+        let ack = SnapshotAck { id, refused: reason.to_owned(), ..SnapshotAck::default() };
+        self.peers.send(to, &Frame::SnapshotAck(ack));
     }
 
     /// Seals the snapshot and spawns its installation. Sealing must not wait for the task, because
@@ -258,7 +278,7 @@ impl SnapshotReceiver {
         }
         let Inbound { begin, state, items, checkpoints, .. } = inbound;
         let mut reader = Reader::new(&state);
-        // Local to this replica.
+        // This field is local to each replica, so the sender's value is ignored.
         let discarded_upto = self.groups.get(number).machine().discarded_upto;
         let machine = StateMachine {
             discarded_upto,
@@ -339,12 +359,6 @@ impl SnapshotReceiver {
         Some(())
     }
 
-    /// Removes all keys of a shard in small steps. The group must be marked as installing, because
-    /// its state is inconsistent meanwhile. Returns `None` if the node shuts down first.
-    pub(crate) async fn clear_shard(&self, number: u32) -> Option<()> {
-        self.clear_keys(number, || ()).await
-    }
-
     async fn clear_keys(&self, number: u32, mut after_each: impl FnMut()) -> Option<()> {
         let mut slots = self.context.slots_of(number);
         self.groups.get_mut(number).invalidate_views();
@@ -365,24 +379,10 @@ impl SnapshotReceiver {
         (!self.context.is_closing()).then_some(())
     }
 
-    /// Refuses new snapshots while a checkpoint waits for those in flight.
-    pub(crate) fn set_paused(&self, is_paused: bool) {
-        self.is_paused.set(is_paused);
-    }
-
-    /// Abandons the snapshot that is being received for a group, if there is one.
-    pub(crate) fn abandon(self: &Rc<Self>, number: u32) {
-        if let Some(inbound) = self.inbound.borrow_mut().remove(&number) {
-            self.note_abandoned(&inbound);
-        }
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.snapshots_installed = self.snapshots_installed.get();
-        status.snapshots_arriving = self.inbound.borrow().len();
-        status.snapshots_arrived_bytes =
-            self.inbound.borrow().values().map(|inbound| inbound.bytes).sum();
+    /// Removes all keys of a shard in small steps. The group must be marked as installing, because
+    /// its state is inconsistent meanwhile. Returns `None` if the node shuts down first.
+    async fn clear_shard(&self, number: u32) -> Option<()> {
+        self.clear_keys(number, || ()).await
     }
 }
 

@@ -67,7 +67,7 @@ pub(crate) struct SnapshotSender {
 
 /// What the receiver has reported about one transfer.
 #[derive(Default)]
-pub(crate) struct Outbound {
+struct Outbound {
     chunks_acked: Cell<u64>,
     is_installed: Cell<bool>,
     /// The receiver has refused the rest of the snapshot.
@@ -133,6 +133,20 @@ impl SnapshotSender {
         };
         tracing::info!(group = number, peer = to.0, installed, "snapshot sent");
         installed
+    }
+
+    pub(crate) fn on_ack(&self, ack: SnapshotAck) {
+        if let Some(outbound) = self.outbound.borrow().get(&ack.id) {
+            outbound.chunks_acked.set(outbound.chunks_acked.get().max(ack.chunks_taken));
+            outbound.is_installed.set(outbound.is_installed.get() || ack.installed);
+            outbound.refused.set(outbound.refused.get() || !ack.refused.is_empty());
+            outbound.wakeup.notify_one();
+        }
+    }
+
+    /// Fills in this module's fields of the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.snapshots_sent = self.snapshots_sent.get();
     }
 
     /// Sends all frames of one snapshot. Returns `None` if the transfer failed.
@@ -210,20 +224,6 @@ impl SnapshotSender {
         // saves at most one old version of each key that the shard has now.
         let view = group.open_view(slots, usize::MAX);
         Some((begin, view))
-    }
-
-    pub(crate) fn on_ack(&self, ack: SnapshotAck) {
-        if let Some(outbound) = self.outbound.borrow().get(&ack.id) {
-            outbound.chunks_acked.set(outbound.chunks_acked.get().max(ack.chunks_taken));
-            outbound.is_installed.set(outbound.is_installed.get() || ack.installed);
-            outbound.refused.set(outbound.refused.get() || !ack.refused.is_empty());
-            outbound.wakeup.notify_one();
-        }
-    }
-
-    /// Fills in this module's fields of the node's status.
-    pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.snapshots_sent = self.snapshots_sent.get();
     }
 }
 

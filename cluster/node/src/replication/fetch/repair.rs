@@ -142,14 +142,59 @@ impl ValueFetcher {
         }
     }
 
-    fn observe_corruption(&self, slot: u16) {
+    /// Serves `Task::Value` on any replica. Replies with the value if the key has exactly that
+    /// version, or with null if it is corrupt here too. Returns `None` for any other task.
+    pub(crate) fn attempt_value(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
+        let Task::Value { key, version } = task else { return None };
+        let slot = slots::slot(key);
         let group = group_of(slot, self.context.config().cluster.shard_count);
-        observe(self.context.replica(), group, || Fact::ValueDamaged);
+        let applied = self.groups.get(group).machine.applied;
+        if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
+            return Some(Attempt::Unserved(Unserved::Busy)); // Not applied here yet.
+        }
+        let store = self.storage.store();
+        if store.may_be_spilled(slot, key) {
+            let (sender, receiver) = oneshot::channel();
+            drop(runtime::spawn(Rc::clone(self).serve_spilled_value(
+                key.clone(),
+                *version,
+                sender,
+            )));
+            return Some(Attempt::Part(receiver));
+        }
+        let found = store.peek(slot, key);
+        let has_version =
+            |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
+        let Some(found) = found.filter(has_version) else {
+            // The key has changed since, so this replica knows nothing about that version.
+            return Some(Attempt::Unserved(Unserved::Busy));
+        };
+        let (location, index) = match found.value {
+            Value::Memory(value) => {
+                return Some(Attempt::Answered(Reply::Bulk(Bytes::copy_from_slice(value))));
+            }
+            Value::Log(location, index) => (location, index),
+        };
+        let (sender, receiver) = oneshot::channel();
+        let this = Rc::clone(self);
+        drop(runtime::spawn(async move {
+            let value = this.storage.read_value(location, index).await;
+            if value.is_none() && !this.context.is_closing() {
+                this.storage.damage().suspect(location.segment); // Corrupt here too.
+            }
+            let _gone = sender.send(value.map_or(Reply::Null, Reply::Bulk));
+        }));
+        Some(Attempt::Part(receiver))
     }
 
     /// Whether the index no longer has this location for this key.
     fn is_unreferenced(&self, lost: &Lost) -> bool {
         !self.storage.store().refers_to(lost.slot, &lost.key, lost.home)
+    }
+
+    fn observe_corruption(&self, slot: u16) {
+        let group = group_of(slot, self.context.config().cluster.shard_count);
+        observe(self.context.replica(), group, || Fact::ValueDamaged);
     }
 
     /// Asks the shard's other responsive replicas for the value, one at a time.
@@ -198,6 +243,19 @@ impl ValueFetcher {
         same.is_none_or(|found| found.size as usize == value.len())
     }
 
+    fn try_rewrite(&self, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
+        if self.is_unreferenced(lost) || planted(Bug::MendNotKept) {
+            return Ok(());
+        }
+        let group = group_of(lost.slot, self.context.config().cluster.shard_count);
+        let (mut engine, mut store) = (self.storage.engine_mut(), self.storage.store_mut());
+        store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.home);
+        let entry = (&lost.key[..], value);
+        compaction::copy_to_cold(&mut engine, &mut store, group, lost.slot, entry, lost.home)?;
+        self.storage.note_relocation();
+        Ok(())
+    }
+
     /// Writes the value to the cold stream and updates the index, unless the key has changed or
     /// moved meanwhile. Waits for a running checkpoint. Returns `false` if the log has no space or
     /// the node is stopping.
@@ -215,64 +273,6 @@ impl ValueFetcher {
             }
             runtime::sleep(REWRITE_RETRY_DELAY).await;
         }
-    }
-
-    fn try_rewrite(&self, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
-        if self.is_unreferenced(lost) || planted(Bug::MendNotKept) {
-            return Ok(());
-        }
-        let group = group_of(lost.slot, self.context.config().cluster.shard_count);
-        let (mut engine, mut store) = (self.storage.engine_mut(), self.storage.store_mut());
-        store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.home);
-        let entry = (&lost.key[..], value);
-        compaction::copy_to_cold(&mut engine, &mut store, group, lost.slot, entry, lost.home)?;
-        self.storage.note_relocation();
-        Ok(())
-    }
-
-    /// Serves `Task::Value` on any replica. Replies with the value if the key has exactly that
-    /// version, or with null if it is corrupt here too. Returns `None` for any other task.
-    pub(crate) fn attempt_value(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
-        let Task::Value { key, version } = task else { return None };
-        let slot = slots::slot(key);
-        let group = group_of(slot, self.context.config().cluster.shard_count);
-        let applied = self.groups.get(group).machine.applied;
-        if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
-            return Some(Attempt::Unserved(Unserved::Busy)); // Not applied here yet.
-        }
-        let store = self.storage.store();
-        if store.may_be_spilled(slot, key) {
-            let (sender, receiver) = oneshot::channel();
-            drop(runtime::spawn(Rc::clone(self).serve_spilled_value(
-                key.clone(),
-                *version,
-                sender,
-            )));
-            return Some(Attempt::Part(receiver));
-        }
-        let found = store.peek(slot, key);
-        let has_version =
-            |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
-        let Some(found) = found.filter(has_version) else {
-            // The key has changed since, so this replica knows nothing about that version.
-            return Some(Attempt::Unserved(Unserved::Busy));
-        };
-        let (location, index) = match found.value {
-            Value::Memory(value) => {
-                return Some(Attempt::Answered(Reply::Bulk(Bytes::copy_from_slice(value))));
-            }
-            Value::Log(location, index) => (location, index),
-        };
-        let (sender, receiver) = oneshot::channel();
-        let this = Rc::clone(self);
-        drop(runtime::spawn(async move {
-            let value = this.storage.read_value(location, index).await;
-            if value.is_none() && !this.context.is_closing() {
-                this.storage.damage().suspect(location.segment); // Corrupt here too.
-            }
-            let _gone = sender.send(value.map_or(Reply::Null, Reply::Bulk));
-        }));
-        Some(Attempt::Part(receiver))
     }
 
     /// Serves `Task::Value` for a key that may be spilled. Drops `sender` if this replica does not

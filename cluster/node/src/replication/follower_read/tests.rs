@@ -96,7 +96,7 @@ fn follower_read_is_not_older_than_an_earlier_read_of_its_pipeline() {
             async |value| assert_eq!(common::run(leader, &["SET", "key", value]).await, Reply::OK);
         set("1").await;
 
-        group().follower_state.queries_in_flight = QUERY_COUNT_MAX; // Leaves the queries to the test.
+        group().follower_state.queries_in_flight = QUERY_COUNT_MAX; // The test answers the reads.
         let order = PipelineOrder::new();
         order.set_reads_replicas(true);
         let get =

@@ -66,6 +66,53 @@ impl Groups {
         group.on_applied();
     }
 
+    /// Whether the entry refers to a key that may be spilled, and so cannot be applied yet.
+    pub(crate) fn needs_spilled_keys(&self, payload: &Payload) -> bool {
+        let (store, Payload::Application(payload)) = (self.storage.store(), payload) else {
+            return false;
+        };
+        store.spilled_len() != 0
+            && keys_of(payload).any(|key| store.may_be_spilled(slots::slot(key), key))
+    }
+
+    /// Starts a task that reloads the spilled keys of the group's unapplied entries and then
+    /// resumes applying. Does nothing if that task is running.
+    pub(crate) fn reload_spilled_keys(self: &Rc<Self>, group: &mut Group) {
+        if std::mem::replace(&mut group.stall.is_reloading, true) {
+            return;
+        }
+        let (this, number) = (Rc::clone(self), group.number);
+        drop(runtime::spawn(async move {
+            while this.reload_next_keys(number).await.is_some() {}
+            this.get_mut(number).stall.is_reloading = false;
+        }));
+    }
+
+    /// Prefetches the keys of the unapplied entries up to `upto` into the CPU cache. A follower has
+    /// not touched them yet, and the leader last did when it evaluated the writes.
+    fn prefetch_committed(&self, group: &Group, upto: LogIndex) {
+        let first = group.machine.applied.0 + 1;
+        if group.number == PLACEMENT_GROUP || upto.0 <= first {
+            return; // A single entry has no other lookups to overlap with.
+        }
+        let mut hints = Vec::with_capacity((upto.0 - first) as usize + 1);
+        for index in first..=upto.0 {
+            if PREFETCH_KEY_COUNT_MAX <= hints.len() {
+                break;
+            }
+            let entry = group.core.entry(LogIndex(index));
+            let Some(Payload::Application(payload)) = entry.map(|entry| &entry.payload) else {
+                continue;
+            };
+            let Ok(batch) = Batch::decode(payload) else { continue };
+            hints.extend(batch.operations().map(|operation| {
+                let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
+                store::Hint::new(slots::slot(key), key)
+            }));
+        }
+        self.storage.store().prefetch(hints.into_iter());
+    }
+
     fn apply_next(&self, group: &mut Group) {
         let index = group.machine.applied.next();
         let entry = group.core.entry(index).expect("the core retains unapplied entries");
@@ -130,28 +177,6 @@ impl Groups {
         }
     }
 
-    /// Whether the entry refers to a key that may be spilled, and so cannot be applied yet.
-    pub(crate) fn needs_spilled_keys(&self, payload: &Payload) -> bool {
-        let (store, Payload::Application(payload)) = (self.storage.store(), payload) else {
-            return false;
-        };
-        store.spilled_len() != 0
-            && keys_of(payload).any(|key| store.may_be_spilled(slots::slot(key), key))
-    }
-
-    /// Starts a task that reloads the spilled keys of the group's unapplied entries and then
-    /// resumes applying. Does nothing if that task is running.
-    pub(crate) fn reload_spilled_keys(self: &Rc<Self>, group: &mut Group) {
-        if std::mem::replace(&mut group.stall.is_reloading, true) {
-            return;
-        }
-        let (this, number) = (Rc::clone(self), group.number);
-        drop(runtime::spawn(async move {
-            while this.reload_next_keys(number).await.is_some() {}
-            this.get_mut(number).stall.is_reloading = false;
-        }));
-    }
-
     /// Reloads one batch of keys and applies the entries that waited for them. Returns `None` when
     /// the task should end.
     async fn reload_next_keys(self: &Rc<Self>, number: u32) -> Option<()> {
@@ -211,31 +236,6 @@ impl Groups {
         };
         counts.retain(is_cheaper);
         counts.into_keys().collect()
-    }
-
-    /// Prefetches the keys of the unapplied entries up to `upto` into the CPU cache. A follower has
-    /// not touched them yet, and the leader last did when it evaluated the writes.
-    pub(crate) fn prefetch_committed(&self, group: &Group, upto: LogIndex) {
-        let first = group.machine.applied.0 + 1;
-        if group.number == PLACEMENT_GROUP || upto.0 <= first {
-            return; // A single entry has no other lookups to overlap with.
-        }
-        let mut hints = Vec::with_capacity((upto.0 - first) as usize + 1);
-        for index in first..=upto.0 {
-            if PREFETCH_KEY_COUNT_MAX <= hints.len() {
-                break;
-            }
-            let entry = group.core.entry(LogIndex(index));
-            let Some(Payload::Application(payload)) = entry.map(|entry| &entry.payload) else {
-                continue;
-            };
-            let Ok(batch) = Batch::decode(payload) else { continue };
-            hints.extend(batch.operations().map(|operation| {
-                let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-                store::Hint::new(slots::slot(key), key)
-            }));
-        }
-        self.storage.store().prefetch(hints.into_iter());
     }
 }
 

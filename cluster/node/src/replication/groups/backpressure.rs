@@ -20,6 +20,19 @@ use crate::transport::payload_size;
 const STALLED_ENTRY_COUNT_MAX: u64 = 4_096;
 
 impl Groups {
+    /// Passes a peer's message to a group, without the entries that the log has no space for.
+    pub(crate) fn receive(self: &Rc<Self>, number: u32, from: ReplicaId, mut message: Message) {
+        if let Message::Accept { ballot, after, payloads, .. } = &mut message {
+            self.trim_to_free_space(number, *ballot, after.next(), payloads);
+        }
+        if let Message::Promise { accepted, .. } = &message
+            && !self.has_space_for(number, accepted)
+        {
+            return; // Treated as lost, so that a replica which has these entries becomes leader.
+        }
+        self.step(number, Input::Receive { from, message });
+    }
+
     /// Truncates the payloads of an `Accept` to those that fit. `first` is the index of the first
     /// payload.
     pub(crate) fn trim_to_free_space(
@@ -61,17 +74,6 @@ impl Groups {
         payloads.truncate(count);
     }
 
-    /// Whether the entry at `index` would replace an unapplied entry of an older ballot.
-    ///
-    /// Such an entry gets space beyond the limit. Unapplied entries reserve space until they are
-    /// applied, which requires the new leader's values. If those were dropped, a full log would
-    /// stay full.
-    fn replaces_unapplied(&self, number: u32, ballot: Ballot, index: LogIndex) -> bool {
-        let group = self.get(number);
-        let is_older = |entry: &Entry| entry.ballot < ballot;
-        group.unapplied.contains(index) && group.core.entry(index).is_some_and(is_older)
-    }
-
     /// Whether the log has space for this replica's unapplied entries and for those in a peer's
     /// `Promise`. A candidate must append all of them if it wins, so without the space it must not
     /// win.
@@ -101,16 +103,14 @@ impl Groups {
                 || PENDING_SIZE_MAX as u64 <= self.storage.unapplied_bytes())
     }
 
-    /// Passes a peer's message to a group, without the entries that the log has no space for.
-    pub(crate) fn receive(self: &Rc<Self>, number: u32, from: ReplicaId, mut message: Message) {
-        if let Message::Accept { ballot, after, payloads, .. } = &mut message {
-            self.trim_to_free_space(number, *ballot, after.next(), payloads);
-        }
-        if let Message::Promise { accepted, .. } = &message
-            && !self.has_space_for(number, accepted)
-        {
-            return; // Treated as lost, so that a replica which has these entries becomes leader.
-        }
-        self.step(number, Input::Receive { from, message });
+    /// Whether the entry at `index` would replace an unapplied entry of an older ballot.
+    ///
+    /// Such an entry gets space beyond the limit. Unapplied entries reserve space until they are
+    /// applied, which requires the new leader's values. If those were dropped, a full log would
+    /// stay full.
+    fn replaces_unapplied(&self, number: u32, ballot: Ballot, index: LogIndex) -> bool {
+        let group = self.get(number);
+        let is_older = |entry: &Entry| entry.ballot < ballot;
+        group.unapplied.contains(index) && group.core.entry(index).is_some_and(is_older)
     }
 }

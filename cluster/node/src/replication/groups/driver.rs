@@ -26,10 +26,10 @@ use crate::state_machine::MetaRecord;
 use crate::storage::to_log_record;
 
 /// The records of one `Effect::Persist`, appended but not durable yet.
-pub(crate) struct Unflushed {
+pub(super) struct Unflushed {
     /// Sequence number of the last record.
     sequence: Sequence,
-    pub(crate) since: Micros,
+    pub(super) since: Micros,
     group: u32,
     token: Token,
     /// Number of elements of `Groups::unflushed_facts` that belong to this batch.
@@ -37,30 +37,48 @@ pub(crate) struct Unflushed {
 }
 
 impl Groups {
-    /// Appends the group's unapplied entries again, so that a replay from a new checkpoint finds
-    /// them. Returns the sequence number of the last one.
-    pub(crate) fn reappend_unapplied(&self, group: &mut Group) -> Option<Sequence> {
-        let last = group.core.status().last;
-        let mut index = group.machine.applied.next();
-        let mut upto = None;
-        while index <= last {
-            if let Some(entry) = group.core.entry(index) {
-                let payload = entry::encode(&entry.payload);
-                let record = Record {
-                    kind: RecordKind::Entry,
-                    stream: group.number,
-                    position: index.0,
-                    stamp: [entry.ballot.round, entry.ballot.replica.0],
-                    commit: group.machine.applied.0,
-                    payload: &payload,
-                };
-                let (sequence, location) = self.storage.append(&record);
-                upto = Some(sequence);
-                group.unapplied.insert(index, location);
+    /// Handles the engine's completions until the log is closed. Ends the process if the disk
+    /// fails.
+    pub(crate) async fn run_engine(self: Rc<Self>) {
+        let (mut events, mut flushed) = (Vec::new(), Vec::new());
+        loop {
+            let polled = std::future::poll_fn(|context| {
+                self.storage.engine_mut().poll(context, &mut events)
+            });
+            if let Err(error) = polled.await {
+                runtime::process::fail_now(format!("the disk failed: {error}"));
             }
-            index = index.next();
+            for event in events.drain(..) {
+                let on_durable = |sequence: Sequence| {
+                    self.peers.set_durable(sequence.0);
+                    self.on_flushed(sequence, &mut flushed);
+                };
+                if !self.storage.complete(event, on_durable) {
+                    return;
+                }
+            }
         }
-        upto
+    }
+
+    /// Ticks the groups until the node shuts down.
+    pub(crate) async fn run_ticks(self: Rc<Self>) {
+        let mut last_flush = self.storage.last_flush();
+        while !self.context.is_closing() {
+            runtime::sleep(self.until_next_tick()).await;
+            let before = std::mem::replace(&mut last_flush, self.storage.last_flush());
+            // Repeating the last token tells a core that the disk is busy and not hung.
+            let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
+            let now = now();
+            for (number, group) in (0..).zip(&self.groups) {
+                if is_disk_busy {
+                    let persisted = group.borrow().persisted;
+                    self.step(number, Input::Persisted(persisted));
+                }
+                if group.borrow().core.due_at() <= now {
+                    self.step(number, Input::Tick);
+                }
+            }
+        }
     }
 
     /// Passes an input to a group and executes its effects. Drops the input if the group cannot
@@ -95,6 +113,111 @@ impl Groups {
             next = inputs.pop_front();
         }
         self.scratch.set((effects, inputs));
+    }
+
+    /// Appends the group's unapplied entries again, so that a replay from a new checkpoint finds
+    /// them. Returns the sequence number of the last one.
+    pub(crate) fn reappend_unapplied(&self, group: &mut Group) -> Option<Sequence> {
+        let last = group.core.status().last;
+        let mut index = group.machine.applied.next();
+        let mut upto = None;
+        while index <= last {
+            if let Some(entry) = group.core.entry(index) {
+                let payload = entry::encode(&entry.payload);
+                let record = Record {
+                    kind: RecordKind::Entry,
+                    stream: group.number,
+                    position: index.0,
+                    stamp: [entry.ballot.round, entry.ballot.replica.0],
+                    commit: group.machine.applied.0,
+                    payload: &payload,
+                };
+                let (sequence, location) = self.storage.append(&record);
+                upto = Some(sequence);
+                group.unapplied.insert(index, location);
+            }
+            index = index.next();
+        }
+        upto
+    }
+
+    /// Whether an append is pending and the disk has completed no flush for the maximum election
+    /// timeout. This node should then transfer leadership.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        let unflushed = self.unflushed.borrow();
+        let Some(oldest) = unflushed.front() else { return false };
+        let idle = now().since(oldest.since.max(self.storage.last_flush()));
+        self.context.config().timing.election_max < idle
+    }
+
+    /// Transfers leadership of the groups that wait for a read from a hung disk. A core detects a
+    /// hung disk only when it has a write pending.
+    pub(crate) fn transfer_if_reads_stall(self: &Rc<Self>) {
+        let Some(since) = self.storage.oldest_read() else {
+            return;
+        };
+        let last_completion = self.storage.last_completion();
+        if now().since(since.max(last_completion)) <= self.context.config().timing.election_max
+            || core_bugs::planted(core_bugs::Bug::HungLeaderBeatsOn)
+        {
+            return;
+        }
+        for (number, group) in (0..).zip(&self.groups) {
+            if 1 < Rc::strong_count(&group.borrow().deposed) || group.borrow().is_stalled() {
+                self.step(number, Input::Transfer(None));
+            }
+        }
+    }
+
+    /// Handles a flush up to `sequence`: sends the messages that were held for it and notifies the
+    /// cores. Each core gets one `Input::Persisted` for all of its batches. `flushed` is an empty
+    /// scratch buffer for group numbers.
+    fn on_flushed(self: &Rc<Self>, sequence: Sequence, flushed: &mut Vec<u32>) {
+        let now = now();
+
+        while let Some(done) = self.next_flushed(sequence) {
+            self.commit_us.borrow_mut().record(now.since(done.since).0);
+            for fact in self.unflushed_facts.borrow_mut().drain(..done.fact_count) {
+                observe(self.context.replica(), done.group, || fact);
+            }
+            self.get_mut(done.group).persisted = done.token;
+            flushed.push(done.group);
+        }
+        flushed.sort_unstable();
+        flushed.dedup();
+        for number in flushed.drain(..) {
+            let mut group = self.get_mut(number);
+            let token = group.persisted;
+            while group.held_messages.front().is_some_and(|(held, ..)| *held <= token) {
+                let (_, to, message) =
+                    group.held_messages.pop_front().expect("the queue is not empty");
+                self.peers.consensus(to, number, message);
+            }
+            if !self.context.is_closing() {
+                // Skipped during shutdown, because the step may append to the closing log.
+                self.step_group(&mut group, Input::Persisted(token));
+            }
+        }
+    }
+
+    fn next_flushed(&self, sequence: Sequence) -> Option<Unflushed> {
+        self.unflushed.borrow_mut().pop_front_if(|front| front.sequence <= sequence)
+    }
+
+    /// Returns the time until a core is due, at most until the next heartbeat. An input during the
+    /// sleep cannot make a core due before that heartbeat, so the sleep is never interrupted.
+    fn until_next_tick(&self) -> Duration {
+        let now = now();
+        let groups = self.groups.iter().map(|group| group.borrow());
+        // Skip the groups that ignore ticks. They would stay due, and this task would spin.
+        let takes_ticks = |group: &std::cell::Ref<'_, Group>| {
+            !group.installing && !group.must_ignore(&Input::Tick)
+        };
+        let due = groups.filter(takes_ticks).map(|group| group.core.due_at()).min();
+        let next_heartbeat = self.context.config().timing.next_heartbeat(now);
+        Duration::from_micros(
+            due.map_or(next_heartbeat, |due| due.min(next_heartbeat)).since(now).0,
+        )
     }
 
     fn execute_effect(
@@ -150,39 +273,6 @@ impl Groups {
         }
     }
 
-    fn role_changed(&self, group: &mut Group, role: Role) {
-        let was_leader = group.is_leader();
-        group.role = role;
-        if role == Role::Leader {
-            let status = group.core.status();
-            group.term = LeaderTerm { ballot: status.promised, opening: status.last.0 };
-            self.elected.notify_waiters();
-        }
-        count(&self.role_changes);
-        match role {
-            Role::Follower { leader: Some(leader) } => {
-                self.forwarder.leader_changed(group.number, leader)
-            }
-            Role::Leader => self.forwarder.leader_changed(group.number, self.context.replica()),
-            Role::Follower { leader: None } | Role::Candidate => (),
-        }
-        if was_leader && !group.is_leader() {
-            for waiter in group.abandon_waiters().into_values() {
-                waiter.recipient.deliver(ProposalResult::Unknown);
-            }
-        }
-        if was_leader != group.is_leader() {
-            group.follower_state.note_leadership_change();
-            group.expiry_index = LogIndex(0); // What was proposed may never be applied.
-            tracing::debug!(group = group.number, leads = !was_leader, "leadership changed");
-            count(&self.leader_changes);
-        }
-        observe(self.context.replica(), group.number, || Fact::Role {
-            role,
-            ballot: group.core.promised(),
-        });
-    }
-
     fn persist(
         &self,
         group: &mut Group,
@@ -232,126 +322,36 @@ impl Groups {
         self.unflushed.borrow_mut().push_back(unflushed);
     }
 
-    /// Handles a flush up to `sequence`: sends the messages that were held for it and notifies the
-    /// cores. Each core gets one `Input::Persisted` for all of its batches. `flushed` is an empty
-    /// scratch buffer for group numbers.
-    fn on_flushed(self: &Rc<Self>, sequence: Sequence, flushed: &mut Vec<u32>) {
-        let now = now();
-
-        while let Some(done) = self.next_flushed(sequence) {
-            self.commit_us.borrow_mut().record(now.since(done.since).0);
-            for fact in self.unflushed_facts.borrow_mut().drain(..done.fact_count) {
-                observe(self.context.replica(), done.group, || fact);
-            }
-            self.get_mut(done.group).persisted = done.token;
-            flushed.push(done.group);
+    fn role_changed(&self, group: &mut Group, role: Role) {
+        let was_leader = group.is_leader();
+        group.role = role;
+        if role == Role::Leader {
+            let status = group.core.status();
+            group.term = LeaderTerm { ballot: status.promised, opening: status.last.0 };
+            self.elected.notify_waiters();
         }
-        flushed.sort_unstable();
-        flushed.dedup();
-        for number in flushed.drain(..) {
-            let mut group = self.get_mut(number);
-            let token = group.persisted;
-            while group.held_messages.front().is_some_and(|(held, ..)| *held <= token) {
-                let (_, to, message) =
-                    group.held_messages.pop_front().expect("the queue is not empty");
-                self.peers.consensus(to, number, message);
+        count(&self.role_changes);
+        match role {
+            Role::Follower { leader: Some(leader) } => {
+                self.forwarder.leader_changed(group.number, leader)
             }
-            if !self.context.is_closing() {
-                // Skipped during shutdown, because the step may append to the closing log.
-                self.step_group(&mut group, Input::Persisted(token));
+            Role::Leader => self.forwarder.leader_changed(group.number, self.context.replica()),
+            Role::Follower { leader: None } | Role::Candidate => (),
+        }
+        if was_leader && !group.is_leader() {
+            for waiter in group.abandon_waiters().into_values() {
+                waiter.recipient.deliver(ProposalResult::Unknown);
             }
         }
-    }
-
-    fn next_flushed(&self, sequence: Sequence) -> Option<Unflushed> {
-        self.unflushed.borrow_mut().pop_front_if(|front| front.sequence <= sequence)
-    }
-
-    /// Handles the engine's completions until the log is closed. Ends the process if the disk
-    /// fails.
-    pub(crate) async fn run_engine(self: Rc<Self>) {
-        let (mut events, mut flushed) = (Vec::new(), Vec::new());
-        loop {
-            let polled = std::future::poll_fn(|context| {
-                self.storage.engine_mut().poll(context, &mut events)
-            });
-            if let Err(error) = polled.await {
-                runtime::process::fail_now(format!("the disk failed: {error}"));
-            }
-            for event in events.drain(..) {
-                let on_durable = |sequence: Sequence| {
-                    self.peers.set_durable(sequence.0);
-                    self.on_flushed(sequence, &mut flushed);
-                };
-                if !self.storage.complete(event, on_durable) {
-                    return;
-                }
-            }
+        if was_leader != group.is_leader() {
+            group.follower_state.note_leadership_change();
+            group.expiry_index = LogIndex(0); // That entry may never be applied.
+            tracing::debug!(group = group.number, leads = !was_leader, "leadership changed");
+            count(&self.leader_changes);
         }
-    }
-
-    /// Ticks the groups until the node shuts down.
-    pub(crate) async fn run_ticks(self: Rc<Self>) {
-        let mut last_flush = self.storage.last_flush();
-        while !self.context.is_closing() {
-            runtime::sleep(self.until_next_tick()).await;
-            let before = std::mem::replace(&mut last_flush, self.storage.last_flush());
-            // Repeating the last token tells a core that the disk is busy and not hung.
-            let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
-            let now = now();
-            for (number, group) in (0..).zip(&self.groups) {
-                if is_disk_busy {
-                    let persisted = group.borrow().persisted;
-                    self.step(number, Input::Persisted(persisted));
-                }
-                if group.borrow().core.due_at() <= now {
-                    self.step(number, Input::Tick);
-                }
-            }
-        }
-    }
-
-    /// Whether an append is pending and the disk has completed no flush for the maximum election
-    /// timeout. This node should then transfer leadership.
-    pub(crate) fn is_disk_stalled(&self) -> bool {
-        let unflushed = self.unflushed.borrow();
-        let Some(oldest) = unflushed.front() else { return false };
-        let idle = now().since(oldest.since.max(self.storage.last_flush()));
-        self.context.config().timing.election_max < idle
-    }
-
-    /// Returns the time until a core is due, at most until the next heartbeat. An input during the
-    /// sleep cannot make a core due before that heartbeat, so the sleep is never interrupted.
-    fn until_next_tick(&self) -> Duration {
-        let now = now();
-        let groups = self.groups.iter().map(|group| group.borrow());
-        // Skip the groups that ignore ticks. They would stay due, and this task would spin.
-        let takes_ticks = |group: &std::cell::Ref<'_, Group>| {
-            !group.installing && !group.must_ignore(&Input::Tick)
-        };
-        let due = groups.filter(takes_ticks).map(|group| group.core.due_at()).min();
-        let next_heartbeat = self.context.config().timing.next_heartbeat(now);
-        Duration::from_micros(
-            due.map_or(next_heartbeat, |due| due.min(next_heartbeat)).since(now).0,
-        )
-    }
-
-    /// Transfers leadership of the groups that wait for a read from a hung disk. A core detects a
-    /// hung disk only when it has a write pending.
-    pub(crate) fn transfer_if_reads_stall(self: &Rc<Self>) {
-        let Some(since) = self.storage.oldest_read() else {
-            return;
-        };
-        let last_completion = self.storage.last_completion();
-        if now().since(since.max(last_completion)) <= self.context.config().timing.election_max
-            || core_bugs::planted(core_bugs::Bug::HungLeaderBeatsOn)
-        {
-            return;
-        }
-        for (number, group) in (0..).zip(&self.groups) {
-            if 1 < Rc::strong_count(&group.borrow().deposed) || group.borrow().is_stalled() {
-                self.step(number, Input::Transfer(None));
-            }
-        }
+        observe(self.context.replica(), group.number, || Fact::Role {
+            role,
+            ballot: group.core.promised(),
+        });
     }
 }

@@ -35,7 +35,7 @@ const FAILED_CYCLES_MAX: u32 = 3;
 
 /// The state of making space for snapshots.
 #[derive(Default)]
-pub(crate) struct SpaceReservation {
+pub(super) struct SpaceReservation {
     /// Until this time on the monotonic clock, snapshots are accepted one at a time.
     until_us: Cell<u64>,
     /// The headroom in bytes that compaction should reach, or 0. No snapshot is accepted until it
@@ -49,7 +49,7 @@ pub(crate) struct SpaceReservation {
 
 impl SnapshotReceiver {
     /// Whether a snapshot of this group may start now.
-    pub(crate) fn admits_snapshot(&self, number: u32) -> bool {
+    pub(super) fn admits_snapshot(&self, number: u32) -> bool {
         let has_others = || {
             self.are_snapshots_arriving()
                 && self.inbound.borrow().keys().any(|other| *other != number)
@@ -58,7 +58,7 @@ impl SnapshotReceiver {
     }
 
     /// Handles an abandoned snapshot. If space is low, starts to make space for the next attempt.
-    pub(crate) fn note_abandoned(self: &Rc<Self>, inbound: &Inbound) {
+    pub(super) fn note_abandoned(self: &Rc<Self>, inbound: &Inbound) {
         if !self.quota.is_low_on_space() || planted(Bug::ArrivalsCrowd) {
             return;
         }
@@ -78,19 +78,6 @@ impl SnapshotReceiver {
             drop(runtime::spawn(Rc::clone(self).discard_old_keys(number, index, headroom)));
         }
         self.reservation.request(headroom);
-    }
-
-    /// Discards the shard's old keys if a snapshot at `index` covers all that this replica has
-    /// accepted, then requests `headroom` bytes again.
-    async fn discard_old_keys(self: Rc<Self>, number: u32, index: LogIndex, headroom: u64) {
-        let (applied, last) = {
-            let group = self.groups.get(number);
-            (group.machine().applied, group.core().status().last)
-        };
-        if LogIndex(0) < applied && last < index {
-            self.give_up(number, last).await;
-            self.reservation.request(headroom);
-        }
     }
 
     /// Plans a compaction cycle that frees space for a snapshot. Returns `None` if none is needed
@@ -123,7 +110,7 @@ impl SnapshotReceiver {
     /// Unapplied entries that wait for the snapshot reserve space until it is installed, so each
     /// could wait for the other forever. To prevent that, space is granted beyond the limit until
     /// the grant covers their reservation.
-    pub(crate) fn has_space_for_snapshot(&self, number: u32) -> bool {
+    pub(super) fn has_space_for_snapshot(&self, number: u32) -> bool {
         if !self.storage.is_backlogged() && self.quota.is_out_of_space() {
             let reserved = 2 * self.groups.get(number).unapplied().bytes();
             if self.storage.engine().granted_space() < reserved {
@@ -142,20 +129,33 @@ impl SnapshotReceiver {
     pub(crate) fn note_futile(&self) {
         self.reservation.note_futile();
     }
+
+    /// Discards the shard's old keys if a snapshot at `index` covers all that this replica has
+    /// accepted, then requests `headroom` bytes again.
+    async fn discard_old_keys(self: Rc<Self>, number: u32, index: LogIndex, headroom: u64) {
+        let (applied, last) = {
+            let group = self.groups.get(number);
+            (group.machine().applied, group.core().status().last)
+        };
+        if LogIndex(0) < applied && last < index {
+            self.give_up(number, last).await;
+            self.reservation.request(headroom);
+        }
+    }
 }
 
 impl SpaceReservation {
-    pub(crate) fn needs_space(&self) -> bool {
+    fn needs_space(&self) -> bool {
         self.headroom_wanted.get() != 0
     }
 
     /// Counts a cycle that gained no space or could not be planned.
-    pub(crate) fn note_futile(&self) {
+    fn note_futile(&self) {
         self.failed_cycles.set(self.failed_cycles.get() + 1);
     }
 
     /// Extends the one-at-a-time period when a chunk arrives, because a transfer can take minutes.
-    pub(crate) fn note_arrival(&self) {
+    pub(super) fn note_arrival(&self) {
         if self.is_active() {
             self.extend();
         }
