@@ -60,7 +60,8 @@ impl ClusterClient {
                 }
             }
         }
-        let text = format!("ERR sent on {MOVED_COUNT_MAX} times: the nodes do not agree who leads");
+        let text =
+            format!("ERR redirected {MOVED_COUNT_MAX} times: the nodes disagree about the leader");
         Err(ClientError::Server(text))
     }
 

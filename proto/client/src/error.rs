@@ -24,7 +24,7 @@ pub enum ClientError {
     /// The connection was lost. Commands without a reply may have been executed, or may still be.
     /// Reconnect to continue.
     #[error(
-        "the connection to {address} ended before the reply; what was asked may have been done"
+        "the connection to {address} closed before the reply; the command may have been executed"
     )]
     Disconnected {
         /// The node's address.
@@ -35,7 +35,7 @@ pub enum ClientError {
 
     /// No reply arrived in time. As with `Disconnected`, the outcome is unknown and the connection
     /// is unusable.
-    #[error("{address} did not answer within {after:?}; what was asked may have been done")]
+    #[error("{address} did not reply within {after:?}; the command may have been executed")]
     TimedOut {
         /// The node's address.
         address: SocketAddr,
@@ -50,7 +50,7 @@ pub enum ClientError {
 
     /// The reply is not valid RESP or exceeds a limit. As with `Disconnected`, the outcome is
     /// unknown and the connection is unusable.
-    #[error("{address} does not answer as a node would")]
+    #[error("{address} sent an invalid reply")]
     Protocol {
         /// The node's address.
         address: SocketAddr,

@@ -115,7 +115,8 @@ impl SnapshotClient {
         match client.ask(&[b"CLUSTER", b"MYID"]).await? {
             Reply::Bulk(id) if id.ends_with(cluster) => Ok(client),
             _ => {
-                let source = io::Error::other("a node of another cluster answers there");
+                let source =
+                    io::Error::other("the node at this address belongs to another cluster");
                 Err(ClientError::Refused { address, source })
             }
         }
@@ -212,7 +213,7 @@ pub fn is_retryable(error: &ClientError) -> bool {
 
 fn unexpected_reply() -> ClientError {
     ClientError::Server(
-        "ERR the node gave an answer of an unknown kind: is it another server, or another release?"
+        "ERR unexpected reply: the server is not Evenkeel or runs an incompatible release"
             .to_string(),
     )
 }

@@ -311,7 +311,7 @@ fn keyspace_error(index: i64) -> String {
         .map(|(number, name)| format!("{number} ({name})"))
         .collect();
     format!(
-        "ERR DB index is out of range: {index} is no keyspace, there are {}",
+        "ERR DB index is out of range: keyspace {index} does not exist, the keyspaces are {}",
         known.join(" and ")
     )
 }

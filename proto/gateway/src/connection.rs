@@ -327,7 +327,7 @@ impl<S: Service> Connection<S> {
     fn warn_of_http(&self) {
         tracing::warn!(
             id = self.client.id, address = %self.client.address,
-            "a client that speaks HTTP was cut off: a web page may have tried to give commands"
+            "disconnected a client that sent HTTP: a web page may have tried to run commands"
         );
     }
 
@@ -467,7 +467,7 @@ impl<S: Service> Connection<S> {
     fn record_output_overflow(&self, unread_bytes: usize) {
         tracing::warn!(
             id = self.client.id, address = %self.client.address, unread_bytes,
-            "a client that does not read its replies was cut off"
+            "disconnected a client that is not reading its replies"
         );
         self.shared.metrics.connections_output_closed.add(1);
     }

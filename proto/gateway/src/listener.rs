@@ -55,7 +55,7 @@ pub(crate) async fn drain<S: Service>(shared: &Shared<S>) {
     }
     let left = shared.clients.len();
     if left > 0 {
-        tracing::warn!(left, "connections were closed before their commands had ended");
+        tracing::warn!(left, "shutdown timed out; closing connections with commands in flight");
         shared.clients.for_each(|client| client.close(CloseReason::Killed));
     }
 }

@@ -182,8 +182,9 @@ pub(crate) fn encode(reply: &Reply, protocol: Protocol, size_max: usize, output:
     let size = output.len() - size_before;
     if size_max < size {
         output.truncate(size_before);
-        let text =
-            format!("ERR the reply is {size} bytes, at most {size_max} can be sent: ask for less");
+        let text = format!(
+            "ERR the reply is {size} bytes, at most {size_max} can be sent: request less data"
+        );
         write_error(&text, output);
     }
 }

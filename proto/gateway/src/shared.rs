@@ -194,7 +194,7 @@ impl<S: Service> Shared<S> {
                 let unread_bytes = client.output_bytes.get();
                 tracing::warn!(
                     id = client.id, address = %client.address, unread_bytes,
-                    "a client that does not read its replies was cut off"
+                    "disconnected a client that is not reading its replies"
                 );
                 self.metrics.connections_output_closed.add(1);
                 client.stalled_us.set(0); // Count the disconnection only once.

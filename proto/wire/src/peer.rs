@@ -82,13 +82,13 @@ pub enum Message {
 #[non_exhaustive]
 pub enum PeerError {
     /// The remote side uses a different protocol.
-    #[error("this is not a peer: its frame starts with {found:#06x}, ours with {MAGIC:#06x}")]
+    #[error("not an Evenkeel peer: frame magic is {found:#06x}, expected {MAGIC:#06x}")]
     Magic {
         /// The first two bytes.
         found: u16,
     },
     /// The peer runs a newer release. Upgrade this node.
-    #[error("the peer speaks version {found}, this node up to {VERSION}")]
+    #[error("the peer uses protocol version {found}, but this node supports up to {VERSION}")]
     Version {
         /// The peer's protocol version.
         found: u8,
@@ -106,7 +106,7 @@ pub enum PeerError {
         part: &'static str,
     },
     /// The frame kind is unknown to this release.
-    #[error("the frame's kind is {found}, which this node does not know")]
+    #[error("unknown frame kind {found}")]
     Kind {
         /// The kind in the header.
         found: u8,

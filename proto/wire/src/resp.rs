@@ -134,7 +134,7 @@ pub enum ProtocolError {
     InlineTooLarge,
     /// The input looks like HTTP. A web page can make a browser send lines of the page's choosing
     /// to any port (cross-protocol scripting).
-    #[error("ERR Protocol error: this is no web server, and takes no commands from web pages")]
+    #[error("ERR Protocol error: HTTP requests are not accepted on this port")]
     Http,
     /// An inline command has an unterminated quote, or a closing quote within a word.
     #[error("ERR Protocol error: unbalanced quotes in request")]

@@ -74,7 +74,7 @@ fn reply(command: &str, subcommand: &str, option: &str, count: usize) -> Option<
             "The latency monitor is off. Latencies are in INFO commandstats and in SLOWLOG GET.",
         ),
         ("MEMORY", "DOCTOR", "") => {
-            Reply::text("Memory in use and its budget are in INFO memory and INFO evenkeel.")
+            Reply::text("See INFO memory and INFO evenkeel for memory usage and limits.")
         }
         ("MEMORY", "PURGE", "") => Reply::OK,
         ("ACL", "GETUSER", "DEFAULT") => Reply::Map(vec![
@@ -87,7 +87,8 @@ fn reply(command: &str, subcommand: &str, option: &str, count: usize) -> Option<
         ]),
         ("ACL", "GETUSER", _) if count == 3 => Reply::Null,
         ("ACL", "SETUSER" | "DELUSER" | "SAVE" | "LOAD", _) => Reply::error(
-            "ERR there are no accounts: everybody is the user 'default', who may do everything",
+            "ERR user accounts are not supported: every client is the user 'default', \
+             with all permissions",
         ),
         // Test suites and tools use these for cleanup. There are no scripts, so there is nothing to
         // delete.

@@ -180,7 +180,8 @@ fn check_allowed(command: &Command<'_>) -> Result<(), String> {
         | Command::DbSize
         | Command::FlushDb
         | Command::FlushAll => Err(format!(
-            "{NOT_ALLOWED_IN_MULTI}: it reaches every shard, and a transaction stays within one hash slot"
+            "{NOT_ALLOWED_IN_MULTI}: it accesses every shard, but a transaction is \
+             limited to one hash slot"
         )),
         Command::Hello(_)
         | Command::Auth { .. }
@@ -211,7 +212,8 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
                 local_size += encoded_size(&reply);
                 if size_max < local_size {
                     return Outcome::error(format!(
-                        "ERR the reply would be more than {size_max} bytes (`reply_size_max`): nothing was done"
+                        "ERR the reply would be more than {size_max} bytes \
+                         (`reply_size_max`): no data command was executed"
                     ));
                 }
                 local.push((position, reply));

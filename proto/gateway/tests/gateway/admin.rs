@@ -43,7 +43,8 @@ fn simple_commands_reply_like_redis() {
             ("AUTH me any", "-WRONGPASS invalid username-password pair or user is disabled.|"),
             (
                 "SELECT 7",
-                "-ERR DB index is out of range: 7 is no keyspace, there are 0 (default) and 1 (cache)|",
+                "-ERR DB index is out of range: keyspace 7 does not exist, the keyspaces \
+                 are 0 (default) and 1 (cache)|",
             ),
             ("LPUSH a b", "-ERR unknown command 'LPUSH', with args beginning with: 'a' 'b' |"),
             ("CLIENT NONSENSE", "-ERR unknown subcommand 'NONSENSE'. Try CLIENT HELP.|"),
@@ -141,7 +142,7 @@ fn admin_commands_reply_with_their_result() {
         let syntax = "-ERR syntax error|";
         client.check("EVENKEEL BALANCE a", syntax).await;
         client.check("EVENKEEL BALANCE WITHOUT", syntax).await;
-        let number = "-ERR a shard is a number: see EVENKEEL SHARDS|";
+        let number = "-ERR invalid shard number: see EVENKEEL SHARDS|";
         client.check("EVENKEEL MOVE -1 a", number).await;
         client.check("EVENKEEL TRANSFER 65536", number).await;
     });

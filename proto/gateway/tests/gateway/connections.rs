@@ -223,7 +223,7 @@ fn http_requests_cannot_run_commands() {
         ] {
             let mut browser = server.connect().await;
             browser.send(request.as_bytes()).await;
-            browser.skip_past("-ERR Protocol error: this is no web server").await;
+            browser.skip_past("-ERR Protocol error: HTTP requests are not accepted").await;
             browser.read_to_end().await;
             server.connect().await.check("GET page", "$-1|").await;
         }

@@ -249,7 +249,8 @@ fn oversized_reply_becomes_an_error() {
     with_gateway(Limits { output_size_max: 200_000, ..Limits::default() }, async |server| {
         let mut client = server.connect().await;
         let value = "v".repeat(250_000);
-        let error = "-ERR the reply is 250011 bytes, at most 100000 can be sent: ask for less|";
+        let error =
+            "-ERR the reply is 250011 bytes, at most 100000 can be sent: request less data|";
         for key in ["big", "slow:big"] {
             client.check(&format!("SET {key} {value}"), "+OK|").await;
             client.check(&format!("GET {key}"), error).await;

@@ -25,33 +25,34 @@ pub struct Damage {
 #[non_exhaustive]
 pub enum Fault {
     /// The file is not a backup, or its first bytes are corrupt.
-    #[error("this is not a backup of Evenkeel, or its beginning is damaged")]
+    #[error("this is not a backup created by Evenkeel, or its header is corrupt")]
     NotABackup,
     /// The file has a newer format version. It is not corrupt, and a newer release can read it.
     #[error(
-        "it is of format {0}, this release reads up to {VERSION}: use the release that wrote it"
+        "the backup has format version {0}, but this release supports up to {VERSION}: \
+         use the release that wrote it"
     )]
     Newer(u8),
     /// The file ends before the last frame is complete.
-    #[error("the file ends here, and the backup does not: it was cut off")]
+    #[error("unexpected end of file: the backup is truncated")]
     Truncated,
     /// There are bytes after the last frame.
-    #[error("something follows the end of the backup")]
+    #[error("unexpected data after the end of the backup")]
     Trailing,
     /// The frame head is corrupt, or the frame belongs to another offset or another file.
-    #[error("the head of this part is damaged, or belongs elsewhere")]
+    #[error("the frame header is corrupt, or belongs to another offset or file")]
     Head,
     /// The body checksum does not match.
-    #[error("the bytes of this part are damaged: their checksum does not match")]
+    #[error("the frame body is corrupt: its checksum does not match")]
     Body,
     /// A frame is missing, duplicated or out of order.
-    #[error("another part belongs here")]
+    #[error("a frame is missing, duplicated or out of order")]
     Order,
     /// The checksums match, but the frame cannot be decoded.
-    #[error("this part cannot be understood")]
+    #[error("the frame is malformed")]
     Malformed,
     /// The totals recorded for a shard or for the file differ from the parts that were read.
-    #[error("the counts do not match what is in the file")]
+    #[error("the recorded totals do not match the contents of the file")]
     Counts,
     /// Every frame is valid, but the checksum over the whole file does not match.
     #[error("the checksum over the whole file does not match")]

@@ -187,12 +187,11 @@ fn parses_keyrange() {
     assert_error("KEYRANGE -", "ERR wrong number of arguments for 'keyrange' command");
     assert_error("KEYRANGE a b", "ERR min or max not valid string range item");
     assert_error("KEYRANGE - \"\"", "ERR min or max not valid string range item");
-    let bounds_error =
-        "ERR the lower end comes first, also with REV: `-` or a key, then a key or `+`";
+    let bounds_error = "ERR invalid range: min cannot be `+` and max cannot be `-`, even with REV";
     assert_error("KEYRANGE + - REV", bounds_error);
     assert_error("KEYRANGE - -", bounds_error);
-    let count =
-        "ERR COUNT is 1 to 10000: the next page begins behind the last key of this one, as `(key`";
+    let count = "ERR COUNT must be between 1 and 10000: to get more, continue from the \
+                 last key with `(key`";
     assert_error("KEYRANGE - + COUNT 0", count);
     assert_error("KEYRANGE - + COUNT 10001", count);
     assert_error("KEYRANGE - + COUNT x", "ERR value is not an integer or out of range");
@@ -275,8 +274,8 @@ fn parses_server_commands() {
     assert_parses("EVENKEEL SNAPSHOT BEGIN 9", Command::Evenkeel(begin));
     let end = EvenkeelCommand::Snapshot(SnapshotCommand::End { token: KEY });
     assert_parses("EVENKEEL SNAPSHOT END k", Command::Evenkeel(end));
-    assert_error("EVENKEEL SNAPSHOT NEXT a -1", "ERR the parts of a snapshot count from 0");
-    assert_error("EVENKEEL SNAPSHOT BEGIN all", "ERR a shard is a number: see EVENKEEL SHARDS");
+    assert_error("EVENKEEL SNAPSHOT NEXT a -1", "ERR snapshot part index must not be negative");
+    assert_error("EVENKEEL SNAPSHOT BEGIN all", "ERR invalid shard number: see EVENKEEL SHARDS");
     assert_error(
         "EVENKEEL SNAPSHOT END",
         "ERR wrong number of arguments for 'evenkeel|snapshot' command",
@@ -290,7 +289,7 @@ fn parses_server_commands() {
     assert_error("EVENKEEL SCRUB STOP", "ERR syntax error");
     assert_error("CONFIG SET a 1 b", "ERR wrong number of arguments for 'config|set' command");
     assert_error("SLOWLOG GET -2", "ERR count should be greater than or equal to -1");
-    assert_error("DEBUG SLEEP -1", "ERR a sleep is 0 to 3600 seconds");
+    assert_error("DEBUG SLEEP -1", "ERR sleep duration must be between 0 and 3600 seconds");
     assert_error("ACL CAT a b", "ERR wrong number of arguments for 'acl|cat' command");
     assert_error("MODULE", "ERR wrong number of arguments for 'module' command");
 }

@@ -59,10 +59,10 @@ fn decode_errors_state_the_cause() {
     }
     check(
         |bytes| bytes[..4].copy_from_slice(b"GET "),
-        "this is not a peer: its frame starts with 0x4547, ours with 0x4b45",
+        "not an Evenkeel peer: frame magic is 0x4547, expected 0x4b45",
     );
-    check(|bytes| bytes[2] = 2, "the peer speaks version 2, this node up to 1");
-    check(|bytes| bytes[3] = 99, "the frame's kind is 99, which this node does not know");
+    check(|bytes| bytes[2] = 2, "the peer uses protocol version 2, but this node supports up to 1");
+    check(|bytes| bytes[3] = 99, "unknown frame kind 99");
     check(
         |bytes| bytes[4..8].copy_from_slice(&(16 * 1024 * 1024 + 1u32).to_le_bytes()),
         "the frame's body is 16777217 bytes, at most 16777216 are allowed",

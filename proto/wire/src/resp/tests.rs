@@ -100,8 +100,7 @@ fn parses_inline_commands() {
 
 #[test]
 fn http_is_rejected_at_post_or_host_line() {
-    let http_error =
-        "ERR Protocol error: this is no web server, and takes no commands from web pages";
+    let http_error = "ERR Protocol error: HTTP requests are not accepted on this port";
     check("POST / HTTP/1.1\r\n", http_error);
     check("post /\r\n", http_error);
     check("Host: 127.0.0.1:7001\r\n", http_error);

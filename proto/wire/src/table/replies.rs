@@ -54,9 +54,7 @@ pub fn command_reply(query: &CommandQuery<'_>) -> Reply {
         CommandQuery::Info { names } | CommandQuery::Docs { names }
             if NAME_COUNT_MAX < names.count() =>
         {
-            Reply::error(format!(
-                "ERR at most {NAME_COUNT_MAX} commands can be asked about at once"
-            ))
+            Reply::error(format!("ERR at most {NAME_COUNT_MAX} command names are allowed"))
         }
         CommandQuery::All => Reply::Array(COMMANDS.iter().map(entry).collect()),
         CommandQuery::Count => Reply::Integer(COMMANDS.len() as i64),

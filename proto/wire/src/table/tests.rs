@@ -133,7 +133,7 @@ fn categories_and_help_list_existing_commands() {
         "HELP",
         "    Lists the subcommands.",
         "USAGE",
-        "    Returns how many bytes a key takes.",
+        "    Returns the memory used by a key, in bytes.",
     ];
     assert_eq!(lines, expected.map(Reply::simple));
 }

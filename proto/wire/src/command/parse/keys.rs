@@ -173,11 +173,11 @@ fn parse_bound(arg: &[u8]) -> Result<Bound<&[u8]>, CommandError> {
 }
 
 const BOUNDS_ERROR: CommandError = CommandError::Other(
-    "ERR the lower end comes first, also with REV: `-` or a key, then a key or `+`",
+    "ERR invalid range: min cannot be `+` and max cannot be `-`, even with REV",
 );
 
 const COUNT_ERROR: CommandError = CommandError::Other(
-    "ERR COUNT is 1 to 10000: the next page begins behind the last key of this one, as `(key`",
+    "ERR COUNT must be between 1 and 10000: to get more, continue from the last key with `(key`",
 );
 
 const _: () = assert!(KEY_RANGE_COUNT_MAX == 10_000, "`COUNT_ERROR` quotes this limit");

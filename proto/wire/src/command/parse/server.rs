@@ -108,11 +108,12 @@ fn snapshot<'a>(args: Args<'a>) -> Result<SnapshotCommand<'a>, CommandError> {
     }
 }
 
-const PART_ERROR: CommandError = CommandError::Other("ERR the parts of a snapshot count from 0");
+const PART_ERROR: CommandError =
+    CommandError::Other("ERR snapshot part index must not be negative");
 
 fn shard(args: Args<'_>, at: usize) -> Result<u16, CommandError> {
     let number = args.integer(at).ok().and_then(|number| u16::try_from(number).ok());
-    number.ok_or(CommandError::Other("ERR a shard is a number: see EVENKEEL SHARDS"))
+    number.ok_or(CommandError::Other("ERR invalid shard number: see EVENKEEL SHARDS"))
 }
 
 fn cluster<'a>(args: Args<'a>) -> Result<ClusterCommand<'a>, CommandError> {
@@ -196,7 +197,7 @@ fn sleep_ms(args: Args<'_>) -> Result<u64, CommandError> {
     let seconds = parse_float(args.arg(2)?).ok_or(CommandError::NotFloat)?;
     let ms = seconds * 1000.0;
     if !(0.0..=SLEEP_MS_MAX).contains(&ms) {
-        return Err(CommandError::Other("ERR a sleep is 0 to 3600 seconds"));
+        return Err(CommandError::Other("ERR sleep duration must be between 0 and 3600 seconds"));
     }
     Ok(ms as u64)
 }
