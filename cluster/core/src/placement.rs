@@ -487,32 +487,29 @@ impl fmt::Display for MapError {
         match self {
             MapError::UnknownNode(node) => write!(f, "the map has no node {:016x}", node.0),
             MapError::NotTheNode { name, old } => {
-                write!(f, "no node `{name}` with identity {:016x} is in the map", old.0)
+                write!(f, "the map has no node `{name}` with id {:016x}", old.0)
             }
             MapError::StaleEpoch { at, now } => {
-                write!(f, "the change was made for epoch {at}, the map is at {now}: look again")
+                write!(f, "the change was planned for epoch {at}, but the map is at {now}: retry")
             }
             MapError::UnknownName(name) => write!(f, "the map has no node `{name}`"),
-            MapError::NotExpected(name) => write!(f, "no node `{name}` is expected"),
+            MapError::NotExpected(name) => write!(f, "`{name}` is not a pending member"),
             MapError::OnlyCopy { name, shards } => {
-                write!(f, "{shards} shards have no other copy than that of `{name}`")
+                write!(f, "`{name}` holds the only replica of {shards} shards")
             }
             MapError::HasVotes { name, shards } => {
-                write!(f, "`{name}` votes on {shards} shards: drain it first")
+                write!(f, "`{name}` has replicas of {shards} shards: drain it first")
             }
             MapError::UnknownShard(shard) => write!(f, "the map has no shard {shard}"),
             MapError::Duplicate(what) => write!(f, "`{what}` would be in the map twice"),
             MapError::Count { what, count, max } => {
-                write!(f, "the map would have {count} {what}; it takes 1 to {max}")
+                write!(f, "the map would have {count} {what}; the allowed range is 1 to {max}")
             }
             MapError::TooFewVoters { count, least } => {
-                write!(
-                    f,
-                    "{count} voters are too few for a shard of this cluster: name {least} or more"
-                )
+                write!(f, "a shard of this cluster needs at least {least} voters, got {count}")
             }
             MapError::Name(name) => {
-                write!(f, "`{name}` is no name: a name has 1 to {NAME_SIZE_MAX} bytes")
+                write!(f, "invalid name `{name}`: must be 1 to {NAME_SIZE_MAX} bytes")
             }
             MapError::Malformed { expected, offset } => {
                 write!(f, "not a placement map: expected {expected} at byte {offset}")

@@ -25,7 +25,7 @@ pub struct Elapsed;
 
 impl std::fmt::Display for Elapsed {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("the time allowed has passed")
+        formatter.write_str("timed out")
     }
 }
 

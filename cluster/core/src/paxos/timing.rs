@@ -39,19 +39,19 @@ impl Timing {
     /// valid.
     pub const fn problem(&self) -> Option<&'static str> {
         if self.heartbeat.0 == 0 {
-            return Some("heartbeat must be longer than zero");
+            return Some("heartbeat must be greater than zero");
         }
         if self.lease.0 < 2 * self.heartbeat.0 {
-            return Some("lease must be two heartbeats or more: one lost message would end it");
+            return Some("lease must be at least twice heartbeat, to survive one lost message");
         }
         if self.election_min.0 <= self.lease.0 {
-            return Some("election_min must be longer than lease: votes would be refused");
+            return Some("election_min must be greater than lease, or votes would be refused");
         }
         if self.election_max.0 <= self.election_min.0 {
-            return Some("election_max must be longer than election_min: candidates would duel");
+            return Some("election_max must be greater than election_min, to avoid split votes");
         }
         if 100_000 < self.drift_ppm {
-            return Some("drift_ppm must be 100000 or less: such clocks are broken");
+            return Some("drift_ppm must be at most 100000");
         }
         None
     }

@@ -95,7 +95,7 @@ impl PlacementMap {
         let mut nodes = Vec::new();
         for _ in 0..reader.u16("the number of nodes")? {
             nodes.push(NodeInfo {
-                replica: ReplicaId(reader.u64("a node's identity")?),
+                replica: ReplicaId(reader.u64("a node id")?),
                 name: reader.name()?,
                 peer_address: reader.address()?,
                 client_address: reader.address()?,
@@ -111,11 +111,11 @@ impl PlacementMap {
         }
         let mut expected = Vec::new();
         if version == VERSION_WITH_EXPECTED {
-            for _ in 0..reader.u16("the number of expected names")? {
+            for _ in 0..reader.u16("the number of pending members")? {
                 expected.push(reader.name()?);
             }
             if expected.is_empty() {
-                return Err(reader.expected("an expected name"));
+                return Err(reader.expected("a pending member"));
             }
         }
         reader.end()?;
@@ -184,17 +184,17 @@ impl MapCommand {
     pub fn decode(bytes: &[u8]) -> Result<MapCommand, MapError> {
         let mut reader = Reader { bytes, offset: 0 };
         reader.version(VERSION)?;
-        let command = match reader.u8("a kind of change")? {
+        let command = match reader.u8("a command tag")? {
             REPLACE_NODE => MapCommand::ReplaceNode {
                 name: reader.name()?,
-                old: ReplicaId(reader.u64("the old identity")?),
-                new: ReplicaId(reader.u64("the new identity")?),
+                old: ReplicaId(reader.u64("the old node id")?),
+                new: ReplicaId(reader.u64("the new node id")?),
                 peer_address: reader.address()?,
                 client_address: reader.address()?,
             },
             SET_ADDRESSES => MapCommand::SetAddresses {
                 at_epoch: 0,
-                node: ReplicaId(reader.u64("a node's identity")?),
+                node: ReplicaId(reader.u64("a node id")?),
                 peer_address: reader.address()?,
                 client_address: reader.address()?,
             },
@@ -211,21 +211,21 @@ impl MapCommand {
             }
             SET_ADDRESSES_AT => MapCommand::SetAddresses {
                 at_epoch: reader.epoch()?,
-                node: ReplicaId(reader.u64("a node's identity")?),
+                node: ReplicaId(reader.u64("a node id")?),
                 peer_address: reader.address()?,
                 client_address: reader.address()?,
             },
             ADMIT => MapCommand::Admit {
                 at_epoch: reader.u64("an epoch")?,
                 name: reader.name()?,
-                replica: ReplicaId(reader.u64("a node's identity")?),
+                replica: ReplicaId(reader.u64("a node id")?),
                 peer_address: reader.address()?,
                 client_address: reader.address()?,
             },
             REMOVE => {
                 MapCommand::Remove { at_epoch: reader.u64("an epoch")?, name: reader.name()? }
             }
-            _ => return Err(reader.expected("a kind of change")),
+            _ => return Err(reader.expected("a command tag")),
         };
         reader.end()?;
         Ok(command)
@@ -288,7 +288,7 @@ impl Reader<'_> {
     /// Reads a nonzero epoch. 0 is reserved for commands that have no epoch.
     fn epoch(&mut self) -> Result<u64, MapError> {
         let epoch = self.u64("an epoch")?;
-        if epoch == 0 { Err(self.expected("an epoch from 1 on")) } else { Ok(epoch) }
+        if epoch == 0 { Err(self.expected("a nonzero epoch")) } else { Ok(epoch) }
     }
 
     /// Reads a format version and checks that it is between `VERSION` and `highest`.
@@ -310,10 +310,10 @@ impl Reader<'_> {
     }
 
     fn address(&mut self) -> Result<SocketAddr, MapError> {
-        let ip = match self.u8("a kind of address")? {
+        let ip = match self.u8("an IP version")? {
             4 => IpAddr::V4(Ipv4Addr::from(self.take::<4>("an IPv4 address")?)),
             6 => IpAddr::V6(Ipv6Addr::from(self.take::<16>("an IPv6 address")?)),
-            _ => return Err(self.expected("a kind of address")),
+            _ => return Err(self.expected("an IP version")),
         };
         Ok(SocketAddr::new(ip, self.u16("a port")?))
     }
@@ -335,15 +335,15 @@ impl Reader<'_> {
         Ok(Keyspace {
             number: self.u8("a keyspace's number")?,
             name: self.name()?,
-            replication: match self.u8("a kind of replication")? {
+            replication: match self.u8("a replication mode")? {
                 0 => Replication::None,
                 1 => Replication::Consensus,
-                _ => return Err(self.expected("a kind of replication")),
+                _ => return Err(self.expected("a replication mode")),
             },
-            durability: match self.u8("a kind of durability")? {
+            durability: match self.u8("a durability mode")? {
                 0 => Durability::None,
                 1 => Durability::Group,
-                _ => return Err(self.expected("a kind of durability")),
+                _ => return Err(self.expected("a durability mode")),
             },
         })
     }

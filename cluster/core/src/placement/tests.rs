@@ -95,7 +95,7 @@ fn replaced_node_keeps_its_shards() {
 
     // Repeating the command fails, because the old id is gone.
     let error = map.apply(&command).unwrap_err();
-    assert_eq!(error.to_string(), "no node `node-2` with identity 0000000000000002 is in the map");
+    assert_eq!(error.to_string(), "the map has no node `node-2` with id 0000000000000002");
     assert_eq!(map.epoch(), 2);
 }
 
@@ -226,7 +226,7 @@ fn check_corruptions(good: &[u8]) {
 fn node_is_expected_admitted_and_removed_without_replicas() {
     let mut map = PlacementMap::initial(nodes(3), 4).unwrap();
     let refused = map.apply(&admit(1, "node-4", 4)).unwrap_err();
-    assert_eq!(refused.to_string(), "no node `node-4` is expected");
+    assert_eq!(refused.to_string(), "`node-4` is not a pending member");
     map.apply(&expect(1, "node-4")).unwrap();
     assert_eq!((map.epoch(), map.expected()), (2, &["node-4".to_string()][..]));
     assert_eq!(map.node_named("node-4"), None);
@@ -237,7 +237,7 @@ fn node_is_expected_admitted_and_removed_without_replicas() {
     assert_eq!(twice, MapError::NotExpected("node-4".to_string()));
 
     let voter = map.apply(&remove(3, "node-1")).unwrap_err();
-    assert_eq!(voter.to_string(), "`node-1` votes on 4 shards: drain it first");
+    assert_eq!(voter.to_string(), "`node-1` has replicas of 4 shards: drain it first");
     map.apply(&remove(3, "node-4")).unwrap();
     assert_eq!((map.epoch(), map.nodes().len()), (4, 3));
     assert_eq!(map.apply(&remove(4, "node-4")), Err(MapError::UnknownName("node-4".to_string())));
@@ -259,7 +259,7 @@ fn node_with_only_replica_cannot_be_replaced() {
         client_address: address(2),
     };
     let refused = map.apply(&replace("node-1", 1)).unwrap_err();
-    assert_eq!(refused.to_string(), "4 shards have no other copy than that of `node-1`");
+    assert_eq!(refused.to_string(), "`node-1` holds the only replica of 4 shards");
     map.apply(&replace("node-2", 2)).unwrap();
 }
 
@@ -305,9 +305,9 @@ fn nodes_and_pending_members_stay_sorted() {
 #[test]
 fn map_limits_are_enforced() {
     let error = PlacementMap::initial(Vec::new(), 64).unwrap_err();
-    assert_eq!(error.to_string(), "the map would have 0 nodes; it takes 1 to 1024");
+    assert_eq!(error.to_string(), "the map would have 0 nodes; the allowed range is 1 to 1024");
     let error = PlacementMap::initial(nodes(3), 0).unwrap_err();
-    assert_eq!(error.to_string(), "the map would have 0 shards; it takes 1 to 16384");
+    assert_eq!(error.to_string(), "the map would have 0 shards; the allowed range is 1 to 16384");
     let mut two = nodes(2);
     two[1].name = "node-1".to_string();
     let error = PlacementMap::initial(two, 1).unwrap_err();
@@ -315,7 +315,7 @@ fn map_limits_are_enforced() {
     let mut unnamed = nodes(1);
     unnamed[0].name.clear();
     let error = PlacementMap::initial(unnamed, 1).unwrap_err();
-    assert_eq!(error.to_string(), "`` is no name: a name has 1 to 64 bytes");
+    assert_eq!(error.to_string(), "invalid name ``: must be 1 to 64 bytes");
     let named = |size: usize| {
         let mut node = nodes(1);
         node[0].name = "n".repeat(size);
@@ -345,7 +345,7 @@ fn decoding_validates_the_map() {
     assert!(with(b"\x01\x00\x06node-9", b"\x02\x00\x06node-8\x06node-9").is_ok());
     let refused = |decoded: Result<PlacementMap, MapError>| decoded.unwrap_err().to_string();
     let none = refused(with(b"\x01\x00\x06node-9", b"\x00\x00"));
-    assert!(none.contains("expected an expected name"), "{none}");
+    assert!(none.contains("expected a pending member"), "{none}");
     let [one, two] = [1_u64, 2].map(u64::to_le_bytes);
     for pair in [[two, one], [one, one]] {
         let unordered = refused(with(&[one, two].concat(), &pair.concat()));

@@ -21,13 +21,13 @@ pub async fn fail(reason: &str) -> Infallible {
 
 /// Like `fail`, for synchronous code.
 pub fn fail_now(reason: String) -> ! {
-    tracing::error!(%reason, "this process ends now, to recover when it is started again");
+    tracing::error!(%reason, "fatal error, exiting; the node will recover on restart");
     std::process::exit(EXIT_CODE)
 }
 
 /// Like `fail_now`, for errors that a restart cannot fix. An operator must intervene.
 pub fn give_up(reason: String) -> ! {
-    tracing::error!(%reason, "this process ends now; starting it again changes nothing");
+    tracing::error!(%reason, "fatal error, exiting; a restart will not fix it");
     std::process::exit(EXIT_CODE_USAGE)
 }
 

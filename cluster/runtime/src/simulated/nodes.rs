@@ -387,6 +387,6 @@ fn random_stream(seed: u64, node: NodeId, incarnation: u64) -> Stream {
 
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "node {} ended itself: {}", self.node, self.reason)
+        write!(formatter, "node {} exited with a fatal error: {}", self.node, self.reason)
     }
 }

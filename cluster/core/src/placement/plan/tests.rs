@@ -151,8 +151,11 @@ fn invalid_move_is_rejected_with_reason() {
     assert_eq!(refusal(4, &[1, 2, 3]), "the map has no shard 4");
     assert_eq!(refusal(0, &[1, 2, 9]), "the map has no node 0000000000000009");
     assert_eq!(refusal(0, &[1, 2, 1]), "`node-1` would be in the map twice");
-    assert_eq!(refusal(0, &[]), "the map would have 0 voters of a shard; it takes 1 to 9");
-    let few = "2 voters are too few for a shard of this cluster: name 3 or more";
+    assert_eq!(
+        refusal(0, &[]),
+        "the map would have 0 voters of a shard; the allowed range is 1 to 9"
+    );
+    let few = "a shard of this cluster needs at least 3 voters, got 2";
     assert_eq!(refusal(0, &[1, 2]), few);
 }
 
