@@ -54,7 +54,7 @@ const _: () = {
 #[non_exhaustive]
 pub enum BatchError {
     /// The payload ends in the middle of a field.
-    #[error("batch is cut short")]
+    #[error("batch is truncated")]
     Torn,
     /// The payload was written by a newer release or is not a batch.
     #[error("batch has format {0}, this release reads format {FORMAT}")]

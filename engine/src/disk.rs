@@ -187,7 +187,7 @@ pub fn open_disk_with(path: &Path, backend: Backend) -> Result<Box<dyn Disk>, En
                 return Err(directory_error(io::Error::new(error.kind(), reason)));
             }
             Err(error) => {
-                tracing::warn!(%error, "io_uring cannot be used here: the thread pool serves the disk");
+                tracing::warn!(%error, "io_uring cannot be used here; using the thread pool");
             }
         }
     }

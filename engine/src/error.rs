@@ -13,23 +13,23 @@ use crate::log::DamagedRange;
 #[non_exhaustive]
 pub enum EngineError {
     /// The data directory has no superblock. Use `Engine::create` to initialize it.
-    #[error("there is no superblock: the data folder is new")]
+    #[error("the data directory is not initialized: it has no superblock")]
     Empty,
 
     /// `Engine::create` found existing data and changed nothing. Use `Engine::open` or another
     /// directory.
-    #[error("the data folder already holds a log")]
+    #[error("the data directory already holds a log")]
     NotEmpty,
 
     /// Another process holds the lock on the data directory. Nothing was changed.
-    #[error("the data folder {} is in use by another process: stop it, or choose another folder", path.display())]
+    #[error("the data directory {} is in use by another process: stop it, or choose another directory", path.display())]
     Locked {
         /// The data directory.
         path: PathBuf,
     },
 
     /// The data directory cannot be created, read or locked. Nothing was changed.
-    #[error("the data folder {} cannot be used", path.display())]
+    #[error("the data directory {} cannot be used", path.display())]
     Folder {
         /// The data directory.
         path: PathBuf,
@@ -53,9 +53,9 @@ pub enum EngineError {
 
     /// Acknowledged data is corrupt and `Options::serve_with_holes` is off. Nothing was changed.
     #[error(
-        "acknowledged data is damaged in {count} place(s); the first: {first}. \
-         Restore the folder from a copy, replace the node, or, if there is no other copy, allow \
-         `serve_with_holes` to start with what is left"
+        "acknowledged data is damaged in {count} range(s), the first in {first}. \
+         Restore the directory from a backup, replace the node, or, if there is no other copy, set \
+         `serve_with_holes` to start with the remaining data"
     )]
     Damaged {
         /// The first corrupt range.
@@ -67,8 +67,8 @@ pub enum EngineError {
     /// The directory was initialized, but neither copy of the superblock is readable. Nothing was
     /// changed.
     #[error(
-        "{area} is damaged: neither of its two copies can be read. Restore the folder from a copy, \
-         or replace the node with an empty folder"
+        "{area} is damaged: neither of its two copies can be read. Restore the directory from a \
+         backup, or replace the node using an empty directory"
     )]
     Superblock {
         /// The superblock file.
@@ -77,7 +77,7 @@ pub enum EngineError {
 
     /// The data directory belongs to a different node than `Options::owner`. Nothing was changed;
     /// each node needs its own directory.
-    #[error("the data folder belongs to node `{}` of cluster {}", found.name, found.cluster)]
+    #[error("the data directory belongs to node `{}` of cluster {}", found.name, found.cluster)]
     Strange {
         /// The identity stored in the directory.
         found: Identity,
@@ -85,7 +85,7 @@ pub enum EngineError {
 
     /// The directory is encrypted and no root key was given. Nothing was changed.
     #[error(
-        "the data folder is encrypted: it opens with the root key {wanted}, and none was given"
+        "the data directory is encrypted: it opens with the root key {wanted}, and none was given"
     )]
     KeyMissing {
         /// ID of the root key that the directory requires.
@@ -94,7 +94,7 @@ pub enum EngineError {
 
     /// The given root key does not decrypt the directory key. Nothing was changed.
     #[error(
-        "the data folder is encrypted: it opens with the root key {wanted}, the one given is {given}\
+        "the data directory is encrypted: it opens with the root key {wanted}, the one given is {given}\
          {}",
         tampered_text(wanted, given)
     )]
@@ -107,7 +107,7 @@ pub enum EngineError {
 
     /// A root key was given, but the directory is not encrypted. Nothing was changed; omit the key
     /// or start with an empty directory.
-    #[error("the data folder is not encrypted, and a root key was given")]
+    #[error("the data directory is not encrypted, and a root key was given")]
     KeyUnexpected,
 
     /// An option is out of range. Nothing was changed.
@@ -144,7 +144,7 @@ pub enum EngineError {
 
     /// Too much data is waiting for the disk. The record was not appended; retry after an
     /// `Event::Durable`.
-    #[error("{pending} bytes wait for the disk, the limit is {max}")]
+    #[error("{pending} bytes are waiting for the disk, the limit is {max}")]
     Busy {
         /// Bytes appended but not yet durable.
         pending: usize,
@@ -166,7 +166,7 @@ pub enum EngineError {
     },
 
     /// The engine stopped after an earlier disk error. The process must exit.
-    #[error("the disk failed earlier; this process must end and recover")]
+    #[error("the disk failed earlier; this process must exit and recover")]
     Failed,
 }
 
@@ -208,14 +208,14 @@ impl EngineError {
 
 fn tampered_text(wanted: &KeyId, given: &KeyId) -> &'static str {
     match wanted == given {
-        true => ", and yet it does not open it: SUPER was changed by somebody else",
+        true => ", but decryption failed: the superblock was modified",
         false => "",
     }
 }
 
 fn limit_text(max: u64) -> String {
     match max {
-        0 => ", and the device has no room for another segment".to_owned(),
+        0 => ", and the device has no space for another segment".to_owned(),
         max => format!(", the limit is {max} (`log_size_max`)"),
     }
 }

@@ -117,11 +117,15 @@ impl Options {
             return invalid(
                 "segment_size",
                 self.segment_size,
-                "16 KiB to 64 MiB in blocks of 4096",
+                "a multiple of 4096 from 16 KiB to 64 MiB",
             );
         }
         if self.segment_count_max() < SEGMENT_COUNT_MIN {
-            return invalid("size_max", self.size_max, "enough for three segments and their notes");
+            return invalid(
+                "size_max",
+                self.size_max,
+                "enough for three segments and their tombstone files",
+            );
         }
         Ok(())
     }

@@ -200,7 +200,7 @@ fn inspect_super(file: &File, each: &mut dyn FnMut(Finding)) -> io::Result<()> {
         let content = content.map_err(|error| match error {
             SuperblockError::Blank => "never written".to_owned(),
             SuperblockError::Damaged => "damaged".to_owned(),
-            SuperblockError::Format(format) => format!("format {format}, unknown here"),
+            SuperblockError::Format(format) => format!("unknown format {format}"),
         });
         let content = content.map(|superblock| SuperblockSummary {
             generation: superblock.generation,

@@ -355,7 +355,7 @@ impl Engine {
                     self.reads.add(ticket, (target, span), incarnation, key);
                 }
                 None => {
-                    let error = target.damaged("there is no such place in the log".to_owned());
+                    let error = target.damaged("the location is outside the log".to_owned());
                     self.end_read(ticket, target, Err(error));
                 }
             }
@@ -527,7 +527,7 @@ impl Engine {
             Purpose::SegmentFile { segment } => {
                 let was_full = self.segments.is_full();
                 let done = self.segments.done(segment, completion.result);
-                done.map_err(failed("make", Area::Segment(segment)))?;
+                done.map_err(failed("create", Area::Segment(segment)))?;
                 if was_full && !self.segments.is_full() {
                     self.events.push(Event::Housekeeping);
                 }

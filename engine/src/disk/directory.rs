@@ -172,7 +172,7 @@ impl Directory {
     pub(super) fn create(&self, area: Area, size: u64) -> io::Result<()> {
         let path = self.path.join(AreaName(area).to_string());
         if path.try_exists()? {
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file is there already"));
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
         }
         let incomplete = self.path.join(format!("{}{CREATING}", AreaName(area)));
         let created = fill(&incomplete, size).and_then(|()| fs::rename(&incomplete, &path));
@@ -189,7 +189,7 @@ impl Directory {
         let (from_path, to_path) =
             (self.path.join(AreaName(area).to_string()), self.path.join(AreaName(to).to_string()));
         if to_path.try_exists()? {
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file is there already"));
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
         }
         fs::rename(from_path, to_path)?;
         let mut files = self.files();

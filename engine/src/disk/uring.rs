@@ -274,7 +274,7 @@ impl Reactor {
             match self.ring.submit_and_wait(usize::from(may_sleep)) {
                 Ok(_) => (),
                 Err(error) if is_transient(&error) => (),
-                Err(error) => panic!("io_uring no longer takes submissions: {error}"),
+                Err(error) => panic!("io_uring submission failed: {error}"),
             }
             completions.extend(self.ring.completion());
             for completion in completions.drain(..) {
@@ -380,7 +380,7 @@ impl Reactor {
             match self.ring.submit() {
                 Ok(_) => (),
                 Err(error) if is_transient(&error) => (),
-                Err(error) => panic!("io_uring no longer takes submissions: {error}"),
+                Err(error) => panic!("io_uring submission failed: {error}"),
             }
         }
     }

@@ -35,7 +35,7 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
     let mut disk_io = DiskIo::new(disk);
     let areas = disk_io.disk.areas();
     let mut areas =
-        areas.map_err(|error| EngineError::disk("list the files beside", Area::Super, error))?;
+        areas.map_err(|error| EngineError::disk("list the directory of", Area::Super, error))?;
     let (mut found, mut refused, mut is_encrypted) = (None, None, false);
     if areas.contains(&(Area::Super, BLOCK_SIZE as u64)) {
         let block = disk_io.read(Area::Super, 0, BLOCK_SIZE).await;
@@ -73,7 +73,7 @@ pub async fn discard(disk: Box<dyn Disk>) -> Result<(), EngineError> {
     let mut disk_io = DiskIo::new(disk);
     let areas = disk_io.disk.areas();
     let areas =
-        areas.map_err(|error| EngineError::disk("list the files beside", Area::Super, error))?;
+        areas.map_err(|error| EngineError::disk("list the directory of", Area::Super, error))?;
     if areas.contains(&(Area::Super, BLOCK_SIZE as u64)) {
         let (area, buffer) = (Area::Super, Buffer::zeroed(BLOCK_SIZE));
         // Ignore errors: a full copy-on-write file system fails here and would keep the old block
@@ -140,7 +140,7 @@ impl Taken {
                     flash.status.keys_at_start = flash.key_index.len() as u64;
                     return flash;
                 }
-                tracing::warn!("what the keyspace `cache` had on disk is damaged: it begins anew");
+                tracing::warn!("the cache's disk tier is damaged; starting it empty");
                 let Flash { disk_io, options, .. } = flash;
                 Flash::begin(disk_io, options, segment_states)
             }
@@ -179,7 +179,7 @@ async fn collect_segments(
                 && tombstones::is_new(&disk_io.read(area, 0, BLOCK_SIZE).await);
             is_complete &= is_new;
             if let Err(error) = remove(disk_io, area).await {
-                tracing::warn!(%error, "a file of the keyspace `cache` that is not needed stays");
+                tracing::warn!(%error, "cannot remove an unused file of the cache's disk tier");
             }
         }
     }
@@ -293,16 +293,16 @@ impl Flash {
         let (area, buffer) = (Area::Super, self.superblock.encode());
         let committed = self.disk_io.run(Operation::Commit { area, offset: 0, buffer }).await;
         if let Err(error) = committed.result {
-            tracing::warn!(%error, "what the keyspace `cache` has on disk will not outlive a power cut");
+            tracing::warn!(%error, "cannot mark the cache's disk tier clean; a reboot will discard it");
         }
     }
 
     /// Invalidates the tier after a failed flush. The page cache may then show tombstones that it
     /// never writes and can drop at any time.
     async fn abandon(mut self, error: &EngineError) {
-        tracing::warn!(%error, "what the keyspace `cache` has on disk is given up");
+        tracing::warn!(%error, "cannot flush the cache's disk tier; discarding it");
         if let Err(error) = invalidate_superblock(&mut self.disk_io, &self.options).await {
-            tracing::error!(%error, "remove the folder `cache` before the node starts again");
+            tracing::error!(%error, "cannot invalidate the cache's disk tier; remove the `cache` directory before restarting");
         }
     }
 

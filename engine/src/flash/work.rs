@@ -244,7 +244,7 @@ impl Flash {
             (area, Err(error)) => {
                 if self.full_until_us.is_none() {
                     let segments = self.segment_states.len();
-                    tracing::warn!(%error, segments, "the disk has no room for more of the keyspace `cache`");
+                    tracing::warn!(%error, segments, "cannot add a segment to the cache's disk tier");
                 }
                 self.full_until_us = Some(self.now_us + FULL_PAUSE_US);
                 if let Area::Segment(number) = area {
@@ -260,7 +260,7 @@ impl Flash {
     pub(super) fn fail(&mut self, error: &io::Error) {
         tracing::warn!(
             %error,
-            "the disk refuses what the keyspace `cache` writes: until the next start it is in memory only"
+            "a write to the cache's disk tier failed; the cache is memory-only until the next start"
         );
         self.full_until_us = None; // Invalidating the superblock must not wait for the retry timer.
         match self.state {

@@ -66,13 +66,13 @@ pub(crate) enum RecordError {
 pub(crate) enum OpenError {
     /// Authentication failed: the record was not encrypted for this address with this directory's
     /// key.
-    #[error("it was not encrypted for this place with this folder's key")]
+    #[error("authentication with this directory's key failed")]
     Sealed,
     /// The directory is encrypted and the record is not, or vice versa.
-    #[error("it is encrypted and the folder is not, or the other way round")]
+    #[error("the record's encryption does not match the directory's")]
     Mixed,
     /// The payload is marked as compressed but does not decompress.
-    #[error("its compressed payload cannot be expanded")]
+    #[error("the payload cannot be decompressed")]
     Compressed,
 }
 

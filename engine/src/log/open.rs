@@ -37,7 +37,7 @@ pub(super) async fn create(
             let created = disk_io.create(Area::Super, SUPER_SIZE as u64).await;
             created.map_err(|error| match is_full(&error) {
                 true => EngineError::Full { used: 0, max: 0 },
-                false => EngineError::disk("make", Area::Super, error),
+                false => EngineError::disk("create", Area::Super, error),
             })?;
         }
         // An earlier process may have exited between creating the file and writing it.
@@ -263,14 +263,14 @@ async fn ensure_segment(
     match disk_io.create(Area::Segment(segment), size).await {
         Ok(()) => segments.add(segment),
         Err(error) if is_full(&error) => segments.mark_exhausted(true),
-        Err(error) => return Err(EngineError::disk("make", Area::Segment(segment), error)),
+        Err(error) => return Err(EngineError::disk("create", Area::Segment(segment), error)),
     }
     Ok(())
 }
 
 pub(super) fn areas(disk_io: &mut DiskIo) -> Result<Vec<(Area, u64)>, EngineError> {
     let areas = disk_io.disk.areas();
-    areas.map_err(|error| EngineError::disk("list the files beside", Area::Super, error))
+    areas.map_err(|error| EngineError::disk("list the directory of", Area::Super, error))
 }
 
 /// Reads the current superblock. Fails with `Empty` if it was never written and there are no
@@ -288,7 +288,7 @@ pub(super) async fn read_superblock(
     match superblock::choose(&file) {
         Ok((superblock, copies)) => {
             if copies < 2 {
-                tracing::warn!("one of the two copies in SUPER cannot be read, the other is used");
+                tracing::warn!("one copy of the superblock is unreadable; using the other");
             }
             Ok(superblock)
         }

@@ -89,7 +89,7 @@ impl ReadTarget {
         let (offset, frame) = match self {
             ReadTarget::At(location) => match decode(0) {
                 Ok(found @ (_, frame)) if frame.size == location.size as usize => found,
-                Ok(_) => return Err(self.damaged("another record lies here".to_owned())),
+                Ok(_) => return Err(self.damaged("the record has an unexpected size".to_owned())),
                 Err(error) => return Err(self.damaged(error.to_string())),
             },
             // Search backwards: the bytes before the record are client data and may imitate a
@@ -98,7 +98,7 @@ impl ReadTarget {
                 .rev()
                 .find_map(|skipped| decode(skipped).ok())
                 .filter(|(_, frame)| GRANULE_SIZE as usize <= frame.size)
-                .ok_or_else(|| self.damaged("no record begins here".to_owned()))?,
+                .ok_or_else(|| self.damaged("no record starts at this offset".to_owned()))?,
         };
         let location = Location { segment, offset, size: frame.size as u32 };
         let position = frame.stored().position;

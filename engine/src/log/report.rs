@@ -69,7 +69,7 @@ impl std::fmt::Display for DamagedRange {
         let DamagedRange { segment, offset, first, last, .. } = self;
         write!(formatter, "segment-{segment:08}.log at byte {offset}, ")?;
         match first.0 {
-            0 => write!(formatter, "a part of the index"),
+            0 => write!(formatter, "an index page"),
             first => write!(formatter, "records {first} to {}", last.0),
         }
     }
