@@ -67,7 +67,7 @@ impl FlushChecker {
         match (&mut self.marks[number].status, status) {
             (open @ WriteStatus::Open, _) => *open = status,
             (_, WriteStatus::Refused) => {
-                return Err(format!("refuses mark {number}, which was seen"));
+                return Err(format!("refused mark {number}, which a read has seen"));
             }
             _ => (),
         }
@@ -99,14 +99,13 @@ impl FlushChecker {
         let (bounds, mut seen) = (self.bounds(asked_ns), BTreeSet::new());
         for &number in found {
             let mark = self.marks.get_mut(number).filter(|mark| mark.key == key);
-            let mark = mark.ok_or_else(|| format!("has mark {number}, which nobody left there"))?;
+            let mark =
+                mark.ok_or_else(|| format!("has mark {number}, which was never written to it"))?;
             if !seen.insert(number) {
                 return Err(format!("has mark {number} twice"));
             }
             if bounds.excludes(mark) {
-                return Err(format!(
-                    "has mark {number}, which was refused, or there before a flush"
-                ));
+                return Err(format!("has mark {number}, which was refused or precedes a FLUSHDB"));
             }
             if mark.status == WriteStatus::Open {
                 mark.status = WriteStatus::Done(now_ns);
@@ -114,7 +113,9 @@ impl FlushChecker {
         }
         let mut needed = self.marks_of(key).filter(|(_, mark)| bounds.needs(mark));
         match needed.find(|(number, _)| !seen.contains(number)) {
-            Some((number, _)) => Err(format!("lacks mark {number}, which no flush can have taken")),
+            Some((number, _)) => {
+                Err(format!("lacks mark {number}, which no FLUSHDB can have removed"))
+            }
             None => Ok(()),
         }
     }
@@ -127,10 +128,10 @@ impl FlushChecker {
         let bounds = self.bounds(asked_ns);
         match is_listed {
             true if self.marks_of(key).all(|(_, mark)| bounds.excludes(mark)) => {
-                Err("is listed, and was not there".to_owned())
+                Err("is listed but did not exist".to_owned())
             }
             false if self.marks_of(key).any(|(_, mark)| bounds.needs(mark)) => {
-                Err("is not listed, and was there all the time".to_owned())
+                Err("is not listed but existed throughout".to_owned())
             }
             _ => Ok(()),
         }

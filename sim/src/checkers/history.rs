@@ -134,7 +134,7 @@ impl History {
     pub fn allow_stale(&mut self, id: EntryId, staleness: Duration) {
         let entry = &mut self.entries[id.0];
         entry.staleness_ns = staleness.as_nanos() as u64;
-        entry.reason = Some(format!("may be {staleness:?} old"));
+        entry.reason = Some(format!("may be {staleness:?} stale"));
     }
 
     /// Returns a logical time after all recorded events and before all future ones.
@@ -314,9 +314,9 @@ impl History {
             }
         };
         let (oracle, claim) = if is_loss {
-            ("durability", format!("object {object}: what was acknowledged is not what is left"))
+            ("durability", format!("object {object}: acknowledged writes were lost"))
         } else {
-            ("linearizability", format!("object {object}: no order explains these answers"))
+            ("linearizability", format!("object {object}: the history is not linearizable"))
         };
         Violation {
             oracle,

@@ -57,7 +57,7 @@ pub fn parse(text: &str) -> Result<Vec<KeysOperation>, ParseError> {
 fn parse_operation(line: &str) -> Result<Option<KeysOperation>, String> {
     let (head, actions) = split_head(line)?;
     let [client, times] = head;
-    let client = client.parse().map_err(|_| format!("`{client}` is no client's number"))?;
+    let client = client.parse().map_err(|_| format!("`{client}` is not a client number"))?;
     let (invoked, returned) =
         times.split_once("..").ok_or_else(|| format!("`{times}` is not `invoked..returned`"))?;
     let invoked = parse_time(invoked)?;
@@ -73,22 +73,23 @@ fn parse_operation(line: &str) -> Result<Option<KeysOperation>, String> {
     let output = answers.map(|answers| parse_answers(&input, answers)).transpose()?;
     let returned = if returned == "?" { None } else { Some(parse_time(returned)?) };
     if returned.is_some() != output.is_some() {
-        return Err("an operation has an end and an answer, or neither".to_owned());
+        return Err("an operation must have both an end time and an answer, or neither".to_owned());
     }
     if returned.is_some_and(|returned| returned <= invoked) {
-        return Err("an operation ends after it began".to_owned());
+        return Err("an operation must end after it begins".to_owned());
     }
     Ok(Some(Operation { client, invoked, returned, input, output }))
 }
 
 fn split_head(line: &str) -> Result<([&str; 2], &str), String> {
-    let (client, rest) = line.split_once(char::is_whitespace).ok_or("no times")?;
-    let (times, rest) = rest.trim_start().split_once(char::is_whitespace).ok_or("no action")?;
+    let (client, rest) = line.split_once(char::is_whitespace).ok_or("missing times")?;
+    let (times, rest) =
+        rest.trim_start().split_once(char::is_whitespace).ok_or("missing action")?;
     Ok(([client, times], rest.trim()))
 }
 
 fn parse_time(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("`{text}` is no time"))
+    text.parse().map_err(|_| format!("`{text}` is not a time"))
 }
 
 /// Parses the output of `print_step`.
@@ -102,10 +103,10 @@ pub(crate) fn parse_action(text: &str) -> Result<Step, String> {
         ["cas", _, expected, value] => Action::CompareAndSet(Some(expected.into()), value.into()),
         ["del", _] => Action::Delete,
         ["incr", _, by] => {
-            Action::Increment(by.parse().map_err(|_| format!("`{by}` is no number"))?)
+            Action::Increment(by.parse().map_err(|_| format!("`{by}` is not a number"))?)
         }
         ["append", _, value] => Action::Append(value.into()),
-        _ => return Err(format!("`{text}` is no action")),
+        _ => return Err(format!("`{text}` is not an action")),
     };
     Ok((key_number(words[1])?, action))
 }
@@ -116,7 +117,7 @@ const KEY_NAMES: &str = "xyzabcdefghijklmnopqrstuvw";
 fn key_number(name: &str) -> Result<usize, String> {
     let is_letter = name.len() == 1;
     let number = KEY_NAMES.find(name).filter(|_| is_letter);
-    number.ok_or_else(|| format!("`{name}` is no key: keys are one letter"))
+    number.ok_or_else(|| format!("`{name}` is not a key: keys are one letter"))
 }
 
 fn key_name(number: usize) -> &'static str {
@@ -143,13 +144,13 @@ fn parse_answer(action: &Action, word: &str) -> Result<Answer, String> {
             Answer::Happened(false)
         }
         (Action::Increment(_), "not-a-number") => Answer::NotANumber,
-        (Action::Increment(_), number) => {
-            Answer::Number(number.parse().map_err(|_| format!("`{number}` is no answer to incr"))?)
-        }
+        (Action::Increment(_), number) => Answer::Number(
+            number.parse().map_err(|_| format!("`{number}` is not an answer to incr"))?,
+        ),
         (Action::Append(_), size) => {
-            Answer::Size(size.parse().map_err(|_| format!("`{size}` is no answer to append"))?)
+            Answer::Size(size.parse().map_err(|_| format!("`{size}` is not an answer to append"))?)
         }
-        _ => return Err(format!("`{word}` is no answer to {action:?}")),
+        _ => return Err(format!("`{word}` is not an answer to {action:?}")),
     };
     Ok(answer)
 }

@@ -170,9 +170,10 @@ impl Invariants {
                 Ok(())
             }
             Fact::Voters { slot: index, voters } => shard.voters(replica, *index, voters),
-            Fact::PartTaken { is_durable: false } => {
-                violation("disks-keep-up", "a part was taken that the disk has not got".to_owned())
-            }
+            Fact::PartTaken { is_durable: false } => violation(
+                "disks-keep-up",
+                "acknowledged a snapshot part that is not durable".to_owned(),
+            ),
             // The simulation's observer checks these, because it knows the injected faults and
             // TTLs.
             Fact::PartTaken { .. }
@@ -276,14 +277,17 @@ impl Invariants {
     /// # Errors
     /// The voters differ, or the leader is not one of them.
     pub fn settled(&self, number: u32, wanted: &Configuration) -> Result<(), String> {
-        let shard = self.shards.get(&number).ok_or("nobody has heard of it")?;
+        let shard = self.shards.get(&number).ok_or("the shard has not been observed")?;
         let last = shard.configurations.last_key_value().map(|(_, last)| last);
         if last != Some(wanted) {
-            return Err(format!("shard {}: {last:?} vote, {wanted:?} should", Name(number)));
+            return Err(format!(
+                "shard {}: the voters are {last:?}, expected {wanted:?}",
+                Name(number)
+            ));
         }
         match shard.leaders.last_key_value() {
             Some((_, (leader, _))) if wanted.contains(*leader) => Ok(()),
-            other => Err(format!("shard {}: {other:?} leads, which has no vote", Name(number))),
+            other => Err(format!("shard {}: the leader {other:?} is not a voter", Name(number))),
         }
     }
 
@@ -314,7 +318,7 @@ impl Invariants {
     pub fn converged(&self) -> Result<(), String> {
         for (&number, shard) in &self.shards {
             let Some(voters) = shard.configurations.last_key_value() else {
-                return Err(format!("shard {}: nobody knows its voters", Name(number)));
+                return Err(format!("shard {}: the voters are unknown", Name(number)));
             };
             let last = shard.committed.last().map(LogIndex).unwrap_or_default();
             for voter in &voters.1.voters {
@@ -337,13 +341,13 @@ impl Invariants {
     /// Formats the state of all replicas as a table with a header line.
     pub fn table(&self) -> Vec<String> {
         let mut lines = vec![format!(
-            "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>7} {:>8}  state",
-            "shard", "node", "replica", "role", "promised", "chosen", "applied"
+            "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>9} {:>8}  state",
+            "shard", "node", "replica", "role", "promised", "committed", "applied"
         )];
         for (&number, shard) in &self.shards {
             for (id, replica) in &shard.replicas {
                 lines.push(format!(
-                    "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>7} {:>8}  {:016x}",
+                    "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>9} {:>8}  {:016x}",
                     Name(number).to_string(),
                     node_name(replica.node),
                     id.0 % 100_000_000,

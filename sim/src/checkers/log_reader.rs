@@ -56,13 +56,15 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the error messages describe the variants")]
 pub enum Error {
-    #[error("neither copy of the superblock holds")]
+    #[error("neither copy of the superblock is valid")]
     Superblock,
     #[error("format {0} is unknown")]
     Format(u64),
     #[error("the chunk at {offset} of segment {segment} {flaw}")]
     Chunk { segment: u32, offset: usize, flaw: &'static str },
-    #[error("record {missing} is missing or bad, and all up to {proved} are proved durable")]
+    #[error(
+        "record {missing} is missing or corrupt, but all records up to {proved} are proven durable"
+    )]
     Damage { missing: u64, proved: u64 },
 }
 
@@ -208,9 +210,12 @@ impl<'a> Chunk<'a> {
     fn check(&self, superblock: &Superblock, previous: Option<&Self>) -> Result<(), &'static str> {
         require(FORMATS.contains(&integer(self.bytes, 8, 2)), "has an unknown format")?;
         let is_ours = self.writer.cluster_and_node == superblock.writer.cluster_and_node;
-        require(is_ours, "is another node's")?;
+        require(is_ours, "belongs to another node")?;
         let is_encrypted = self.flags & CHUNK_ENCRYPTED != 0;
-        require(is_encrypted == superblock.is_encrypted, "has another cipher than the superblock")?;
+        require(
+            is_encrypted == superblock.is_encrypted,
+            "has a different cipher than the superblock",
+        )?;
         let (number, checksum) = match previous {
             Some(previous) => (previous.number, integer(previous.bytes, 0, 4)),
             None if superblock.start_segment == 0 => (0, 0),
@@ -250,10 +255,13 @@ impl<'a> Chunk<'a> {
         checksum.update(&offset.to_le_bytes());
         checksum.update(&bytes[4..bytes.len() - rest.len()]);
         let is_valid = u64::from(checksum.finalize()) == integer(bytes, 0, 4);
-        require(is_valid, "has a record whose checksum does not hold")?;
-        require((1..=3).contains(&kind), "has a record of a kind that is not of the log's order")?;
+        require(is_valid, "has a record with a wrong checksum")?;
+        require(
+            (1..=3).contains(&kind),
+            "has a record of a kind that is not in the main sequence",
+        )?;
         let has_same_cipher = is_encrypted == (self.flags & CHUNK_ENCRYPTED != 0);
-        require(has_same_cipher, "has a record with another cipher than its own")?;
+        require(has_same_cipher, "has a record with a different cipher than its own")?;
         let stream = u32::try_from(stream).map_err(|_| "has a stream beyond 32 bits")?;
         let payload = match plain_size {
             _ if is_encrypted => None,
@@ -268,14 +276,14 @@ fn decompress(stored: &[u8], plain_size: u64) -> Result<Vec<u8>, &'static str> {
     require(plain_size <= PAYLOAD_SIZE_MAX, "has a payload that is too large")?;
     let plain = lz4_flex::block::decompress(stored, plain_size as usize).ok();
     let plain = plain.filter(|plain| plain.len() as u64 == plain_size);
-    plain.ok_or("has a payload that is not LZ4 of its size")
+    plain.ok_or("has a payload that is not LZ4 of the stated size")
 }
 
 fn varints<const COUNT: usize>(rest: &mut &[u8]) -> Result<[u64; COUNT], &'static str> {
     let mut values = [0; COUNT];
     for value in &mut values {
         let last = rest.iter().take(10).position(|byte| *byte < 0x80);
-        let bytes = take(rest, last.ok_or("has a varint without an end")? + 1)?;
+        let bytes = take(rest, last.ok_or("has an unterminated varint")? + 1)?;
         require(!matches!(bytes, [_, .., 0]), "has a varint that is not in its shortest form")?;
         *value = bytes.iter().rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f));
     }

@@ -83,8 +83,8 @@ impl World {
                 let Memory { used, max, allocated } = memory;
                 if max < used || used + (BASE_BYTES as u64) < allocated {
                     let claim = format!(
-                        "{} counts {used} bytes for keyspace {keyspace} and holds {allocated}; \
-                         {max} are allowed",
+                        "{} accounts {used} bytes for keyspace {keyspace} and has allocated \
+                         {allocated}; the limit is {max}",
                         host_name(index)
                     );
                     self.fail("bounds", claim, Vec::new());
@@ -99,7 +99,7 @@ impl World {
             for Queue { what, length, max } in node.queues() {
                 if max < length {
                     let claim =
-                        format!("{} has {length} {what}; {max} are allowed", host_name(index));
+                        format!("{} has {length} {what}; the limit is {max}", host_name(index));
                     self.fail("queues", claim, Vec::new());
                 }
             }
@@ -115,8 +115,11 @@ impl World {
             let Some(node) = host.node.borrow().upgrade() else { continue };
             let now = (host.starts.get(), node.map_epoch());
             if now < std::mem::replace(seen, now) {
-                let claim =
-                    format!("{} has gone back to the map of epoch {}", host_name(index), now.1);
+                let claim = format!(
+                    "{} went back to the placement map of epoch {}",
+                    host_name(index),
+                    now.1
+                );
                 self.fail("epochs-grow", claim, Vec::new());
             }
         }
@@ -143,7 +146,8 @@ impl World {
         let silence = Duration::from_nanos(now_ns - since_ns);
         if REPLY_TIMEOUT + self.plan.knobs.client_timeout < silence {
             let claim = format!(
-                "all nodes are up, no fault lasts, and nobody was answered for {silence:?}"
+                "all nodes are up and no fault is active, but no request was answered for \
+                 {silence:?}"
             );
             self.fail("silence", claim, Vec::new());
         }
@@ -182,8 +186,8 @@ impl World {
             let NodeStatus { full_refusals, room_waits, .. } = node.status();
             if full_refusals != 0 || room_waits != 0 && guarantee == FreeSpaceGuarantee::AtOnce {
                 let claim = format!(
-                    "for want of room {} has refused {full_refusals} writes, and had {room_waits} \
-                     wait",
+                    "{} refused {full_refusals} writes and delayed {room_waits} for lack of free \
+                     space",
                     host_name(index)
                 );
                 self.fail("promises", claim, Vec::new());

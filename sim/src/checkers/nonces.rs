@@ -22,7 +22,7 @@ pub(crate) fn install() {
 
 fn record_nonce(pair: u128) {
     if !USED.with_borrow_mut(|used| used.insert(pair)) {
-        let claim = "a key encrypts with a nonce that it has used before".to_owned();
+        let claim = "an encryption key reused a nonce".to_owned();
         world().fail("nonce-used-once", claim, Vec::new());
     }
 }

@@ -356,9 +356,9 @@ impl Pipeliner {
                 Ok(())
             }
             Outcome::Answered(answers) => answers.iter().try_for_each(|answer| {
-                key_state.check_reply(key_command, answer).map_err(|expected| {
-                    format!("{} where {} was to be expected", short(answer), list(&expected))
-                })
+                key_state
+                    .check_reply(key_command, answer)
+                    .map_err(|expected| format!("{}, expected {}", short(answer), list(&expected)))
             }),
         }
     }

@@ -75,15 +75,15 @@ impl RangeChecker {
             return Err(format!("has `{}`, which is not in the range", text(key)));
         }
         if let Some(key) = keys.iter().find(|key| !self.keys.contains_key(*key)) {
-            return Err(format!("has `{}`, which nobody ever wrote", text(key)));
+            return Err(format!("has `{}`, which was never written", text(key)));
         }
         for (key, state) in self.keys.iter().filter(|(key, _)| is_within(min, max, key)) {
             match (state.exists.filter(|_| state.since_ns < asked_ns), shown.contains(key)) {
                 (Some(true), false) => {
-                    return Err(format!("lacks `{}`, which was there all the time", text(key)));
+                    return Err(format!("lacks `{}`, which existed throughout", text(key)));
                 }
                 (Some(false), true) => {
-                    return Err(format!("has `{}`, which was not there any more", text(key)));
+                    return Err(format!("has `{}`, which was deleted", text(key)));
                 }
                 _ => (),
             }
@@ -134,14 +134,14 @@ mod tests {
         check("e", 11, true, "");
         check("", 10, false, ""); // All keys may have been written after the request.
         check("b e", 10, false, "");
-        check("", 11, false, "lacks `c`, which was there all the time");
-        check("d", 11, false, "lacks `c`, which was there all the time");
+        check("", 11, false, "lacks `c`, which existed throughout");
+        check("d", 11, false, "lacks `c`, which existed throughout");
         check("e c", 11, false, "has `e` before `c`");
         check("c c", 11, false, "has `c` before `c`");
         check("c e", 11, true, "has `c` before `e`");
-        check("c", 11, true, "lacks `e`, which was there all the time");
-        check("b c", 11, false, "has `b`, which was not there any more");
+        check("c", 11, true, "lacks `e`, which existed throughout");
+        check("b c", 11, false, "has `b`, which was deleted");
         check("a c", 11, false, "has `a`, which is not in the range");
-        check("c x", 11, false, "has `x`, which nobody ever wrote");
+        check("c x", 11, false, "has `x`, which was never written");
     }
 }

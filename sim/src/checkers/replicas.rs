@@ -25,7 +25,7 @@ pub(crate) async fn check(world: &Rc<World>) {
     // After this wait, even the stalest allowed reply includes the last write.
     simulated::sleep_true(2 * world.plan.knobs.replica_staleness).await;
     if !is_done_within(SERVE_TIMEOUT, read_from_all_nodes(world)).await {
-        let claim = format!("not every replica answers for its keys within {SERVE_TIMEOUT:?}");
+        let claim = format!("not every replica serves its keys within {SERVE_TIMEOUT:?}");
         world.fail("service", claim, Vec::new());
     }
 }
@@ -45,7 +45,7 @@ fn compare(world: &World) -> Result<(), String> {
                 let (shard, index) = (group - 1, applied.0);
                 let (node, other) = (host_name(node), host_name(*other));
                 return Err(format!(
-                    "shard {shard}, slot {index}: {node} has {here:?}, and {other} has {there:?}"
+                    "shard {shard}, index {index}: {node} has {here:?}, but {other} has {there:?}"
                 ));
             }
         }

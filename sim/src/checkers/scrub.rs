@@ -30,14 +30,15 @@ pub(crate) async fn check(world: &Rc<World>) {
     let Some(index) = hosts.position(|host| host.is_damaged.get()) else { return };
     world.record_injected(&[Kind::Scrub]);
     if !is_done_within(PASS_TIMEOUT, pass(world, index)).await {
-        let claim = format!("{} has not read its disk after {PASS_TIMEOUT:?}", host_name(index));
+        let claim =
+            format!("{} did not finish scrubbing within {PASS_TIMEOUT:?}", host_name(index));
         return world.fail("scrub", claim, Vec::new());
     }
     let status = running(world, index).map(|node| node.status().scrub).unwrap_or_default();
-    world.note(&format!("{} has read its disk: {status:?}", host_name(index)));
+    world.note(&format!("{} finished scrubbing: {status:?}", host_name(index)));
     if status.left != 0 {
         let claim = format!(
-            "{} lacks {} values that the others have, after it has read its disk",
+            "{} still lacks {} values after scrubbing that other nodes have",
             host_name(index),
             status.left
         );
@@ -49,7 +50,7 @@ pub(crate) async fn check(world: &Rc<World>) {
     injector::kill(world, index, KillMode::Power(Tearing::LoseAll), Duration::from_millis(100));
     if !is_done_within(CONVERGE_TIMEOUT, wait_for_recovery(world, index)).await {
         let claim = format!(
-            "{} has read its disk, lost power, and is not back after {CONVERGE_TIMEOUT:?}",
+            "{} scrubbed its disk, lost power, and did not recover within {CONVERGE_TIMEOUT:?}",
             host_name(index)
         );
         return world.fail("scrub", claim, Vec::new());
@@ -69,7 +70,7 @@ pub(crate) async fn check(world: &Rc<World>) {
         }
     };
     if !is_done_within(SERVE_TIMEOUT, probed).await {
-        let claim = format!("{} does not serve after it has read its disk", host_name(index));
+        let claim = format!("{} does not serve after scrubbing", host_name(index));
         world.fail("service", claim, Vec::new());
     }
 }

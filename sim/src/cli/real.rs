@@ -10,10 +10,10 @@ use evenkeel_sim::scenarios::plan::Plan;
 
 const USAGE: &str = "\
 evenkeel-sim names
-evenkeel-sim real SCENARIO SEED BINARY FOLDER [OLDER]    in network, mount and process namespaces made for it
+evenkeel-sim real SCENARIO SEED BINARY DIRECTORY [OLDER]    run inside new network, mount and PID namespaces
 
-This build has real clocks, disks and networks, and nothing to simulate: `cargo sim --real` makes the
-namespaces, and `cargo sim` builds the simulated world and runs it; `cargo sim help` says more.";
+This build uses real clocks, disks and networks and cannot simulate. `cargo sim --real` creates the
+namespaces, and `cargo sim` builds and runs the simulator. See `cargo sim help`.";
 
 /// Exit code if none of the scenario's faults is supported with real processes.
 const EXIT_SKIPPED: u8 = 77;
@@ -41,14 +41,14 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn plan(scenario: &str, seed: &str) -> Result<Plan, String> {
-    let seed = seed.parse().map_err(|_| format!("`{seed}` is no seed"))?;
+    let seed = seed.parse().map_err(|_| format!("`{seed}` is not a seed"))?;
     ScenarioFile::load(&file::default_directory(), scenario)?.plan(seed)
 }
 
 fn run_plan(plan: Plan, paths: &RunPaths) -> Result<ExitCode, String> {
     let (name, nodes, seed) = (plan.scenario_name().to_owned(), plan.node_count, plan.seed);
     if !real::has_supported_faults(&plan) {
-        println!("real skipped scenario={name}: only a simulator can make what happens in it");
+        println!("real skipped scenario={name}: its faults need the simulator");
         return Ok(ExitCode::from(EXIT_SKIPPED));
     }
     let report = block_on(real::run(plan, paths))?;
@@ -68,7 +68,7 @@ fn run_plan(plan: Plan, paths: &RunPaths) -> Result<ExitCode, String> {
          unknown={unknown} silence_ms={silence}"
     );
     for fault in left_out {
-        println!("  left out, only a simulator can: {fault}");
+        println!("  skipped, needs the simulator: {fault}");
     }
     Ok(if failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

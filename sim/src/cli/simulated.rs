@@ -138,7 +138,9 @@ pub(crate) fn main() -> ExitCode {
         }
         "kinds" => {
             Kind::ALL.iter().for_each(|kind| println!("{} {}", kind.name(), kind.activated()));
-            buggify::names().iter().for_each(|name| println!("{name} a node gave in to this whim"));
+            buggify::names()
+                .iter()
+                .for_each(|name| println!("{name} a node triggered this buggify point"));
             ExitCode::SUCCESS
         }
         "check" => check::check_files(&arguments[1..]),
@@ -161,7 +163,7 @@ pub(crate) fn main() -> ExitCode {
             });
             done.unwrap_or_else(|reason| usage(&reason))
         }
-        _ => usage("say what to do"),
+        _ => usage("missing or unknown command"),
     }
 }
 
@@ -198,7 +200,7 @@ fn usage(reason: &str) -> ExitCode {
 fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut arguments = arguments.iter();
     let mut options = Options {
-        subject: arguments.next().ok_or("which seed, or which file?")?.clone(),
+        subject: arguments.next().ok_or("missing seed or file")?.clone(),
         scenario: ScenarioSource::Kind(Scenario::Swarm),
         plan_filter: PlanFilter::default(),
         filter_arguments: Vec::new(),
@@ -216,7 +218,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
     };
     while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().ok_or_else(|| format!("{argument} wants a value"));
+        let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
         match argument.as_str() {
             "--scenario" => {
                 options.scenario = ScenarioSource::named(value()?)?;
@@ -253,14 +255,14 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--seconds" => options.time_max = Duration::from_secs(number(value()?)?),
             "--enough" => options.stops_when_small = true,
             "--jobs" => options.jobs = number(value()?)?.max(1) as usize,
-            _ => return Err(format!("no option is `{argument}`")),
+            _ => return Err(format!("unknown option `{argument}`")),
         }
     }
     Ok(options)
 }
 
 fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("`{text}` is no number"))
+    text.parse().map_err(|_| format!("`{text}` is not a number"))
 }
 
 /// Builds the job for a seed.

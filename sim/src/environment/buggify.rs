@@ -37,7 +37,10 @@ pub fn enable(names: &[String]) -> Result<(), String> {
             Some(Point::Engine(point)) => engine_buggify::enable(point),
             Some(Point::Node(point)) => node_buggify::enable(point),
             None => {
-                return Err(format!("no whim is `{name}`; there are {}", self::names().join(", ")));
+                return Err(format!(
+                    "unknown buggify point `{name}`; available: {}",
+                    self::names().join(", ")
+                ));
             }
         }
         Ok(())

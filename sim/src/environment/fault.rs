@@ -407,7 +407,7 @@ impl fmt::Display for KillMode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             KillMode::Process => write!(formatter, "kill -9"),
-            KillMode::Power(tearing) => write!(formatter, "power cut ({tearing:?})"),
+            KillMode::Power(tearing) => write!(formatter, "power loss ({tearing:?})"),
         }
     }
 }
@@ -417,18 +417,25 @@ impl fmt::Display for PartitionKind {
         match self {
             PartitionKind::Halves(side) => {
                 let names: Vec<String> = side.iter().map(|&node| node_name(node)).collect();
-                write!(formatter, "cut {} off", names.join(", "))
+                write!(formatter, "partition {} from the other nodes", names.join(", "))
             }
-            PartitionKind::Mute(node) => write!(formatter, "lose what {} sends", node_name(*node)),
-            PartitionKind::Deaf(node) => {
-                write!(formatter, "lose what is sent to {}", node_name(*node))
+            PartitionKind::Mute(node) => {
+                write!(formatter, "drop messages from {}", node_name(*node))
             }
+            PartitionKind::Deaf(node) => write!(formatter, "drop messages to {}", node_name(*node)),
             PartitionKind::Bridge(node) => {
-                write!(formatter, "only {} hears and is heard", node_name(*node))
+                write!(formatter, "block all links except those of {}", node_name(*node))
             }
-            PartitionKind::Ring => write!(formatter, "each hears its two neighbours only"),
+            PartitionKind::Ring => {
+                write!(formatter, "block all links except those between ring neighbours")
+            }
             PartitionKind::Pair(left, right) => {
-                write!(formatter, "cut between {} and {}", node_name(*left), node_name(*right))
+                write!(
+                    formatter,
+                    "block the link between {} and {}",
+                    node_name(*left),
+                    node_name(*right)
+                )
             }
         }
     }
@@ -445,7 +452,7 @@ impl fmt::Display for Fault {
                 write!(formatter, "{death} of the leader, down for {down:?}")
             }
             Fault::KillAll { tearing, down } => {
-                write!(formatter, "power cut of all nodes ({tearing:?}), down for {down:?}")
+                write!(formatter, "power loss of all nodes ({tearing:?}), down for {down:?}")
             }
             Fault::Pause { node, lasts } => {
                 write!(formatter, "pause {} for {lasts:?}", node_name(*node))
@@ -455,16 +462,14 @@ impl fmt::Display for Fault {
                 write!(formatter, "SIGTERM to {}, down for {down:?}", node_name(*node))
             }
             Fault::Wipe { node, down } => {
-                write!(formatter, "new, empty disk for {}, down for {down:?}", node_name(*node))
+                write!(formatter, "wipe the disk of {}, down for {down:?}", node_name(*node))
             }
             Fault::Partition { cut, lasts } => write!(formatter, "{cut} for {lasts:?}"),
             Fault::IsolateLeader { lasts } => {
-                write!(formatter, "cut the leader off from its peers for {lasts:?}")
+                write!(formatter, "isolate the leader from its peers for {lasts:?}")
             }
             Fault::Network { weather: faults, lasts } => {
-                // The text is part of the event hash.
-                let text = format!("{faults:?}").replacen("LinkFaults", "LinkWeather", 1);
-                write!(formatter, "{text} for {lasts:?}")
+                write!(formatter, "{faults:?} for {lasts:?}")
             }
             Fault::Reset { left, right } => {
                 let (left, right) = (node_name(*left), node_name(*right));
@@ -492,7 +497,7 @@ impl Fault {
                 write!(formatter, "clock of {} drifts by {ppm} ppm", node_name(*node))
             }
             Fault::ClockFreeze { node, lasts } => {
-                write!(formatter, "wall clock of {} stands for {lasts:?}", node_name(*node))
+                write!(formatter, "wall clock of {} stops for {lasts:?}", node_name(*node))
             }
             Fault::DiskSlow { node, times, lasts } => {
                 write!(formatter, "disk of {} {times} times slower for {lasts:?}", node_name(*node))
@@ -502,49 +507,47 @@ impl Fault {
             }
             Fault::DiskErrors { node, read_ppm, write_ppm, flush_ppm, lasts } => write!(
                 formatter,
-                "disk of {} fails for {lasts:?} (of a million: {read_ppm} reads, {write_ppm} \
-                 writes, {flush_ppm} flushes)",
+                "disk of {} fails for {lasts:?} (ppm: {read_ppm} reads, {write_ppm} writes, \
+                 {flush_ppm} flushes)",
                 node_name(*node)
             ),
             Fault::DiskLies { node, flips_ppm, astray_ppm, lasts } => write!(
                 formatter,
-                "disk of {} lies for {lasts:?} (of a million reads: {flips_ppm} with a bit turned over, \
-                 {astray_ppm} of another block)",
+                "disk of {} returns bad reads for {lasts:?} (ppm: {flips_ppm} bit flips, \
+                 {astray_ppm} wrong blocks)",
                 node_name(*node)
             ),
             Fault::Swizzle { order, lasts } => {
                 let names: Vec<String> = order.iter().map(|&node| node_name(node)).collect();
-                write!(formatter, "cut off one by one for {lasts:?}: {}", names.join(", "))
+                write!(formatter, "isolate nodes one by one for {lasts:?}: {}", names.join(", "))
             }
             Fault::SlowLink { from, to, latency, lasts } => {
                 let (from, to) = (node_name(*from), node_name(*to));
-                write!(formatter, "from {from} to {to} it takes {latency:?} for {lasts:?}")
+                write!(formatter, "add {latency:?} of latency from {from} to {to} for {lasts:?}")
             }
             Fault::DiskFull { node, lasts } => {
                 write!(formatter, "disk of {} is full for {lasts:?}", node_name(*node))
             }
-            Fault::TransferLeader { to: None } => write!(formatter, "another leader, please"),
+            Fault::TransferLeader { to: None } => {
+                write!(formatter, "transfer leadership to any node")
+            }
             Fault::TransferLeader { to: Some(to) } => {
-                write!(formatter, "{} shall lead", node_name(*to))
+                write!(formatter, "transfer leadership to {}", node_name(*to))
             }
             Fault::MoveShard { voters } => {
                 let names: Vec<String> = voters.iter().map(|&node| node_name(node)).collect();
-                write!(formatter, "the first shard moves to {}", names.join(", "))
+                write!(formatter, "move the first shard to {}", names.join(", "))
             }
             Fault::Drain { node, lasts } => {
-                write!(formatter, "{} is drained; balance after {lasts:?}", node_name(*node))
+                write!(formatter, "drain {}, rebalance after {lasts:?}", node_name(*node))
             }
             Fault::Readmit { node, away } => {
-                write!(
-                    formatter,
-                    "{} is removed, and let in again after {away:?}",
-                    node_name(*node)
-                )
+                write!(formatter, "remove {}, add it again after {away:?}", node_name(*node))
             }
-            Fault::CutClients => write!(formatter, "a node ends its clients' connections"),
-            Fault::Backup => write!(formatter, "a backup is taken"),
+            Fault::CutClients => write!(formatter, "close all client connections of a node"),
+            Fault::Backup => write!(formatter, "take a backup"),
             Fault::Rot { node, rot, sectors } => {
-                write!(formatter, "{sectors} sectors of {} go bad ({rot:?})", node_name(*node))
+                write!(formatter, "corrupt {sectors} sectors of {} ({rot:?})", node_name(*node))
             }
             other => other.write_machine(formatter),
         }
@@ -554,34 +557,34 @@ impl Fault {
     fn write_machine(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fault::NewAddress { node, down } => {
-                write!(formatter, "{} gets another address, down for {down:?}", node_name(*node))
+                write!(formatter, "{} gets a new address, down for {down:?}", node_name(*node))
             }
             Fault::NewAddresses { down, shuffled } => {
-                let whose = if *shuffled { "each other's" } else { "other" };
+                let whose = if *shuffled { "each other's" } else { "new" };
                 write!(formatter, "all nodes get {whose} addresses, down for {down:?}")
             }
             Fault::Names { node, answers, lasts } => {
-                let target = node.map_or("everybody".to_owned(), node_name);
+                let target = node.map_or("all nodes".to_owned(), node_name);
                 let what = match answers {
-                    DnsFault::Stale => "tell old addresses to",
-                    DnsFault::Unknown => "know no name for",
-                    DnsFault::Silent => "do not answer",
+                    DnsFault::Stale => "return stale addresses to",
+                    DnsFault::Unknown => "return NXDOMAIN to",
+                    DnsFault::Silent => "do not respond to",
                 };
-                write!(formatter, "name servers {what} {target}, for {lasts:?}")
+                write!(formatter, "DNS servers {what} {target}, for {lasts:?}")
             }
             Fault::FlushLies { node, lasts, tearing, down } => write!(
                 formatter,
-                "disk of {} flushes nothing for {lasts:?}, then {}, down for {down:?}",
+                "disk of {} ignores flushes for {lasts:?}, then {}, down for {down:?}",
                 node_name(*node),
                 KillMode::Power(*tearing)
             ),
             Fault::SwapDisks { left, right, lasts } => {
                 let (left, right) = (node_name(*left), node_name(*right));
-                write!(formatter, "{left} and {right} have each other's disks for {lasts:?}")
+                write!(formatter, "swap the disks of {left} and {right} for {lasts:?}")
             }
             Fault::SlowProcessor { node, turn, lasts } => {
                 let name = node_name(*node);
-                write!(formatter, "{name} takes {turn:?} for each turn, for {lasts:?}")
+                write!(formatter, "{name} takes {turn:?} per task poll, for {lasts:?}")
             }
             Fault::Suspend { node, lasts } => {
                 write!(formatter, "suspend {} for {lasts:?}", node_name(*node))

@@ -143,7 +143,7 @@ async fn process(index: NodeIndex) {
     node.drain(DRAIN_MAX).await;
     gateway.stop().await;
     node.stop().await;
-    world.note(&format!("{} has ended as asked", node_name(index)));
+    world.note(&format!("{} shut down gracefully", node_name(index)));
 }
 
 /// Reports the initial voters to the invariant checker; later voters are observed as they change.
@@ -257,7 +257,7 @@ fn handle_start_error(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
         text = format!("{text}: {cause}");
         source = cause.source();
     }
-    world.note(&format!("{} does not start: {text}", node_name(index)));
+    world.note(&format!("{} failed to start: {text}", node_name(index)));
     if matches!(error, NodeError::Identity { .. }) && host.disks_of.get() != index {
         world.record_effect(Kind::SwapDisks, 1);
         return;
@@ -282,8 +282,10 @@ fn handle_start_error(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
 pub(crate) fn verify_damage_report(world: &World, index: NodeIndex, text: &str) {
     let host = &world.hosts[index];
     if !host.is_damaged.get() && host.drive.read_errors() == host.read_errors_at_start.get() {
-        let claim =
-            format!("{} calls a disk damaged that only lost power: {text}", node_name(index));
+        let claim = format!(
+            "{} reports corruption on a disk that only lost power: {text}",
+            node_name(index)
+        );
         world.fail("recovery", claim, Vec::new());
     }
 }
@@ -342,7 +344,7 @@ async fn handle_exits(world: Rc<World>) {
         let failure = simulated::next_failure().await;
         let index = world.hosts.iter().position(|host| host.id.get() == Some(&failure.node));
         let Some(index) = index else { continue };
-        world.note(&format!("{} ends itself: {}", node_name(index), failure.reason));
+        world.note(&format!("{} exited: {}", node_name(index), failure.reason));
         let fills_up = |planned: &Planned| {
             let fault = &planned.fault;
             matches!(
@@ -355,7 +357,7 @@ async fn handle_exits(world: Rc<World>) {
             world.plan.written.is_some() || !world.plan.faults.iter().any(fills_up);
         if has_free_space && failure.reason.contains("the log is full") {
             // With a log size limit, client writes and replicated data are refused long before.
-            let claim = format!("{} ends itself: {}", node_name(index), failure.reason);
+            let claim = format!("{} exited: {}", node_name(index), failure.reason);
             world.fail("room", claim, Vec::new());
         }
         let host = &world.hosts[index];
@@ -364,8 +366,11 @@ async fn handle_exits(world: Rc<World>) {
         };
         let is_intact = !host.is_damaged.get() && !world.plan.faults.iter().any(breaks_reads);
         if is_intact && failure.reason.contains("cannot be read") {
-            let claim =
-                format!("{} has a sound disk, and ends: {}", node_name(index), failure.reason);
+            let claim = format!(
+                "{} exited although its disk is intact: {}",
+                node_name(index),
+                failure.reason
+            );
             world.fail("names", claim, Vec::new());
         }
         host.was_removed.set(failure.reason.contains("was removed from the cluster"));

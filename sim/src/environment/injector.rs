@@ -199,7 +199,7 @@ async fn inject_disk(world: &Rc<World>, fault: Fault) {
             for _ in 0..sectors {
                 if let Some((area, offset)) = host.drive.rot(rot) {
                     host.is_damaged.set(true);
-                    world.note(&format!("a sector goes bad: {area:?} at {offset}"));
+                    world.note(&format!("corrupted a sector: {area:?} at {offset}"));
                 }
             }
         }
@@ -246,7 +246,7 @@ async fn crash_in_recovery(world: &Rc<World>, node: NodeIndex, after: Duration) 
     let starts = world.hosts[node].starts.get();
     simulated::sleep_true(after).await;
     if !world.is_healed.get() {
-        world.note_fault(&format!("power cut of {} during recovery", host_name(node)));
+        world.note_fault(&format!("power loss of {} during recovery", host_name(node)));
         let was_running =
             kill(world, node, KillMode::Power(Tearing::Shuffled), Duration::from_millis(20));
         let was_recovering = was_running && world.hosts[node].starts.get() == starts;
@@ -290,7 +290,7 @@ async fn terminate(world: &Rc<World>, node: NodeIndex, down: Duration, kind: Kin
     simulated::terminate(id);
     wait(world, TIMEOUT).await;
     if simulated::is_running(id) && simulated::incarnation(id) == process_run {
-        world.note(&format!("{} did not end as asked", host_name(node)));
+        world.note(&format!("{} did not shut down in time", host_name(node)));
         kill(world, node, KillMode::Process, down);
     }
 }
@@ -386,5 +386,5 @@ pub(crate) fn heal(world: &Rc<World>) {
         active_faults::set_disks(world, node);
         host.down_until_ns.set(0);
     }
-    world.note("the weather is over");
+    world.note("all faults have ended");
 }

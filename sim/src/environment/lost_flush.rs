@@ -65,7 +65,7 @@ pub(crate) async fn inject(
 fn lose_ignored_flushes(world: &World, node: NodeIndex, tearing: Tearing) {
     let host = &world.hosts[node];
     if host.drive.lose_ignored_flushes(tearing) {
-        world.note(&format!("the disk of {} has lost what it called flushed", host_name(node)));
+        world.note(&format!("the disk of {} lost flushed data", host_name(node)));
         host.has_lost_flush.set(true);
         host.is_damaged.set(true);
         world.invariants.borrow_mut().release(node);
@@ -80,13 +80,17 @@ pub(crate) fn verify_fencing(world: &World, by: NodeIndex, incarnation: ReplicaI
     let host = &world.hosts[node];
     if host.has_lost_flush.get() {
         if host.wipe_at_ns.get().is_none() {
-            world.note(&format!("{} refuses {}, which has less", host_name(by), host_name(node)));
+            world.note(&format!(
+                "{} fences {}, whose log has shrunk",
+                host_name(by),
+                host_name(node)
+            ));
             let delay = OPERATOR_DELAYS[world.plan.seed as usize % OPERATOR_DELAYS.len()];
             host.wipe_at_ns.set(Some(simulated::now_ns() + delay.as_nanos() as u64));
         }
         return;
     }
-    let claim = format!("{} refuses {}, which has lost nothing", host_name(by), host_name(node));
+    let claim = format!("{} fences {}, which has lost no data", host_name(by), host_name(node));
     world.fail("refusal", claim, Vec::new());
 }
 

@@ -131,7 +131,7 @@ async fn swap_disks(world: &Rc<World>, left: NodeIndex, right: NodeIndex, lasts:
     wait(world, lasts).await;
     if writes() != before {
         let (left, right) = (host_name(left), host_name(right));
-        let claim = format!("{left} or {right} has written to the other one's disk");
+        let claim = format!("{left} or {right} wrote to the other node's disk");
         world.fail("identity", claim, Vec::new());
     }
     move_disks(left, right);

@@ -111,10 +111,13 @@ async fn send_command(number: u32, node: NodeIndex, words: Vec<String>, kind: Op
         };
         match session.exchange(std::slice::from_ref(&command)).await.as_deref() {
             Ok([Reply::Error(refusal)]) if is_expected(refusal) => {
-                return world.note(&format!("{} refuses {line}: {refusal}", host_name(node)));
+                return world.note(&format!("{} refused {line}: {refusal}", host_name(node)));
             }
             Ok([Reply::Error(refusal)]) => {
-                let claim = format!("{} says to {line}: {refusal}", host_name(node));
+                let claim = format!(
+                    "{} replied to {line} with an unexpected error: {refusal}",
+                    host_name(node)
+                );
                 return world.fail("operator", claim, Vec::new());
             }
             Ok(replies) => {
@@ -124,11 +127,11 @@ async fn send_command(number: u32, node: NodeIndex, words: Vec<String>, kind: Op
                 };
                 kind.into_iter().for_each(|kind| world.record_effect(kind, effects));
                 world.completed_commands.borrow_mut().insert(number);
-                return world.note(&format!("{} does {line}", host_name(node)));
+                return world.note(&format!("{} executed {line}", host_name(node)));
             }
             Err(_) => {
                 world.has_unknown_admin_outcome.set(true);
-                return world.note(&format!("nobody knows what came of {line}"));
+                return world.note(&format!("the outcome of {line} is unknown"));
             }
         }
     }

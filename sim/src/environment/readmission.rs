@@ -60,7 +60,7 @@ pub(crate) async fn finish(world: &Rc<World>) {
     let node = world.plan.victim;
     while !is_member(world, node) {
         if !operator::join(world, node).await {
-            world.note("the operator asks again");
+            world.note("the operator retries the join");
         }
         // A removed node exits and reports the reason.
         if world.hosts[node].was_removed.get() {
@@ -68,7 +68,7 @@ pub(crate) async fn finish(world: &Rc<World>) {
         }
         simulated::sleep_true(PAUSE).await;
     }
-    world.note("everybody is in the cluster");
+    world.note("all nodes are cluster members");
 }
 
 /// Returns true if the newest placement map contains the incarnation that runs on this host.

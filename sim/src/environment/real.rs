@@ -115,7 +115,7 @@ pub async fn run(plan: Plan, paths: &RunPaths) -> Result<Report, String> {
     world.machines.iter().try_for_each(|machine| machine.borrow_mut().start())?;
     drop(runtime::spawn(supervise(Rc::clone(&world))));
     if runtime::timeout(START_TIMEOUT, operator::wait_until_healthy(&world)).await.is_err() {
-        return Err(format!("the cluster does not form within {START_TIMEOUT:?}"));
+        return Err(format!("the cluster did not form within {START_TIMEOUT:?}"));
     }
     world.note("the cluster has formed");
     let (report, _) = (run_phases(&world).await, world.end().await);
@@ -182,7 +182,7 @@ async fn finish(world: &Rc<RealRun>) {
         if runtime::timeout(HEAL_TIMEOUT, probe).await.is_err() {
             let name = node_name(node);
             let claim =
-                format!("the healed cluster does not serve through {name} in {HEAL_TIMEOUT:?}");
+                format!("the healed cluster does not serve through {name} within {HEAL_TIMEOUT:?}");
             return world.fail("service", claim, Vec::new());
         }
     }
@@ -194,11 +194,12 @@ async fn finish(world: &Rc<RealRun>) {
         }
     };
     if runtime::timeout(HEAL_TIMEOUT, all_exited).await.is_err() {
-        let claim = format!("{} clients do not end in {HEAL_TIMEOUT:?}", world.clients.get());
+        let claim =
+            format!("{} clients did not finish within {HEAL_TIMEOUT:?}", world.clients.get());
         return world.fail("service", claim, Vec::new());
     }
     if runtime::timeout(HEAL_TIMEOUT, operator::wait_until_healthy(world)).await.is_err() {
-        let claim = format!("the healed cluster does not agree within {HEAL_TIMEOUT:?}");
+        let claim = format!("the healed cluster does not converge within {HEAL_TIMEOUT:?}");
         return world.fail("convergence", claim, Vec::new());
     }
     world.note("the cluster has converged");
@@ -214,7 +215,7 @@ async fn supervise(world: Rc<RealRun>) {
         for machine in &world.machines {
             let mut machine = machine.borrow_mut();
             if let Some(end) = machine.unexpected_exit() {
-                let claim = format!("{} ended by itself: {end}", machine.name());
+                let claim = format!("{} exited unexpectedly: {end}", machine.name());
                 world.fail("process", claim, machine.log_tail());
             }
             match machine.start_if_due() {

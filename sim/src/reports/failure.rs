@@ -41,8 +41,8 @@ pub struct Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(formatter, "{} ({}), at {:.3} s", self.claim, self.oracle, self.at_s)?;
-        section(formatter, "ledger", &self.ledger)?;
-        section(formatter, "the same, for testdata/histories", &self.history)?;
+        section(formatter, "client operations", &self.ledger)?;
+        section(formatter, "the same operations, for testdata/histories", &self.history)?;
         section(formatter, "faults", &self.faults)?;
         section(formatter, "last events", &self.events)?;
         section(formatter, "replicas", &self.replicas)?;
@@ -59,7 +59,7 @@ fn section(formatter: &mut fmt::Formatter<'_>, name: &str, lines: &[String]) -> 
     writeln!(formatter, "\n  {name}")?;
     let skipped = lines.len().saturating_sub(LINE_COUNT_MAX);
     if skipped > 0 {
-        writeln!(formatter, "    ... and {skipped} before")?;
+        writeln!(formatter, "    ... {skipped} earlier lines omitted")?;
     }
     lines[skipped..].iter().try_for_each(|line| writeln!(formatter, "    {}", shortened(line)))
 }
@@ -155,7 +155,7 @@ pub fn commit() -> String {
         Ok(output) if output.status.success() => {
             String::from_utf8_lossy(&output.stdout).trim().to_owned()
         }
-        _ => "unknown: not in a git folder".to_owned(),
+        _ => "unknown: not in a git checkout".to_owned(),
     }
 }
 

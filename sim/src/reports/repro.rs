@@ -157,9 +157,9 @@ impl fmt::Display for DecisionRecord {
         let role = self.role().map_or("client".to_owned(), |role| role.to_string());
         let (client, node) = (self.client, node_name(self.node));
         match self.op() {
-            _ if self.is_connect() => write!(formatter, "{role} {client} turns to {node}"),
-            None => write!(formatter, "{role} {client} asks {node}: {}", self.steps),
-            Some(op) => write!(formatter, "{role} {client} asks {node}: {op}"),
+            _ if self.is_connect() => write!(formatter, "{role} {client} connects to {node}"),
+            None => write!(formatter, "{role} {client} sends to {node}: {}", self.steps),
+            Some(op) => write!(formatter, "{role} {client} sends to {node}: {op}"),
         }
     }
 }
@@ -249,7 +249,7 @@ impl Repro {
         let file = from_seconds(rest);
         if file["format"] != json!(FORMAT) {
             return Err(format!(
-                "format {} is not {FORMAT}, which this build reads",
+                "format {} is not supported; this build reads format {FORMAT}",
                 file["format"]
             ));
         }

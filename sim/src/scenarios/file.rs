@@ -92,7 +92,7 @@ impl Guarantees {
         match lag {
             Some((lag, node)) if max < lag => {
                 let name = node_name(node);
-                Err(format!("{name} lagged for {lag:.3?}, at most {max:?} is promised"))
+                Err(format!("{name} lagged for {lag:.3?}, the limit is {max:?}"))
             }
             _ => Ok(()),
         }
@@ -107,14 +107,14 @@ impl Guarantees {
         let Some(max) = self.silence_max else { return Ok(()) };
         let Some((silence, from)) = silence else {
             return Err(format!(
-                "nobody was ever answered, at most {max:?} without an answer is promised"
+                "no request was ever answered, the limit without a reply is {max:?}"
             ));
         };
         if silence <= max {
             return Ok(());
         }
         Err(format!(
-            "from {from:.3?} on nobody was answered for {silence:.3?}, at most {max:?} is promised"
+            "no request was answered for {silence:.3?} starting at {from:.3?}, the limit is {max:?}"
         ))
     }
 }
@@ -180,7 +180,7 @@ impl ScenarioFile {
     pub fn load(directory: &Path, name: &str) -> Result<ScenarioFile, String> {
         let path = directory.join(format!("{name}.yaml"));
         let text = fs::read_to_string(&path)
-            .map_err(|error| format!("no scenario is `{name}` ({}: {error})", path.display()))?;
+            .map_err(|error| format!("unknown scenario `{name}` ({}: {error})", path.display()))?;
         ScenarioFile::parse(name, &text).map_err(|error| format!("{}: {error}", path.display()))
     }
 
@@ -201,14 +201,18 @@ impl ScenarioFile {
     pub fn plan(&self, seed: u64) -> Result<Plan, String> {
         let random = Random::new(seed, &format!("written {}", self.name));
         let mut rest = self.content.clone();
-        let fields = rest.as_object_mut().ok_or("a scenario has fields: `about`, `nodes`, ...")?;
+        let fields = rest
+            .as_object_mut()
+            .ok_or("a scenario must be a map with the fields `about`, `nodes`, ...")?;
         // Faults are drawn separately for each repetition.
         let entries = fields.remove("faults").unwrap_or_default();
         let rest = draw(rest, 1, &random);
         let content: Content =
             serde_json::from_value(rest.clone()).map_err(|error| error.to_string())?;
         check_keys(&rest["knobs"], &serde_json::to_value(&content.knobs).expect("plain data"))
-            .map_err(|name| format!("no knob is `{name}`: see `Knobs` in sim/src/plan.rs"))?;
+            .map_err(|name| {
+                format!("unknown knob `{name}`: see `Knobs` in sim/src/scenarios/plan/knobs.rs")
+            })?;
         check(&content)?;
         let faults = faults(&entries, &content, &random)?;
         let victim = victim(&faults, &content, &random)?;
@@ -265,7 +269,10 @@ fn check(content: &Content) -> Result<(), String> {
     if let Some(name) =
         content.knobs.buggify_points().iter().find(|name| !buggify::names().contains(name))
     {
-        return Err(format!("no whim is `{name}`: there are {}", buggify::names().join(", ")));
+        return Err(format!(
+            "unknown buggify point `{name}`; available: {}",
+            buggify::names().join(", ")
+        ));
     }
     if content.about.is_empty() || content.lasts.is_zero() {
         return Err("`about` and `lasts` must not be empty".to_owned());
@@ -311,10 +318,10 @@ fn check_bounds(fault: &Fault, content: &Content) -> Result<(), String> {
     let bound = content.knobs.drift_ppm;
     match fault {
         Fault::ClockDrift { ppm, .. } if bound < ppm.unsigned_abs() => {
-            Err(format!("{ppm} ppm is more than leases allow for: `drift_ppm` is {bound}"))
+            Err(format!("a drift of {ppm} ppm exceeds the lease bound: `drift_ppm` is {bound}"))
         }
         Fault::DiskSlow { times, .. } if 1_000 < *times => {
-            Err(format!("{times} times is more than a disk can be slowed: 1000"))
+            Err(format!("a disk slowdown of {times} exceeds the maximum of 1000"))
         }
         _ => Ok(()),
     }
@@ -324,7 +331,7 @@ fn faults(entries: &Value, content: &Content, random: &Random) -> Result<Vec<Pla
     let mut faults: Vec<Planned> = Vec::new();
     let nothing = Vec::new();
     let list = if entries.is_null() { Some(&nothing) } else { entries.as_array() };
-    let list = list.ok_or("`faults` is no list: each fault begins with a dash")?;
+    let list = list.ok_or("`faults` must be a list: start each fault with a dash")?;
     for (number, entry) in (1..).zip(list) {
         let wrong = |error: String| format!("fault {number}: {error}");
         let times = entry.get("times").map_or(Some(1), Value::as_u64);
@@ -342,15 +349,21 @@ fn faults(entries: &Value, content: &Content, random: &Random) -> Result<Vec<Pla
             let fault: Fault = serde_json::from_value(drawn.fault.clone())
                 .map_err(|error| wrong(format!("{error}, in {source}")))?;
             check_keys(&drawn.fault, &serde_json::to_value(&fault).expect("a fault is plain data"))
-                .map_err(|name| wrong(format!("no field is `{name}`, in {source}")))?;
+                .map_err(|name| wrong(format!("unknown field `{name}` in {source}")))?;
             check_bounds(&fault, content).map_err(wrong)?;
             if refers_to_missing_node(&fault, content.nodes) {
-                return Err(wrong(format!("there are {} nodes: {fault}", content.nodes)));
+                return Err(wrong(format!(
+                    "the cluster has only {} nodes: {fault}",
+                    content.nodes
+                )));
             }
             let later = drawn.every.checked_mul(repetition as u32);
             let at = later.and_then(|later| drawn.at.checked_add(later)).unwrap_or(Duration::MAX);
             if at >= content.lasts {
-                return Err(wrong(format!("at {at:?} it is over, after {:?}", content.lasts)));
+                return Err(wrong(format!(
+                    "starts at {at:?}, but the scenario ends at {:?}",
+                    content.lasts
+                )));
             }
             faults.push(Planned { at, fault });
             if faults.len() > FAULT_COUNT_MAX {
@@ -380,22 +393,16 @@ fn victim(faults: &[Planned], content: &Content, random: &Random) -> Result<Node
         _ => false,
     };
     if faults.iter().any(is_swapped) {
-        return Err(format!(
-            "{} loses what it had flushed, so its disk must stay where it is",
-            names[0]
-        ));
+        return Err(format!("{} loses flushed data, so its disk must not be swapped", names[0]));
     }
     match (names.len(), content.nodes) {
         (0, nodes) => Ok(random.child("victim").below(nodes.max(1) as u64) as NodeIndex),
         (1, 3..) => Ok(victims.into_iter().next().unwrap_or_default()),
         (1, nodes) => Err(format!(
-            "{} loses what it had flushed, and {nodes} nodes are too few to have it elsewhere",
+            "{} loses flushed data, which needs at least 3 nodes, not {nodes}",
             names[0]
         )),
-        _ => Err(format!(
-            "{} lose what they had flushed: only one node may, or nothing could be promised",
-            names.join(" and ")
-        )),
+        _ => Err(format!("{} lose flushed data, but at most one node may", names.join(" and "))),
     }
 }
 

@@ -72,7 +72,7 @@ pub fn named<T: Copy>(all: &[(&str, T)], name: &str) -> Result<T, String> {
     let found = all.iter().find(|(other, _)| *other == name).map(|(_, one)| *one);
     found.ok_or_else(|| {
         let names: Vec<_> = all.iter().map(|(name, _)| *name).collect();
-        format!("`{name}` is none of {}", names.join(", "))
+        format!("`{name}` is not one of {}", names.join(", "))
     })
 }
 
@@ -195,6 +195,9 @@ mod tests {
             assert_eq!(narrowed(Mode::Cache), (0, true, 1));
         }
         assert_eq!(named(MODES, "cache"), Ok(Mode::Cache));
-        assert_eq!(named(MODES, "raft"), Err("`raft` is none of paxos, replica, cache".to_owned()));
+        assert_eq!(
+            named(MODES, "raft"),
+            Err("`raft` is not one of paxos, replica, cache".to_owned())
+        );
     }
 }

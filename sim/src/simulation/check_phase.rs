@@ -38,7 +38,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     lost_flush::finish(world).await;
     if !is_done_within(SERVE_TIMEOUT, readmission::finish(world)).await {
         let claim = format!(
-            "{} is not in the healed cluster after {SERVE_TIMEOUT:?}",
+            "{} is not a member of the healed cluster after {SERVE_TIMEOUT:?}",
             super::host_name(world.plan.victim)
         );
         world.fail("service", claim, Vec::new());
@@ -70,7 +70,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         scrub::check(world).await;
     }
     if answered < ANSWERS_MIN && world.plan.faults.is_empty() && world.script.is_none() {
-        let claim = format!("{answered} answers without any fault: no useful work was done");
+        let claim = format!("only {answered} replies in a run without faults");
         world.fail("work", claim, Vec::new());
         return;
     }
@@ -134,14 +134,15 @@ async fn check_rejoin_deposes_nobody(world: &Rc<World>) {
     }
     let away = world.plan.victim;
     let before = world.invariants.borrow().leaderships();
-    world.note(&format!("{} is cut off once more", super::host_name(away)));
+    world.note(&format!("{} is isolated once more", super::host_name(away)));
     injector::isolate(world, away, heartbeats(60)).await;
     simulated::sleep_true(heartbeats(60) + Duration::from_secs(2)).await;
     let after = world.invariants.borrow().leaderships();
     for (shard, (leader, ballot)) in before {
         if leader != away && after.get(&shard) != Some(&(leader, ballot)) {
             let claim = format!(
-                "group {shard}: {} led in {ballot:?} and was deposed by {}, which had been cut off",
+                "group {shard}: {} led in {ballot:?} and was deposed by {}, which had been \
+                 isolated",
                 super::host_name(leader),
                 super::host_name(away),
             );
@@ -158,7 +159,7 @@ fn missing(world: &World) -> String {
     let late = (0..world.hosts.len()).filter(|&node| count(node) < wanted);
     let late =
         late.map(|node| format!("{} answered {} of {wanted}", super::host_name(node), count(node)));
-    let silent = ranges::missing(world).map(|node| format!("{node} shows no range of keys"));
+    let silent = ranges::missing(world).map(|node| format!("{node} does not serve the key range"));
     late.chain(silent).collect::<Vec<String>>().join(", ")
 }
 
@@ -180,13 +181,19 @@ fn lag(world: &World) -> Result<(), String> {
         let (epoch, voters) = node.placement();
         let here = (epoch, voters);
         if newest.as_ref().is_some_and(|known| *known != here) {
-            return Err(format!("{} has another map, of epoch {epoch}", super::host_name(index)));
+            return Err(format!(
+                "{} has a different placement map, of epoch {epoch}",
+                super::host_name(index)
+            ));
         }
         if let Some(place) = machine_faults::stale_address(world, &node) {
-            return Err(format!("{} still has {place}", super::host_name(index)));
+            return Err(format!(
+                "{} still has the outdated address of {place}",
+                super::host_name(index)
+            ));
         }
         if node.repair_count() != 0 {
-            return Err(format!("{} has not got back what it had", super::host_name(index)));
+            return Err(format!("{} has not finished log repair", super::host_name(index)));
         }
         newest = Some(here);
     }
@@ -204,7 +211,7 @@ async fn check_bounds(world: &World) {
         let mut nodes = world.hosts.iter().map(moved_shard_count).zip(0..);
         let (count, index) = nodes.find(|(count, _)| *count != 0).unwrap_or_default();
         let claim = format!(
-            "{} has the keys of {count} shards {RELEASE_TIMEOUT:?} after they have moved away",
+            "{} still has the keys of {count} shards {RELEASE_TIMEOUT:?} after they moved away",
             super::host_name(index)
         );
         world.fail("bounds", claim, Vec::new());
@@ -213,8 +220,8 @@ async fn check_bounds(world: &World) {
         let mut nodes = world.hosts.iter().map(kept_for_clients).zip(0..);
         let (kept, index) = nodes.find(|(kept, _)| *kept != [0; 3]).unwrap_or_default();
         let claim = format!(
-            "{} awaits answers to {} writes, has {} requests with other nodes and holds {} snapshots \
-             {RELEASE_TIMEOUT:?} after its last client has gone",
+            "{} still has {} writes in flight, {} forwarded requests and {} backup snapshots \
+             {RELEASE_TIMEOUT:?} after its last client disconnected",
             super::host_name(index),
             kept[0],
             kept[1],
@@ -265,11 +272,11 @@ fn check_log_format(world: &World) {
     let durable = node.log_durable();
     let finding = match log_reader::read(&host.drive.flushed()) {
         Ok(log) if durable <= log.last_sequence => return,
-        Ok(log) => format!("it ends with record {}", log.last_sequence),
+        Ok(log) => format!("the log ends with record {}", log.last_sequence),
         Err(error) => error.to_string(),
     };
     let claim = format!(
-        "{} calls its log durable up to record {durable}, but an independent reader says: \
+        "{} reports its log durable up to record {durable}, but the independent reader found: \
          {finding}",
         super::host_name(index)
     );

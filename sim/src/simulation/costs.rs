@@ -66,32 +66,18 @@ type Case = (&'static str, At, usize, fn(usize) -> Vec<Command>, u64, u64);
 /// A request to a non-leader takes one more round trip. A node's first write to a shard opens its
 /// client session, which is itself a write.
 const CASES: &[Case] = &[
-    (
-        "the first SET that the leader is asked",
-        At::Leader,
-        1,
-        |_| vec![words(&["SET", "a", "0"])],
-        2,
-        6,
-    ),
-    (
-        "the first SET that another node is asked",
-        At::Other,
-        1,
-        |_| vec![words(&["SET", "a", "0"])],
-        4,
-        6,
-    ),
-    ("SET, asked of the leader", At::Leader, 1, |_| vec![words(&["SET", "a", "1"])], 1, 3),
-    ("SET, asked of another node", At::Other, 1, |_| vec![words(&["SET", "a", "2"])], 2, 3),
-    ("GET, asked of the leader", At::Leader, 1, |_| vec![words(&["GET", "a"])], 0, 0),
-    ("GET, asked of another node", At::Other, 1, |_| vec![words(&["GET", "a"])], 1, 0),
-    ("READONLY and GET, asked of a replica", At::Other, 1, |_| of_replica(), 1, 0),
-    ("the same, a moment later, where it may be old", At::Other, 1, |_| of_replica(), 0, 0),
-    ("INCR, asked of the leader", At::Leader, 1, |_| vec![words(&["INCR", "n"])], 1, 3),
-    ("MULTI, SET, GET, EXEC, asked of the leader", At::Leader, 1, |_| transaction(), 1, 3),
-    ("100 SETs in one pipeline, asked of the leader", At::Leader, 1, |_| pipeline(100), 1, 3),
-    ("30 clients that SET at once, asked of the leader", At::Leader, 30, one_each, 1, 6),
+    ("first SET sent to the leader", At::Leader, 1, |_| vec![words(&["SET", "a", "0"])], 2, 6),
+    ("first SET sent to another node", At::Other, 1, |_| vec![words(&["SET", "a", "0"])], 4, 6),
+    ("SET, sent to the leader", At::Leader, 1, |_| vec![words(&["SET", "a", "1"])], 1, 3),
+    ("SET, sent to another node", At::Other, 1, |_| vec![words(&["SET", "a", "2"])], 2, 3),
+    ("GET, sent to the leader", At::Leader, 1, |_| vec![words(&["GET", "a"])], 0, 0),
+    ("GET, sent to another node", At::Other, 1, |_| vec![words(&["GET", "a"])], 1, 0),
+    ("READONLY and GET, sent to a replica", At::Other, 1, |_| of_replica(), 1, 0),
+    ("the same shortly after, with stale reads allowed", At::Other, 1, |_| of_replica(), 0, 0),
+    ("INCR, sent to the leader", At::Leader, 1, |_| vec![words(&["INCR", "n"])], 1, 3),
+    ("MULTI, SET, GET, EXEC, sent to the leader", At::Leader, 1, |_| transaction(), 1, 3),
+    ("100 SETs in one pipeline, sent to the leader", At::Leader, 1, |_| pipeline(100), 1, 3),
+    ("30 concurrent SETs, sent to the leader", At::Leader, 30, one_each, 1, 6),
 ];
 
 fn words(words: &[&str]) -> Command {
@@ -213,7 +199,7 @@ impl Client {
             simulated::sleep_true(Duration::from_millis(1)).await;
         }
         let result = self.result.get().cloned();
-        let result = result.unwrap_or_else(|| Err("it ended early".to_owned()));
+        let result = result.unwrap_or_else(|| Err("the client exited early".to_owned()));
         result.map_err(|error| format!("{operation}: {error}"))
     }
 }

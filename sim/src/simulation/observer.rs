@@ -23,18 +23,18 @@ pub(super) fn observe(observation: Observation) {
     let is_expected = || !host.drive.is_fault_free() && !host.is_scrubbed.get();
     if observation.fact == Fact::ValueDamaged && !is_expected() {
         let why = match host.is_scrubbed.get() {
-            true => "it has read all of its disk since that went bad",
-            false => "its disk has never been wrong",
+            true => "its disk has been scrubbed since the corruption",
+            false => "its disk has had no fault",
         };
         let claim = format!(
-            "{} calls a value of group {} damaged, and {why}",
+            "{} reports a corrupt value in group {}, although {why}",
             host_name(node),
             observation.shard
         );
         world.fail("damage", claim, Vec::new());
     }
     if observation.fact == Fact::LogDamaged {
-        hosts::verify_damage_report(&world, node, "it repairs it from the others");
+        hosts::verify_damage_report(&world, node, "it is repairing its log from its peers");
         world.record_injected(&[Kind::LogRepair]);
         world.record_effect(Kind::LogRepair, 1);
         // The node reports this at every start until the repair is complete.
@@ -100,9 +100,9 @@ fn format_brief(brief: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fm
     let ballot = Short(Ballot { round, replica: ReplicaId(proposer) });
     write!(formatter, "group {shard} replica {replica} ")?;
     match brief.word {
-        ACCEPTS => write!(formatter, "slot {index} in {ballot} is {digest:x}"),
-        COMMITS => write!(formatter, "slot {index} is {digest:x}"),
-        APPLIES => write!(formatter, "slot {index} gives {digest:x}"),
+        ACCEPTS => write!(formatter, "index {index} in {ballot} is {digest:x}"),
+        COMMITS => write!(formatter, "index {index} is {digest:x}"),
+        APPLIES => write!(formatter, "index {index} gives {digest:x}"),
         _ => write!(formatter, "serves in {ballot}"),
     }
 }
@@ -118,8 +118,8 @@ impl fmt::Display for ObservationText<'_> {
             Fact::Role { role, ballot } => {
                 let (action, leader_id) = match role {
                     Role::Leader => ("leads", None),
-                    Role::Candidate => ("asks for votes", None),
-                    Role::Follower { leader: None } => ("follows nobody", None),
+                    Role::Candidate => ("requests votes", None),
+                    Role::Follower { leader: None } => ("has no leader", None),
                     Role::Follower { leader: Some(leader) } => ("follows", Some(leader.0)),
                 };
                 formatter.write_str(action)?;
@@ -129,10 +129,10 @@ impl fmt::Display for ObservationText<'_> {
             Fact::PromiseDurable(ballot) => write!(formatter, "promised {}", Short(*ballot)),
             Fact::Restarted { applied, state, promised } => {
                 let promised = Short(*promised);
-                write!(formatter, "up to slot {} at {state:x}, promised {promised}", applied.0)
+                write!(formatter, "up to index {} at {state:x}, promised {promised}", applied.0)
             }
             Fact::Voters { slot: index, voters } => {
-                write!(formatter, "voters are {voters:?} since slot {}", index.0)
+                write!(formatter, "voters are {voters:?} since index {}", index.0)
             }
             Fact::Met(other) => write!(formatter, "met {}", other.0),
             other => write!(formatter, "{other:?}"),

@@ -63,7 +63,7 @@ async fn back_up(number: u32, first: NodeIndex) {
     for shard in 0..world.plan.knobs.shard_count as u16 {
         let mut tries = 0;
         if abandons && client.begin(shard).await.is_ok() {
-            return world.note(&format!("backup {number} is left alone"));
+            return world.note(&format!("backup {number} was abandoned"));
         }
         while let Err(reason) = fetch(&world, &mut client, number, shard).await {
             tries += 1;
@@ -107,7 +107,7 @@ async fn fetch(
         Err(reason) => {
             let are_fault_free = world.hosts.iter().all(|host| host.drive.is_fault_free());
             if are_fault_free && reason.contains("damaged") {
-                let claim = format!("shard {shard}: {reason}; and no disk has ever been wrong");
+                let claim = format!("shard {shard}: {reason}, although no disk has had a fault");
                 world.fail("backup", claim, Vec::new());
             }
             for (_, entry) in reads {
@@ -148,7 +148,11 @@ async fn maybe_pause() {
 
 fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
     let Some((of, entries)) = backup::part(part) else {
-        return world.fail("backup", format!("shard {shard}: a part is none"), Vec::new());
+        return world.fail(
+            "backup",
+            format!("shard {shard}: a part cannot be decoded"),
+            Vec::new(),
+        );
     };
     for entry in entries.iter() {
         let key_text = entry.key.escape_ascii();

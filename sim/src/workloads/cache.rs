@@ -151,7 +151,7 @@ impl AuxiliaryClient for Client {
             // The key was evicted, so nothing was renamed.
             Some(Reply::Error(text)) if text == "ERR no such key" => (),
             Some(Reply::Error(text)) => {
-                self.fail(world, &format!("answers with an error: {text}"));
+                self.fail(world, &format!("replied with an error: {text}"));
             }
             Some(reply) => {
                 changes.into_iter().for_each(|(index, value)| self.keys[index].1 = value);
@@ -169,8 +169,8 @@ impl AuxiliaryClient for Client {
         let status = node.and_then(|node| node.status().cache_disk);
         let (disk_hits, keys) = status.map_or((0, 0), |disk| (disk.hits, disk.keys_at_start));
         world.note(&format!(
-            "the cache of {} had {} values; in its last life {keys} were on disk, and {disk_hits} \
-             came from there",
+            "the cache of {} had {} hits; its last process run found {keys} keys on disk and had \
+             {disk_hits} disk hits",
             host_name(self.node),
             self.hits
         ));
@@ -203,7 +203,7 @@ impl Client {
         if let Ok([Reply::Array(many), second]) = replies.as_deref() {
             let (first, are_new) = (&many[0], [is_new(&many[0]), is_new(second)]);
             if are_new == [true, false] && *second != Reply::Null {
-                self.fail(world, "tells a connection of a value, and then of the one before");
+                self.fail(world, "returned a value and then an older one on the same connection");
             }
             for (reply, is_new) in [first, second].into_iter().zip(are_new) {
                 if let Reply::Bulk(bytes) = reply {
@@ -272,7 +272,10 @@ impl Client {
             let text =
                 |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(24)]).into_owned();
             let last = last.map_or("nothing".to_owned(), |last| text(last.as_bytes()));
-            self.fail(world, &format!("has `{}` where {last} is the last word", text(found)));
+            self.fail(
+                world,
+                &format!("returned `{}`, but the last acknowledged value is {last}", text(found)),
+            );
         }
     }
 

@@ -36,7 +36,7 @@ async fn run_recorded(number: u32) {
     let connect = async |node| clients::connect(world, number, node).await;
     let ask = async |mut session: Session, record: &DecisionRecord| {
         let Ok(request) = record.request() else {
-            world.fail("capsule", format!("`{}` is no request", record.steps), Vec::new());
+            world.fail("capsule", format!("`{}` is not a request", record.steps), Vec::new());
             return None;
         };
         let outcome = ask(world, &mut session, number, record.object, &request).await;
@@ -94,7 +94,7 @@ impl ClientContext for World {
                 }
             }
             Outcome::Refused(reason) => text.extend([" refused, ", reason]),
-            Outcome::Unknown(reason) => text.extend([" nobody knows, ", reason]),
+            Outcome::Unknown(reason) => text.extend([" unknown outcome, ", reason]),
         });
     }
 

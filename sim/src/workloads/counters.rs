@@ -166,7 +166,7 @@ impl AuxiliaryClient for Reader {
 
     fn leave(&self, world: &World) {
         let name = host_name(self.node);
-        world.note(&format!("{name} has answered {} reads of tallies", self.answer_count));
+        world.note(&format!("{name} answered {} counter reads", self.answer_count));
     }
 }
 
@@ -180,7 +180,7 @@ impl Reader {
         self.answer_count += 1;
         let latest = std::mem::replace(&mut self.latest[index], value);
         if let Err(wrong) = verify(world.increments.borrow()[index], value, latest) {
-            let claim = format!("{PREFIX}{index}, says {}, {wrong}", host_name(self.node));
+            let claim = format!("{PREFIX}{index}, read from {}, {wrong}", host_name(self.node));
             world.fail("tallies", claim, Vec::new());
         }
     }
@@ -213,8 +213,8 @@ fn name(index: usize) -> Vec<u8> {
 /// Checks a value against the previous one and against the number of attempted increments.
 fn verify(attempts: AttemptCount, value: usize, latest: usize) -> Result<(), String> {
     match value {
-        _ if attempts < value => Err(format!("is {value}, and was counted up {attempts} times")),
-        _ if value < latest => Err(format!("is {value}, and an earlier answer said {latest}")),
+        _ if attempts < value => Err(format!("is {value} after only {attempts} increments")),
+        _ if value < latest => Err(format!("is {value}, but an earlier read returned {latest}")),
         _ => Ok(()),
     }
 }

@@ -274,16 +274,15 @@ impl AuxiliaryClient for TtlReader {
             }
             _ => requests::check_errors(&replies),
         };
-        let source = if of_replica { "as a replica" } else { "as whoever leads says" };
-        fail_on_error(world, &format!("{name}, says {} {source},", host_name(node)), verdict);
+        let source = if of_replica { "as a replica" } else { "through the leader" };
+        fail_on_error(world, &format!("{name}, read from {} {source},", host_name(node)), verdict);
         Some(session)
     }
 
     fn leave(&self, world: &World) {
         let TtlReader { node, present, gone, .. } = *self;
         world.note(&format!(
-            "of keys that end, {} said {present} times that one is there, and {gone} times that \
-             it is gone",
+            "{} reported expiring keys {present} times as present and {gone} times as absent",
             host_name(node)
         ));
     }
@@ -312,14 +311,14 @@ impl Key {
             return Ok(());
         }
         let Some((earliest_ns, _)) = self.expiry_ns else {
-            return Err("is gone, and was to stay".to_owned());
+            return Err("is absent although it has no TTL".to_owned());
         };
         if !self.may_reappear {
             self.gone_ns.get_or_insert(now_ns);
         }
         match earliest_ns.saturating_sub(now_ns + ROUNDING.as_nanos() as u64 + skew_ns) {
             0 => Ok(()),
-            _ => Err(format!("is gone {:?} before its time", span(now_ns, earliest_ns))),
+            _ => Err(format!("expired {:?} early", span(now_ns, earliest_ns))),
         }
     }
 
@@ -342,14 +341,14 @@ impl Key {
         let is_last = found.is_none() || found == value.as_deref().map(str::as_bytes);
         if value.is_none() || !is_last {
             let found = found.map(String::from_utf8_lossy);
-            return Err(format!("has {found:?}, and {value:?} is the last word"));
+            return Err(format!("has {found:?}, but the last value written is {value:?}"));
         }
         if let Some(gone_ns) = self.gone_ns.filter(|gone_ns| *gone_ns < as_of_ns) {
-            return Err(format!("is back {:?} after it was gone", span(gone_ns, as_of_ns)));
+            return Err(format!("reappeared {:?} after it expired", span(gone_ns, as_of_ns)));
         }
         match self.expiry_ns {
             Some((_, latest_ns)) if latest_ns + self.late_ns(as_of_ns, skew_ns) < as_of_ns => {
-                Err(format!("is there {:?} after its time", span(latest_ns, as_of_ns)))
+                Err(format!("is still present {:?} after its expiry", span(latest_ns, as_of_ns)))
             }
             _ => Ok(()),
         }

@@ -109,7 +109,7 @@ impl AuxiliaryClient for FlushClient {
     fn leave(&self, world: &World) {
         let FlushClient { number, flush_count, list_count } = self;
         world.note(&format!(
-            "scribe-{number} has seen {flush_count} flushes and {list_count} lists"
+            "flushdb client {number} completed {flush_count} FLUSHDBs and {list_count} listings"
         ));
     }
 }
@@ -160,7 +160,7 @@ async fn scan(world: &World, session: &mut Session, count: u64) -> Option<Vec<Re
     loop {
         let reply = ask(world, session, &["SCAN", &cursor, "COUNT", &count]).await.ok()?;
         let Ok([next, keys]) = <[Reply; 2]>::try_from(items(reply)) else {
-            world.fail("flushes", "a scan is answered without a cursor".to_owned(), Vec::new());
+            world.fail("flushes", "a SCAN reply has no cursor".to_owned(), Vec::new());
             return None;
         };
         listed.extend(items(keys));

@@ -82,7 +82,7 @@ impl AuxiliaryClient for Client {
 
     fn leave(&self, world: &World) {
         let name = host_name(self.node);
-        world.note(&format!("{name} has answered {} piped commands", self.answer_count));
+        world.note(&format!("{name} answered {} pipelined commands", self.answer_count));
     }
 }
 
@@ -135,7 +135,7 @@ async fn ask(
     };
     for (number, ((key, key_command), outcome)) in key_commands.iter().zip(&outcomes).enumerate() {
         if let Err(wrong) = client.check_reply(*key, key_command, outcome) {
-            let claim = format!("command {} of a pipeline is answered {wrong}", number + 1);
+            let claim = format!("command {} of a pipeline returned {wrong}", number + 1);
             let line = |((key, key_command), outcome): (&(usize, KeyCommand), &Outcome)| {
                 format!("key {key}  {}  ->  {}", short(key_command), short(outcome))
             };

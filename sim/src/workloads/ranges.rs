@@ -213,7 +213,7 @@ impl AuxiliaryClient for RangeReader {
         let (min, max) = bounds(request);
         let page = Page { min, max, is_reverse: request.is_reverse, asked_ns, keys: &keys };
         if let Err(problem) = world.range_checker.borrow().check(&page) {
-            let claim = format!("a page of {} {problem}", host_name(self.node));
+            let claim = format!("a page from {} {problem}", host_name(self.node));
             world.fail("range", claim, Vec::new());
         }
         let behind = keys.last().map(|last| String::from_utf8_lossy(last).into_owned());
@@ -226,7 +226,7 @@ impl AuxiliaryClient for RangeReader {
     fn leave(&self, world: &World) {
         let RangeReader { node, page_count, key_count, .. } = *self;
         let name = host_name(node);
-        world.note(&format!("{name} has shown {key_count} keys on {page_count} pages"));
+        world.note(&format!("{name} returned {key_count} keys in {page_count} pages"));
     }
 }
 

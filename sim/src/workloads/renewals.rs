@@ -103,8 +103,11 @@ impl AuxiliaryClient for Renewer {
         }
         if is_lost(&replies) {
             let lines: Vec<String> = replies.iter().map(|reply| format!("{reply:?}")).collect();
-            let claim =
-                format!("{} says that {} is not there, just set", host_name(node), keys.tag);
+            let claim = format!(
+                "{} reports {} as absent right after it was set",
+                host_name(node),
+                keys.tag
+            );
             world.fail("renewals", claim, lines);
         }
         self.count += usize::from(!replies.is_empty());
@@ -114,7 +117,7 @@ impl AuxiliaryClient for Renewer {
     }
 
     fn leave(&self, world: &World) {
-        world.note(&format!("{} has renewed {} keys", host_name(self.node), self.count));
+        world.note(&format!("{} renewed {} keys", host_name(self.node), self.count));
     }
 }
 

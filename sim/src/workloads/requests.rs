@@ -260,7 +260,7 @@ pub fn outcome(request: &Request, replies: &[Reply]) -> Result<Outcome, String> 
             _ => failure(error),
         };
     }
-    let unexpected = || format!("strange replies to {:?}: {replies:?}", request.steps);
+    let unexpected = || format!("unexpected replies to {:?}: {replies:?}", request.steps);
     let last = replies.last().ok_or_else(unexpected)?;
     let answers: Option<Vec<Answer>> = match (request.shape, last) {
         (Shape::Single, reply) => answer(&request.steps[0].1, reply).map(|answer| vec![answer]),
@@ -268,7 +268,7 @@ pub fn outcome(request: &Request, replies: &[Reply]) -> Result<Outcome, String> 
             (*reply == Reply::OK).then(|| vec![Answer::Done; request.steps.len()])
         }
         (Shape::Guarded, Reply::Null | Reply::NullArray) => {
-            return Ok(Outcome::Refused("somebody else was faster".to_owned()));
+            return Ok(Outcome::Refused("the watched key changed".to_owned()));
         }
         (Shape::GetMany | Shape::Transaction | Shape::Guarded, Reply::Array(parts)) => {
             if let Some(Reply::Error(error)) = parts.iter().find(|reply| reply.is_error()) {
@@ -311,7 +311,7 @@ pub fn failure(error: &str) -> Result<Outcome, String> {
     } else if UNKNOWN_OUTCOMES.iter().any(|prefix| error.starts_with(prefix)) {
         Ok(Outcome::Unknown(error.to_owned()))
     } else {
-        Err(format!("no client expects the error `{error}`"))
+        Err(format!("unexpected error `{error}`"))
     }
 }
 

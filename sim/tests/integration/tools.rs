@@ -153,7 +153,7 @@ fn a_shrunk_run_passes_without_its_bug() {
             path,
         ]);
         assert!(is_ok, "{text}");
-        assert!(text.matches(" asks ").count() <= 20, "{text}");
+        assert!(text.matches(" sends to ").count() <= 20, "{text}");
         let (is_ok, text) = sim(&["replay", path, "--healthy"]);
         assert!(is_ok, "{text}");
     }
@@ -237,7 +237,7 @@ fn a_node_that_lost_flushed_data_is_fenced() {
         let (is_ok, text) = sim(&["run", seed, "--scenario", "lying-flush", "--story"]);
         // If the lost data includes a checkpoint, the node detects the loss by itself.
         assert!(is_ok && text.contains("node-3 gets a new, empty disk"), "{text}");
-        text.contains("refuses node-3, which has less")
+        text.contains("fences node-3, whose log has shrunk")
     });
     assert!(is_fenced.contains(&true));
 }
@@ -296,7 +296,7 @@ fn the_timeline_shows_the_run() {
 fn operation_costs_stay_within_their_limits() {
     let (is_ok, text) = sim(&["costs"]);
     assert!(is_ok, "{text}");
-    let set = text.lines().find(|line| line.starts_with("SET, asked of the leader"));
+    let set = text.lines().find(|line| line.starts_with("SET, sent to the leader"));
     let counts: Vec<&str> = set.unwrap_or_default().split_whitespace().collect();
     assert_eq!(counts[5..], ["1", "of", "at", "most", "1", "3", "of", "at", "most", "3"], "{text}");
 }

@@ -35,12 +35,12 @@ fn flushdb_removes_earlier_marks_and_no_later_ones() {
         check(done, 50, good, "");
     }
     check(done, 29, &[0, 1], "");
-    check(done, 50, &[0, 2], "has mark 0, which was refused, or there before a flush");
-    check(done, 50, &[2, 3], "has mark 3, which was refused, or there before a flush");
-    check(done, 50, &[1], "lacks mark 2, which no flush can have taken");
+    check(done, 50, &[0, 2], "has mark 0, which was refused or precedes a FLUSHDB");
+    check(done, 50, &[2, 3], "has mark 3, which was refused or precedes a FLUSHDB");
+    check(done, 50, &[1], "lacks mark 2, which no FLUSHDB can have removed");
     check(done, 50, &[2, 2], "has mark 2 twice");
-    check(done, 50, &[2, 5], "has mark 5, which nobody left there");
-    check(done, 50, &[2, 6], "has mark 6, which nobody left there");
+    check(done, 50, &[2, 5], "has mark 5, which was never written to it");
+    check(done, 50, &[2, 6], "has mark 6, which was never written to it");
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn an_unanswered_flushdb_may_remove_anything_and_a_refused_one_nothing() {
     check(WriteStatus::Open, 50, &[], "");
     check(WriteStatus::Open, 50, &[0, 1, 2], "");
     check(WriteStatus::Refused, 50, &[0, 1, 2], "");
-    check(WriteStatus::Refused, 50, &[1, 2], "lacks mark 0, which no flush can have taken");
+    check(WriteStatus::Refused, 50, &[1, 2], "lacks mark 0, which no FLUSHDB can have removed");
 }
 
 #[test]

@@ -61,8 +61,7 @@ impl History {
                 };
                 if let Some(contradicted) = writes.contradiction(key_id, state, last) {
                     let claim = format!(
-                        "object {}: client {} is told what was there before a change that it \
-                         knows of",
+                        "object {}: client {} read a state older than one that it had already seen",
                         entry.object, entry.operation.client
                     );
                     let mut lines = [contradicted, previous, entry].map(describe).to_vec();

@@ -113,7 +113,7 @@ fn the_staleness_bound_is_exact_to_the_nanosecond() {
             if let Err(violation) = verdict {
                 assert_eq!(violation.lines.len(), 3, "{violation:#?}");
                 assert!(
-                    violation.lines[2].ends_with("get x -> a.  (may be 5ms old)"),
+                    violation.lines[2].ends_with("get x -> a.  (may be 5ms stale)"),
                     "{violation:#?}"
                 );
             }

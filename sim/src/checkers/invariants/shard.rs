@@ -67,7 +67,10 @@ impl Shard {
         }
         let promised: Vec<_> =
             self.replicas.iter().map(|(id, replica)| (id.0, replica.promised)).collect();
-        let claim = format!("replica {} leads in {ballot:?}; on disks are {promised:?}", id.0);
+        let claim = format!(
+            "replica {} leads in {ballot:?}, but the durable promises are {promised:?}",
+            id.0
+        );
         violation("leads-by-a-quorum-of-disks", claim)
     }
 
@@ -97,7 +100,7 @@ impl Shard {
         if ballot < self.replica(id).promised && committed != Some(digest) {
             let promised = self.replica(id).promised;
             let claim = format!(
-                "replica {} promised {promised:?} and accepted slot {} in {ballot:?}",
+                "replica {} promised {promised:?} and accepted index {} in {ballot:?}",
                 id.0, index.0
             );
             return violation("promises-are-kept", claim);
@@ -129,7 +132,7 @@ impl Shard {
         match self.committed.get(index.0) {
             Some(&other) if other != digest => {
                 let claim = format!(
-                    "slot {} was chosen as {other:016x}; replica {} says {digest:016x}",
+                    "index {} was committed as {other:016x}, but replica {} reports {digest:016x}",
                     index.0, id.0
                 );
                 return violation("chosen-stays-chosen", claim);
@@ -170,7 +173,8 @@ impl Shard {
             return Ok(());
         }
         let claim = format!(
-            "replica {} believes slot {} chosen as {digest:016x}; on disks are {:?}",
+            "replica {} reports index {} committed as {digest:016x}, but the durable acceptances \
+             are {:?}",
             id.0, index.0, accepted
         );
         violation("chosen-on-a-quorum-of-disks", claim)
@@ -193,7 +197,7 @@ impl Shard {
         match self.as_of(index) {
             Some(known) if is_known && known != voters => {
                 let claim = format!(
-                    "as of slot {} replica {} thinks that {voters:?} vote, others {known:?}",
+                    "at index {}, replica {} has the voters {voters:?}, others have {known:?}",
                     index.0, id.0
                 );
                 violation("one-electorate-per-slot", claim)
@@ -236,7 +240,7 @@ impl Shard {
             });
             if !is_kept {
                 let claim = format!(
-                    "replica {} had accepted slot {} in {ballot:?} and came back with {found:?}",
+                    "replica {} had accepted index {} in {ballot:?} but recovered {found:?}",
                     id.0, index.0
                 );
                 return violation("accepted-stays-accepted", claim);
@@ -256,15 +260,17 @@ impl Shard {
     ) -> Result<(), InvariantViolation> {
         let replica = self.replica(id);
         if index < replica.applied {
-            let claim =
-                format!("replica {} has applied {}, and now {}", id.0, replica.applied.0, index.0);
+            let claim = format!(
+                "replica {} had applied index {} and now applies {}",
+                id.0, replica.applied.0, index.0
+            );
             return violation("applied-in-order", claim);
         }
         (replica.applied, replica.state) = (index, state);
         replica.installs_in_a_row = 0;
         if self.committed.get(index.0).is_none() {
             let claim =
-                format!("replica {} has applied slot {}, which nobody chose", id.0, index.0);
+                format!("replica {} applied index {}, which is not committed", id.0, index.0);
             return violation("only-chosen-is-applied", claim);
         }
         self.same_state(id, index, state)
@@ -279,7 +285,7 @@ impl Shard {
         let other = *self.states.or_insert(index.0, state);
         if other != state {
             let claim = format!(
-                "after slot {} replica {} is in state {state:016x}, others in {other:016x}",
+                "after index {}, replica {} is in state {state:016x}, others in {other:016x}",
                 index.0, id.0
             );
             return violation("same-slot-same-state", claim);
@@ -296,7 +302,7 @@ impl Shard {
         let applied = self.replica(id).applied;
         if self.as_of(applied).is_some_and(|voters| !voters.contains(id)) {
             let claim = format!(
-                "replica {} serves in {ballot:?}, and as of slot {} it has no vote",
+                "replica {} serves in {ballot:?} but is not a voter at index {}",
                 id.0, applied.0
             );
             return violation("only-voters-serve", claim);
@@ -324,7 +330,7 @@ impl Shard {
         replica.installs_in_a_row += 1;
         if INSTALLS_IN_A_ROW_MAX < replica.installs_in_a_row {
             let claim = format!(
-                "replica {} was sent the whole state {} times in a row, and no entry between",
+                "replica {} installed {} snapshots in a row without applying an entry",
                 id.0, replica.installs_in_a_row
             );
             return violation("one-state-is-enough", claim);
@@ -437,14 +443,14 @@ impl Shard {
             if replica.is_in_repair() { promised.max(replica.promised) } else { promised };
         if promised < replica.promised {
             let claim = format!(
-                "replica {} had promised {:?} and remembers {promised:?}",
+                "replica {} had promised {:?} but recovered {promised:?}",
                 id.0, replica.promised
             );
             return violation("promises-never-regress", claim);
         }
         if applied < replica.installed {
             let claim = format!(
-                "replica {} had installed a snapshot up to {} and came back with {}",
+                "replica {} had installed a snapshot up to index {} but recovered only {}",
                 id.0, replica.installed.0, applied.0
             );
             return violation("snapshots-stay-installed", claim);

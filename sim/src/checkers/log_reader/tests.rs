@@ -185,7 +185,7 @@ fn seal(chunk: &mut [u8]) {
 
 #[test]
 fn damage_to_what_is_proved_durable_is_rejected() {
-    let damage = "record 4 is missing or bad, and all up to 87 are proved durable";
+    let damage = "record 4 is missing or corrupt, but all records up to 87 are proven durable";
     for offset in 0..HEADER_SIZE + 32 {
         assert_eq!(verdict(|chunk| chunk[offset] ^= 1), damage, "byte {offset}");
     }
@@ -196,13 +196,13 @@ fn damage_to_what_is_proved_durable_is_rejected() {
 fn a_chunk_that_was_written_wrongly_is_rejected() {
     for (offset, bit, flaw) in [
         (8, 4, "has an unknown format"),
-        (10, 4, "has another cipher than the superblock"),
+        (10, 4, "has a different cipher than the superblock"),
         (20, 1, "is not chained to the one before"),
         (48, 1, "does not have the next number"),
         (56, 4, "has a record out of sequence"),
         (64, 1, "does not end with its last sequence"),
-        (88, 1, "is another node's"),
-        (HEADER_SIZE, 1, "has a record whose checksum does not hold"),
+        (88, 1, "belongs to another node"),
+        (HEADER_SIZE, 1, "has a record with a wrong checksum"),
     ] {
         let verdict = verdict(|chunk| {
             chunk[offset] ^= bit;

@@ -52,7 +52,7 @@ fn check(file: &str, text: &str) -> bool {
             }
             Verdict::Undecided(steps) => println!("{place}  no verdict after {steps} steps"),
             Verdict::Broken(example) => {
-                println!("{place}  no order explains these:");
+                println!("{place}  not linearizable:");
                 example.iter().for_each(|operation| println!("  {}", print(operation)));
             }
         }

@@ -76,7 +76,7 @@ pub(super) fn replay(job: &Job) -> ExitCode {
     write_outputs(job, ended);
     let name = |oracle: &Option<String>| oracle.as_deref().unwrap_or("nothing").to_owned();
     println!(
-        "replay: recorded was {}, found is {}; {} events as at {commit}",
+        "replay: recorded {}, found {}; {} events as at {commit}",
         name(was),
         name(&is),
         if same_hash { "the same" } else { "not the same" }
@@ -90,7 +90,7 @@ fn execute(job: &Job) -> Result<Ended, String> {
     if let Some(bug) = repro.planted.as_deref().filter(|bug| *bug != CANARY)
         && !simulation::plant(bug)
     {
-        return Err(format!("no bug is called `{bug}`"));
+        return Err(format!("unknown planted bug `{bug}`"));
     }
     buggify::enable(repro.plan.knobs.buggify_points())?;
     if job.log {
@@ -100,7 +100,7 @@ fn execute(job: &Job) -> Result<Ended, String> {
     let default_hook = panic::take_hook();
     panic::set_hook(Box::new(|panic| {
         let place = panic.location().map_or(String::new(), |location| format!(" ({location})"));
-        let message = panic.payload_as_str().unwrap_or("no words");
+        let message = panic.payload_as_str().unwrap_or("no message");
         if let Some(found) = simulation::panic_report(format!("panic: {message}{place}"))
             && let Ok(mut panic_report) = PANIC_REPORT.lock()
         {
@@ -137,7 +137,7 @@ fn after_panic(job: &Job) -> Report {
     let (failure, asked) = panic_report.unwrap_or_else(|| {
         let failure = Failure {
             oracle: "panic".to_owned(),
-            claim: "the simulation panicked outside of its world".to_owned(),
+            claim: "the simulator panicked outside of a simulation".to_owned(),
             seed: plan.seed,
             ..Failure::default()
         };

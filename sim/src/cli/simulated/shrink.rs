@@ -49,10 +49,10 @@ const SEARCH_PERCENT: u32 = 94;
 
 /// Shrinks the failure of a seed or a repro file, and writes the result.
 pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
-    let out = options.out.clone().ok_or("--out FILE: where to write what is left?")?;
+    let out = options.out.clone().ok_or("missing --out FILE for the result")?;
     let begun = now();
     let Some((found, line)) = find(options)? else {
-        println!("shrink: nothing fails, so there is nothing to shrink");
+        println!("shrink: the run passes, so there is nothing to shrink");
         return Ok(ExitCode::FAILURE);
     };
     let mut shrinker = Shrinker::new(options, (&found, &line), begun);
@@ -82,7 +82,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         println!("  {:>9.3}s  {record}", record.at_ns as f64 / 1e9);
     });
     if small.requests.is_none() {
-        println!("  clients ask all the time, as they did: that nobody answers means nothing else");
+        println!("  clients keep generating requests, because this failure needs continuous load");
     }
     println!("  cargo sim replay {out}");
     Ok(if same == REPLAY_COUNT { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -115,7 +115,7 @@ fn find(options: &Options) -> Result<Option<(Repro, String)>, String> {
 fn cannot_try(error: io::Error) -> String {
     let directory = std::env::temp_dir();
     format!(
-        "no world can be tried in {}: {error}; TMPDIR names another folder",
+        "cannot run trials in {}: {error}; set TMPDIR to another directory",
         directory.display()
     )
 }
@@ -256,7 +256,7 @@ impl Shrinker {
         self.allow(100);
         small = self.remove_parts(small, 0);
         small = self.simplify(small);
-        self.print_progress("made plainer", &small);
+        self.print_progress("simplified", &small);
         self.remove_parts(small, 1)
     }
 
@@ -363,7 +363,7 @@ impl Shrinker {
         let workload_subsets = workload_subsets(&small).into_iter().filter(|few| *few != small);
         let candidates = workload_subsets.flat_map(|few| seeds(&few, 1)).collect();
         let small = self.prefer(small, candidates);
-        self.print_progress("left alone", &small);
+        self.print_progress("removed workloads", &small);
         small
     }
 
@@ -381,7 +381,7 @@ impl Shrinker {
                 candidates.sort_by_key(Vec::len);
                 attempt.first_good(&candidates);
             });
-            self.print_progress("asked little", &small);
+            self.print_progress("selected requests", &small);
             if size(&small) == before {
                 return small;
             }
@@ -415,7 +415,7 @@ impl Shrinker {
             minimise(shortest_suffix(faults, &mut attempt), &mut attempt);
             small = attempt.repro;
             small = self.truncate(small);
-            self.print_progress("spared faults", &small);
+            self.print_progress("removed faults", &small);
             small = self.remove_requests(small, more_seeds);
             if size(&small) == before {
                 break;
@@ -440,7 +440,7 @@ impl Shrinker {
         while let Some(good) = self.first_good(shorter_pipelines(&small)) {
             small = good.repro;
         }
-        self.print_progress("spared requests", &small);
+        self.print_progress("removed requests", &small);
         small
     }
 
@@ -469,7 +469,7 @@ impl Shrinker {
             let plain = with_small_values(&good.repro);
             small = self.prefer(good.repro, seeds(&plain, 1));
             small = self.truncate(small);
-            self.print_progress("leapt", &small);
+            self.print_progress("sampled candidates", &small);
         }
         small
     }
@@ -481,7 +481,7 @@ impl Shrinker {
         {
             small = self.truncate(good.repro);
         }
-        self.print_progress("nudged", &small);
+        self.print_progress("mutated", &small);
         small
     }
 

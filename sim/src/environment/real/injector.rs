@@ -124,7 +124,7 @@ async fn swap_disks(world: &RealRun, nodes: [NodeIndex; 2], lasts: Duration) {
     runtime::sleep(lasts).await;
     for node in nodes {
         if operator::answers(node).await {
-            let claim = format!("{} runs on another one's folder", node_name(node));
+            let claim = format!("{} runs on another node's data directory", node_name(node));
             world.fail("identity", claim, Vec::new());
         }
     }
@@ -133,7 +133,7 @@ async fn swap_disks(world: &RealRun, nodes: [NodeIndex; 2], lasts: Duration) {
 
 async fn leader(world: &RealRun) -> Option<NodeIndex> {
     let leader = operator::leader(world).await;
-    let name = leader.map_or("not known".to_owned(), node_name);
+    let name = leader.map_or("unknown".to_owned(), node_name);
     world.note(&format!("the leader is {name}"));
     leader
 }
@@ -232,5 +232,5 @@ pub(super) fn heal(world: &RealRun) {
         machine.resume();
         machine.release();
     }
-    world.note("the weather is over");
+    world.note("all faults have ended");
 }

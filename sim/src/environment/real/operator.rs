@@ -62,7 +62,7 @@ pub(super) async fn retry_until_done(world: &RealRun, line: &str) {
         }
         runtime::sleep(4 * INTERVAL).await;
     }
-    world.fail("operator", format!("nobody does {line}"), Vec::new());
+    world.fail("operator", format!("no node executed {line}"), Vec::new());
 }
 
 async fn is_done(world: &RealRun, line: &str) -> bool {
@@ -76,7 +76,7 @@ async fn is_done(world: &RealRun, line: &str) -> bool {
             None => (),
         }
     }
-    world.note(&format!("nobody knows what came of {line}"));
+    world.note(&format!("the outcome of {line} is unknown"));
     false
 }
 

@@ -70,7 +70,7 @@ pub(super) fn spans(events: &[Event], lanes: &Lanes, end_ns: u64) -> (Vec<Value>
             "block" => {
                 let to = event.detail.trim_start_matches("to ").to_owned();
                 let name = &lanes.names()[lanes.of(&to)];
-                let text = format!("what it sends to {name} is lost");
+                let text = format!("messages to {name} are blocked");
                 open.begin("cut", format!("{number} {to}"), now_ns, lane, text);
             }
             "unblock" => {

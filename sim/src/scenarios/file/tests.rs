@@ -62,31 +62,31 @@ fn invalid_files_get_specific_errors() {
     let fault = |fault: &str| error_of(&format!("faults:\n  - {{ at: 1s, fault: {fault} }}\n"));
     assert_eq!(error_of("promises: { silence_max: 3s }\n"), "fine");
     assert!(error_of("promises: { silence: 3s }\n").contains("unknown field `silence`"));
-    assert!(error_of("knobs: { shards: 3 }\n").contains("no knob is `shards`"));
+    assert!(error_of("knobs: { shards: 3 }\n").contains("unknown knob `shards`"));
     assert!(error_of("wether: fine\n").contains("unknown field `wether`"));
     assert!(fault("{ kil: { node: any } }").contains("unknown variant `kil`"));
     assert!(fault("{ pause: { node: node-1, lasts: 3 } }").contains("fault 1: invalid type"));
-    assert!(fault("{ pause: { node: node-4, lasts: 3s } }").contains("there are 3 nodes"));
+    assert!(fault("{ pause: { node: node-4, lasts: 3s } }").contains("only 3 nodes"));
     assert!(
-        fault("{ pause: { node: any, lasts: 3s, agian: 1s } }").contains("no field is `agian`")
+        fault("{ pause: { node: any, lasts: 3s, agian: 1s } }").contains("unknown field `agian`")
     );
     let faults = "{ network: { weather: { latency_ms: 20 }, lasts: 1s } }";
-    assert!(fault(faults).contains("no field is `latency_ms`"), "{}", fault(faults));
+    assert!(fault(faults).contains("unknown field `latency_ms`"), "{}", fault(faults));
     assert!(fault("{ pause: { node: any, lasts: 5s..3s } }").contains("fault 1: invalid type"));
     assert!(fault("{ clock-drift: { node: any, ppm: 900 } }").contains("`drift_ppm` is 500"));
-    assert!(error_of("faults: { at: 1s, fault: cut-clients }\n").contains("is no list"));
+    assert!(error_of("faults: { at: 1s, fault: cut-clients }\n").contains("must be a list"));
     let never = "faults:\n  - { at: 1s, times: 0, fault: cut-clients }\n";
     assert!(error_of(never).contains("`times` must be 1 to 1000"));
-    assert!(error_of("knobs: { link: { los_ppm: 3 } }\n").contains("no knob is `los_ppm`"));
+    assert!(error_of("knobs: { link: { los_ppm: 3 } }\n").contains("unknown knob `los_ppm`"));
     assert!(fault("{ pause: { node: node-0, lasts: 3s } }").contains("fault 1"));
     let late = "faults:\n  - { at: 9s, times: 2, every: 1s, fault: cut-clients }\n";
-    assert!(error_of(late).contains("at 10s it is over"));
+    assert!(error_of(late).contains("starts at 10s"));
     let two = "faults:
   - { at: 1s, fault: { wipe: { node: node-1, down: 1s } } }
   - { at: 2s, fault: { rot: { node: node-2, rot: flip, sectors: 1 } } }
 ";
     assert!(error_of(two).contains("node-1 and node-2 lose"), "{}", error_of(two));
-    assert!(ScenarioFile::parse("test", "just words").unwrap_err().contains("has fields"));
+    assert!(ScenarioFile::parse("test", "just words").unwrap_err().contains("must be a map"));
     assert!(ScenarioFile::parse("test", "about: x\n").unwrap_err().contains("missing field"));
     let many = HEAD.replace("nodes: 3", "nodes: 8");
     assert!(ScenarioFile::parse("test", &many).unwrap_err().contains("`nodes` is 8"));

@@ -107,6 +107,6 @@ fn read(
         Ok(Ok(replies)) => Ok(replies),
         Ok(Err(error)) if error.is_outcome_unknown() => Err(Outcome::Unknown(error.to_string())),
         Ok(Err(error)) => Err(Outcome::Refused(error.to_string())),
-        Err(_) => Err(Outcome::Unknown("no answer in time".to_owned())),
+        Err(_) => Err(Outcome::Unknown("timed out waiting for a reply".to_owned())),
     }
 }

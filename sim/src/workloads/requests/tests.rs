@@ -43,7 +43,7 @@ fn replies_become_outcomes() {
     let answered = |answer| Ok(Outcome::Answered(vec![answer]));
     assert_eq!(outcome(&get, &[Reply::Null]), answered(Answer::Holds(None)));
     assert_eq!(outcome(&get, &[Reply::bulk("v.")]), answered(Answer::Holds(Some("v.".into()))));
-    assert!(outcome(&get, &[Reply::Integer(1)]).unwrap_err().contains("strange"));
+    assert!(outcome(&get, &[Reply::Integer(1)]).unwrap_err().contains("unexpected"));
     assert!(outcome(&get, &[Reply::error("ERR what")]).unwrap_err().contains("ERR what"));
     let refused = outcome(&get, &[Reply::error("CLUSTERDOWN no leader")]);
     assert!(matches!(refused, Ok(Outcome::Refused(_))));
