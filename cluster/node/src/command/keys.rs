@@ -130,9 +130,9 @@ impl<'a> Evaluation<'_, 'a> {
             ObjectQuery::Frequency => Err(rejected(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked.",
             )),
-            ObjectQuery::IdleTime => Err(rejected(
-                "ERR idle time not tracked: keys are kept in order of use, without times.",
-            )),
+            ObjectQuery::IdleTime => {
+                Err(rejected("ERR idle time not tracked: access times are not recorded."))
+            }
         }
     }
 

@@ -364,7 +364,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
             C::Object { question, key } => self.object(question, key),
             C::MemoryUsage { key } => self.memory_usage(key),
-            _ => Err(rejected("ERR this command is not about single keys")),
+            _ => Err(rejected("ERR this command does not operate on individual keys")),
         }
     }
 

@@ -114,7 +114,9 @@ pub fn merge(plan: &Plan, replies: Vec<Reply>) -> Reply {
         Plan::Sum => replies.iter().map(as_integer).sum::<Option<i64>>().map(Reply::Integer),
         Plan::AllOk => replies.iter().all(|reply| *reply == Reply::OK).then_some(Reply::OK),
     };
-    merged.unwrap_or_else(|| Reply::error("ERR a shard gave a reply of another command"))
+    merged.unwrap_or_else(|| {
+        Reply::error("ERR a shard returned a reply that does not match the command")
+    })
 }
 
 /// A key argument and, for `MSET`, its value.
