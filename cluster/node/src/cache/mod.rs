@@ -184,7 +184,9 @@ impl LocalCache {
         let ttl_jitter_percent = self.context.config().cache_ttl_jitter_percent;
         let view = CacheView { store, fetched, ttl_jitter_percent };
         match command::evaluate(command, &view, now_ms) {
-            Outcome::NeedValues { .. } => Reply::error("ERR a value in memory was not in memory"),
+            Outcome::NeedValues { .. } => {
+                Reply::error("ERR internal error: a cached value is not in memory")
+            }
             Outcome::Done { reply, writes, reads } => {
                 // The client sees these keys as absent, so values that waiting commands have
                 // fetched for them must not be promoted later.
@@ -323,7 +325,7 @@ impl LocalCache {
         }
         match look(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {
             Ok(part) => part.reply(range),
-            Err(_) => Reply::error("ERR a value in memory was not in memory"),
+            Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
         }
     }
 }
@@ -409,13 +411,13 @@ fn out_of_memory(store: &Store, size: usize) -> Reply {
     match store.eviction() {
         // The message starts with the Redis text, which clients match on.
         Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
-            "command not allowed when used memory > 'maxmemory': the keyspace `cache` has \
-             {memory_bytes_max} bytes (`keyspaces.cache.memory_max`) and evicts nothing \
+            "command not allowed when used memory > 'maxmemory': the keyspace `cache` is limited \
+             to {memory_bytes_max} bytes (`keyspaces.cache.memory_max`) and eviction is disabled \
              (`keyspaces.cache.eviction`)"
         )),
         _ => ErrorKind::OutOfMemory.reply(format_args!(
-            "key and value are {size} bytes, the keyspace `cache` has {memory_bytes_max} in all \
-             (`keyspaces.cache.memory_max`)"
+            "the key and value ({size} bytes) do not fit the keyspace `cache`, which is limited \
+             to {memory_bytes_max} bytes (`keyspaces.cache.memory_max`)"
         )),
     }
 }

@@ -326,7 +326,9 @@ impl Checkpointer {
                 self.quota.grant_room();
                 None
             }
-            Err(error) => runtime::process::fail_now(format!("cannot append a page: {error}")),
+            Err(error) => {
+                runtime::process::fail_now(format!("cannot append an index page: {error}"))
+            }
         }
     }
 }

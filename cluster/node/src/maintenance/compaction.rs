@@ -127,7 +127,7 @@ impl Compactor {
             &plan,
         ));
         self.quota.grant(&plan);
-        self.log_cycle("begins", &plan.victims);
+        self.log_cycle("started", &plan.victims);
         for &victim in &plan.victims {
             if !self.evacuate(victim).await {
                 break; // The checkpoint keeps victims that are not empty.
@@ -150,7 +150,7 @@ impl Compactor {
         if is_for_snapshot && !has_gained(0) {
             self.snapshot_receiver.note_futile();
         }
-        self.log_cycle("has ended", &[]);
+        self.log_cycle("finished", &[]);
         self.last_cycle.set((written(), before.max(self.effective_headroom())));
         // Clients may have used the freed space. Subtract an estimate of the checkpoint's own
         // writes.
@@ -237,7 +237,7 @@ impl Compactor {
         }
     }
 
-    fn log_cycle(&self, what: &str, victims: &[u32]) {
+    fn log_cycle(&self, event: &str, victims: &[u32]) {
         let (headroom, engine, store) =
             (self.quota.room(), self.storage.engine(), self.storage.store());
         tracing::debug!(
@@ -245,16 +245,16 @@ impl Compactor {
             ?victims,
             to_move = headroom.to_move,
             to_put = headroom.to_put,
-            aside = engine.cold_free_space(),
+            cold_free = engine.cold_free_space(),
             reserved_bytes = self.quota.reserved_bytes(),
             changes = store.change_bytes(),
             bucket = store.bucket_bytes_max(),
             live = store.live_total().bytes,
             start = engine.start_segment(),
             log = engine.log_segment(),
-            leaving = engine.retired_count(),
+            retired = engine.retired_count(),
             free = engine.status().segments_free,
-            "a cycle of compaction {what}"
+            "compaction cycle {event}"
         );
     }
 

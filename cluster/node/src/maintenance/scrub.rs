@@ -211,8 +211,8 @@ impl Scrubber {
     /// Requests a checkpoint so that replay starts after a corrupt range.
     fn skip_in_replay(&self) {
         tracing::info!(
-            "a part of the log that a restart would read is not as it was written, for damage or a power \
-             cut: a checkpoint passes it"
+            "the log has a corrupt or torn range that a restart would replay; taking a checkpoint \
+             to skip it"
         );
         self.update_status(|status| status.detours += 1);
         self.storage.note_relocation();
@@ -269,19 +269,19 @@ impl Scrubber {
             return;
         }
         let pages = self.storage.store_mut().replace_pages(segment, |page| check.has(page));
-        let Some((intact, moved, left)) = self.repair_values(check).await else { return };
-        if 0 < moved + left {
-            tracing::warn!(segment, moved, left, "values of a segment were damaged");
+        let Some((intact, repaired, unrepaired)) = self.repair_values(check).await else { return };
+        if 0 < repaired + unrepaired {
+            tracing::warn!(segment, repaired, unrepaired, "found damaged values in a segment");
         }
-        let before = self.storage.damage().set_unrepaired(segment, left);
+        let before = self.storage.damage().set_unrepaired(segment, unrepaired);
         self.update_status(|status| {
-            status.damaged += (moved + left).saturating_sub(before);
-            status.mended += moved;
+            status.damaged += (repaired + unrepaired).saturating_sub(before);
+            status.mended += repaired;
         });
         if pages != 0 {
             self.storage.note_relocation();
         }
-        let is_harmless = pages == 0 && intact + moved + left == 0;
+        let is_harmless = pages == 0 && intact + repaired + unrepaired == 0;
         if is_harmless {
             self.harmless.borrow_mut().insert(segment, check.damaged());
         }
@@ -296,7 +296,7 @@ impl Scrubber {
     /// Repairs the values that the check did not find. Returns the numbers of intact, repaired and
     /// unrepaired values, or `None` if the node is stopping.
     async fn repair_values(&self, check: &SegmentCheck) -> Option<(u64, u64, u64)> {
-        let (mut intact, mut moved, mut left, mut keys) = (0, 0, 0, 0);
+        let (mut intact, mut repaired, mut unrepaired, mut keys) = (0, 0, 0, 0);
         let mut consecutive_failures = 0;
         let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
         while next.0 < SLOT_COUNT {
@@ -327,11 +327,11 @@ impl Scrubber {
                 {
                     RepairOutcome::Sound => intact += 1,
                     RepairOutcome::Moved => {
-                        moved += 1;
+                        repaired += 1;
                         consecutive_failures = 0;
                     }
                     RepairOutcome::Left => {
-                        left += 1;
+                        unrepaired += 1;
                         consecutive_failures += 1;
                     }
                 }
@@ -341,6 +341,6 @@ impl Scrubber {
                 runtime::yield_now().await;
             }
         }
-        Some((intact, moved, left))
+        Some((intact, repaired, unrepaired))
     }
 }

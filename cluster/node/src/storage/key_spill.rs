@@ -224,8 +224,8 @@ impl KeySpill {
         }
         let (count, shard) = (remaining(), self.context.group_of(slot) - 1);
         runtime::process::fail_now(format!(
-            "the disk failed: {count} keys of shard {shard} are in no memory, and both their values and the index that \
-             names them cannot be read"
+            "the disk failed: {count} spilled keys of shard {shard} cannot be read from their \
+             records or from the index pages"
         ))
     }
 

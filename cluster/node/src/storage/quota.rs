@@ -221,19 +221,19 @@ impl Quota {
         let (name, used, free) =
             (&self.context.config().name, engine.status().segment_bytes, engine.free_space());
         let (refused, remedy) = if puts {
-            ("no value can be written, reads and deletes go on", "delete keys")
+            ("writes are refused, reads and deletes still work", "delete keys")
         } else {
-            ("not even a delete can be written now, reads go on", "try again in a moment")
+            ("writes and deletes are refused, reads still work", "retry shortly")
         };
         ErrorKind::DiskFull.reply(match self.context.config().engine.log_size_max {
             0 => format!(
-                "the disk of node `{name}` is full, the log has {used} bytes: {refused}; give \
-                 the disk more room, or {remedy}"
+                "the disk of node `{name}` is full (the log takes {used} bytes): {refused}; add \
+                 disk space, or {remedy}"
             ),
             max => format!(
-                "the log of node `{name}` takes {used} of {max} bytes (`disk_bytes_max`), and \
-                 the {free} that are left in it are kept for giving space back: {refused}; raise the \
-                 limit, or {remedy}"
+                "the log of node `{name}` takes {used} of {max} bytes (`disk_bytes_max`), and the \
+                 remaining {free} are reserved for compaction: {refused}; raise the limit, or \
+                 {remedy}"
             ),
         })
     }
@@ -249,9 +249,10 @@ impl Quota {
         }
         count(&self.memory_refusals);
         // The message starts with the Redis text, which clients match on.
-        Some(ErrorKind::OutOfMemory.reply(format_args!("command not allowed when used memory > 'maxmemory': the keys of `default` take {used} bytes \
-             on node `{}`, which has {max} for them (`keyspaces.default.memory_max`); reads and deletes go \
-             on; raise the limit, or delete keys",
+        Some(ErrorKind::OutOfMemory.reply(format_args!(
+            "command not allowed when used memory > 'maxmemory': the keys of `default` use {used} \
+             bytes on node `{}`, and the limit is {max} (`keyspaces.default.memory_max`); reads \
+             and deletes still work; raise the limit, or delete keys",
             self.context.config().name
         )))
     }

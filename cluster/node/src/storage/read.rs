@@ -59,9 +59,9 @@ impl Storage {
     ) -> Option<ReadSender> {
         self.last_read.set(now());
         if let Some(error) = error
-            && let Some(untold) = self.read_errors.admit(now().0)
+            && let Some(suppressed) = self.read_errors.admit(now().0)
         {
-            tracing::error!(%error, untold, "a record on disk is damaged");
+            tracing::error!(%error, suppressed, "a record on disk is damaged");
         }
         let (sender, started) = self.pending_reads.borrow_mut().remove(&ticket)?;
         self.device_read_us.borrow_mut().record(now().since(started).0);

@@ -297,7 +297,7 @@ impl Peers {
         let queued = link.send_queue.borrow_mut().frame(frame);
         link.wakeup.notify();
         queued.unwrap_or_else(|error| {
-            tracing::error!(%error, "a frame was too large to be sent");
+            tracing::error!(%error, "dropped a frame that exceeds the maximum size");
             false
         })
     }
@@ -337,7 +337,7 @@ impl Peers {
     pub(crate) fn ask(&self, name: &str, frame: &Frame) {
         let Some(link) = self.link(name) else { return };
         if let Err(error) = link.send_queue.borrow_mut().frame(frame) {
-            tracing::error!(%error, "a frame was too large to be sent");
+            tracing::error!(%error, "dropped a frame that exceeds the maximum size");
         }
         link.wakeup.notify();
     }
@@ -427,7 +427,7 @@ impl Peers {
                 peer = name,
                 ppm,
                 ppm_max,
-                "its clock and this one run at different speeds, more than leases allow for: reads may be old"
+                "clock drift against the peer exceeds the lease bound; reads may be stale"
             );
         }
     }
@@ -532,7 +532,7 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
             let ended = runtime::either(writing, wait_for_refusal(&mut reader)).await;
             link.connected.set(false);
             link.connected_at_us.set(0);
-            tracing::debug!(peer = link.name, ?ended, "the connection has ended");
+            tracing::debug!(peer = link.name, ?ended, "disconnected");
             let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
             dial = if lasted { Dial::Proven } else { Dial::Brief };
         }
@@ -647,7 +647,7 @@ fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mu
 /// Appends an encoded frame to `bytes`. Logs and drops a frame that exceeds the maximum size.
 pub(crate) fn encode(frame: &Frame, bytes: &mut BytesMut) {
     if let Err(error) = peer::encode(frame, bytes) {
-        tracing::error!(%error, "a frame was too large to be sent");
+        tracing::error!(%error, "dropped a frame that exceeds the maximum size");
     }
 }
 

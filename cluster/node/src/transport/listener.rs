@@ -30,13 +30,15 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent peer connections, far more than a cluster needs.
 const CONNECTION_COUNT_MAX: usize = 256;
 
-const NOT_READY: &str = "this node is not ready for it yet";
+const NOT_READY: &str = "this node is still starting";
 
-const ANOTHER_BOOTSTRAP: &str = "it is of another founding of this cluster: all nodes were once started on empty folders, \
-    and now some run on those and some on the older ones; start all on the same (`node.dir`)";
+const ANOTHER_BOOTSTRAP: &str = "it belongs to another bootstrap of this cluster: the cluster was \
+    bootstrapped again on empty data directories, and some nodes now use the old directories; \
+    start all nodes on directories from the same bootstrap (`node.dir`)";
 
-const LOG_ROLLED_BACK: &str = "its log has less than it had, as an earlier copy of its folder would, or a disk that lost what \
-    it had reported as flushed: it has forgotten what it vouched for; start it on its own folder, or on an empty one";
+const LOG_ROLLED_BACK: &str = "its log is shorter than it reported before, so it has lost \
+    acknowledged writes: it runs on an earlier copy of its data directory, or its disk lost \
+    flushed data; start it on its current data directory or on an empty one";
 
 /// Minimum interval between log messages about refused nodes, which dial ten times a second.
 const REFUSAL_LOG_INTERVAL_US: u64 = 10_000_000;
@@ -241,12 +243,12 @@ pub(crate) async fn run_listener<H: PeerHandler>(
                 let state = Rc::clone(&state);
                 drop(runtime::spawn(async move {
                     if let Err(reason) = serve(&state, stream, number).await {
-                        tracing::debug!(reason, "a peer's connection has ended");
+                        tracing::debug!(reason, "closed a peer connection");
                     }
                     state.connections.set(state.connections.get() - 1);
                 }));
             }
-            Ok(_) => tracing::warn!("too many connections from peers: one was closed at once"),
+            Ok(_) => tracing::warn!("refused a peer connection: too many are open"),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connections from peers");
                 runtime::sleep(Duration::from_millis(100)).await;
@@ -264,8 +266,8 @@ async fn serve<H: PeerHandler>(
     let (mut reader, mut writer) = stream.into_split();
     let mut buffer = BytesMut::new();
     let first = runtime::timeout(HELLO_TIMEOUT, next_frame(&mut reader, &mut buffer)).await;
-    let Ok(Some(Frame::Hello(hello))) = first.map_err(|_| "it did not say who it is")? else {
-        return Err("it did not say who it is".to_string());
+    let Ok(Some(Frame::Hello(hello))) = first.map_err(|_| "the peer sent no Hello")? else {
+        return Err("the peer sent no Hello".to_string());
     };
     check_hello(&hello, &state.me)?;
     let from = ReplicaId(hello.node);
@@ -281,7 +283,7 @@ async fn serve<H: PeerHandler>(
         };
         let generation = Some(state.generation.get());
         if checked_generation != generation && state.is_superseded(from, number) {
-            return Err("it has dialled anew since".to_string());
+            return Err("the peer has opened a newer connection".to_string());
         }
         if let Frame::Forward(forward) = &frame
             && duplicates.must_ignore(forward)
@@ -303,7 +305,7 @@ async fn serve<H: PeerHandler>(
         if checked_generation != Some(state.generation.get())
             && state.is_of_old_incarnation(&hello.name, number)
         {
-            return Err("it speaks for a life that nobody has met and that is over".to_string());
+            return Err("the connection is from a previous, unrecorded incarnation".to_string());
         }
         checked_generation = generation;
         recorder.inspect(|handler| handler.record_bootstrap_token(&hello));
@@ -390,14 +392,14 @@ fn check_hello(hello: &Hello, me: &NodeIdentity) -> Result<(), String> {
             cluster = format!("{:016x}", hello.cluster),
             "refused a node of another cluster"
         );
-        return Err("it belongs to another cluster".to_string());
+        return Err("the peer belongs to another cluster".to_string());
     }
     if !hello.to.is_empty() && hello.to != me.name {
-        return Err(format!("it is looking for `{}`", hello.to));
+        return Err(format!("the peer meant to connect to `{}`", hello.to));
     }
     if hello.version_max < version || version < hello.version_min {
-        tracing::warn!(name = hello.name, "refused a node that speaks no version of ours");
-        return Err("it speaks no version of ours".to_string());
+        tracing::warn!(name = hello.name, "refused a node with no common protocol version");
+        return Err("no common protocol version".to_string());
     }
     Ok(())
 }

@@ -121,7 +121,7 @@ impl LocalCache {
         let flash = taken.load().await;
         tracing::info!(
             keys = flash.status().keys_at_start,
-            "the keyspace `cache` overflows to disk"
+            "loaded the disk tier of the keyspace `cache`"
         );
         self.disk_tier.finish_loading(flash).await;
         let mut events = Vec::new();

@@ -68,7 +68,7 @@ impl Peers {
         if let (Some(link), Ok(address)) = (self.link(name), hello.peer_address.parse())
             && link.addresses.borrow_mut().set_advertised(address)
         {
-            tracing::info!(peer = name, %address, "it has moved, and is there now");
+            tracing::info!(peer = name, %address, "the peer advertises a new address");
         }
     }
 
@@ -109,7 +109,7 @@ async fn run_own_resolver(peers: Rc<Peers>, mut lookup: Lookup, field: AddressFi
         // DNS servers shuffle their answers, so keep the current address if it is among them.
         let is_current = advertised.get().is_some_and(|advertised| found.contains(&advertised));
         if let Some(&address) = found.first().filter(|_| !is_current) {
-            tracing::info!(%address, "this node's host name says where it is");
+            tracing::info!(%address, "resolved this node's host name");
             advertised.set(Some(address));
             peers.announce_address();
         }
