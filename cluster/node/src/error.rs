@@ -8,7 +8,7 @@ use evenkeel_engine::EngineError;
 #[non_exhaustive]
 pub enum NodeError {
     /// The configuration is invalid.
-    #[error("the configuration cannot work: {problem}")]
+    #[error("invalid configuration: {problem}")]
     Config {
         /// A description of the problem.
         problem: String,
@@ -24,7 +24,7 @@ pub enum NodeError {
     },
 
     /// The data directory belongs to another node or cluster. Check `node.dir`.
-    #[error("the data directory belongs to {found}, this node is {wanted}")]
+    #[error("the data directory belongs to {found}, but this node is {wanted}")]
     Identity {
         /// The owner of the directory.
         found: String,
@@ -35,7 +35,8 @@ pub enum NodeError {
     /// The log contains a record that this release cannot read. A newer release may have written
     /// it.
     #[error(
-        "the log holds a record this release cannot read, at byte {offset} of segment {segment}"
+        "the log contains a record that this release cannot read, at byte {offset} of segment \
+         {segment}"
     )]
     Foreign {
         /// The number of the segment that contains the record.
@@ -53,8 +54,8 @@ pub enum NodeError {
     /// The bootstrap record is corrupt, so the node cannot start even with `serve_with_holes`. If
     /// no other copy exists, keep the data directory: it still contains the values.
     #[error(
-        "what is damaged in the data directory says which cluster this is, and a start with holes cannot do without: \
-         restore the folder from a copy, or replace the node"
+        "the record of the cluster's identity is corrupt, so the node cannot start even with \
+         `serve_with_holes`: restore the data directory from a copy, or replace the node"
     )]
     MapLost,
 
@@ -62,8 +63,8 @@ pub enum NodeError {
     /// holds only cached data. The log's files in the parent directory have the same names and must
     /// stay.
     #[error(
-        "the keyspace `cache` cannot use its disk: remove the folder `cache` in the data directory, and \
-         nothing beside it"
+        "the keyspace `cache` cannot use its disk tier: remove only the subdirectory `cache` of \
+         the data directory"
     )]
     CacheDisk(#[source] EngineError),
 }

@@ -99,7 +99,7 @@ impl Admin {
         if let Some(name) = to.filter(|_| wanted.is_some_and(|to| !is_voter(to))) {
             let voters = self.placement.names(&before.voters.voters).join(", ");
             return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "`{name}` has no vote on shard {shard}: it can be led by {voters}"
+                "`{name}` has no vote on shard {shard}: the voters are {voters}"
             )));
         }
         if wanted.is_none() && before.voters.voters.len() == 1 {
@@ -113,8 +113,8 @@ impl Admin {
             if deadline_us <= runtime::clock::monotonic_us() {
                 let name = self.placement.name_of(leader);
                 return Err(ErrorKind::Incomplete.error(format_args!(
-                    "shard {shard} is still led by `{name}`: nobody took over in time; is the \
-                     target connected, and does it keep up?"
+                    "shard {shard} is still led by `{name}`: the transfer timed out; check that \
+                     the target is connected and caught up"
                 )));
             }
             if polls % POLLS_PER_TRANSFER == 0 {
@@ -140,7 +140,7 @@ impl Admin {
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
             plan::move_shard(map, shard, &voters).map_err(|refusal| match refusal {
                 MapError::Duplicate(name) => {
-                    ErrorKind::Rejected.error(format_args!("`{name}` is named twice"))
+                    ErrorKind::Rejected.error(format_args!("`{name}` is listed twice"))
                 }
                 refusal => ErrorKind::Rejected.error(refusal),
             })
@@ -170,7 +170,11 @@ impl Admin {
                 // voter.
                 let result =
                     self.client.ask(u32::from(state.shard) + 1, Task::Transfer(None)).await;
-                tracing::debug!(shard = state.shard, ?result, "leadership leaves a drained node");
+                tracing::debug!(
+                    shard = state.shard,
+                    ?result,
+                    "requested a leader transfer from a drained node"
+                );
             }
         }
         Ok(decided)
@@ -187,7 +191,7 @@ impl Admin {
         let decided = self.commit_plan(|map| {
             let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;
             if without.len() == map.nodes().len() {
-                return Err(ErrorKind::Rejected.error("no node is left to vote"));
+                return Err(ErrorKind::Rejected.error("all nodes are excluded"));
             }
             Ok(plan::balance(map, &without))
         });
@@ -301,7 +305,7 @@ impl Admin {
 
     /// Asks a group's leader for its voters, learner and lag.
     async fn describe(&self, number: u32) -> Result<GroupDescription, RequestError> {
-        let malformed = || ErrorKind::InvalidPeerReply.error("a strange description");
+        let malformed = || ErrorKind::InvalidPeerReply.error("a malformed group description");
         let Reply::Array(parts) = self.client.ask(number, Task::Describe).await? else {
             return Err(malformed());
         };
@@ -371,24 +375,25 @@ impl Admin {
         deadline_us: u64,
     ) -> Result<MapChange, RequestError> {
         let task = Task::Place(Bytes::from(command.encode()));
-        let (epoch, is_applied) = match self.client.call(PLACEMENT_GROUP, task).await.into_result()
-        {
-            Ok(Reply::Integer(epoch)) => (epoch as u64, true),
-            Ok(_) => return Err(ErrorKind::InvalidPeerReply.error("a strange reply")),
-            Err(error) => match (error.kind(), error.detail().parse()) {
-                (ErrorKind::StaleEpoch, Ok(epoch)) => (epoch, false),
-                // A request without a session is reported as not applied, but this one may be in
-                // the log.
-                (ErrorKind::NoLeader, _) => return Err(ErrorKind::Timeout.error(
-                    "the placement group did not answer in time; the outcome is unknown: look at \
-                     the shards, and ask again",
-                )),
-                _ => return Err(error),
-            },
-        };
+        let (epoch, is_applied) =
+            match self.client.call(PLACEMENT_GROUP, task).await.into_result() {
+                Ok(Reply::Integer(epoch)) => (epoch as u64, true),
+                Ok(_) => return Err(ErrorKind::InvalidPeerReply.error("a malformed reply")),
+                Err(error) => match (error.kind(), error.detail().parse()) {
+                    (ErrorKind::StaleEpoch, Ok(epoch)) => (epoch, false),
+                    // A request without a session is reported as not applied, but this one may be
+                    // in the log.
+                    (ErrorKind::NoLeader, _) => return Err(ErrorKind::Timeout.error(
+                        "the placement group did not answer in time; the outcome is unknown: check \
+                         the shards, then retry",
+                    )),
+                    _ => return Err(error),
+                },
+            };
         if !self.wait_for_epoch(epoch, deadline_us).await {
-            return Err(ErrorKind::Timeout
-                .error(format_args!("the map of epoch {epoch} has not arrived here in time")));
+            return Err(ErrorKind::Timeout.error(format_args!(
+                "the placement map of epoch {epoch} did not reach this node in time"
+            )));
         }
         Ok(if is_applied { MapChange::Applied(epoch) } else { MapChange::Stale })
     }

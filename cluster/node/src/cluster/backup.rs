@@ -65,12 +65,12 @@ impl BackupClient {
         let number = self.placement.group_of_shard(shard)?;
         let id = runtime::random_u64() >> 1;
         let Reply::Array(parts) = self.client.ask(number, Task::BackupBegin { id }).await? else {
-            return Err(ErrorKind::InvalidPeerReply.error("a strange reply"));
+            return Err(ErrorKind::InvalidPeerReply.error("a malformed reply"));
         };
         let [Reply::Integer(holder), Reply::Integer(position), Reply::Integer(taken_ms)] =
             parts[..]
         else {
-            return Err(ErrorKind::InvalidPeerReply.error("a strange reply"));
+            return Err(ErrorKind::InvalidPeerReply.error("a malformed reply"));
         };
         let holder = ReplicaId(holder as u64);
         let (epoch, shard_count) = {
@@ -115,7 +115,7 @@ impl BackupClient {
         let token = token.filter(|token| self.placement.group_of_shard(token.shard).is_ok());
         token.ok_or_else(|| {
             ErrorKind::Rejected
-                .error("this is no snapshot of this cluster: EVENKEEL SNAPSHOT BEGIN names one")
+                .error("invalid snapshot token: use the token from EVENKEEL SNAPSHOT BEGIN")
         })
     }
 
@@ -146,11 +146,11 @@ impl BackupClient {
             }
             if holder_timeout_us <= now_us.saturating_sub(last_seen_us) {
                 let shard = token.shard;
-                return Err(gone(&format!("the node that holds shard {shard} is not heard of")));
+                return Err(gone(&format!("the node that holds shard {shard} is unreachable")));
             }
             if deadline <= now_us {
                 return Err(ErrorKind::Timeout.error(format_args!(
-                    "the node that holds the snapshot of shard {} takes long: ask again",
+                    "the node that holds the snapshot of shard {} did not answer in time: retry",
                     token.shard
                 )));
             }

@@ -109,8 +109,8 @@ pub(crate) async fn bootstrap_node(config: &NodeConfig) -> Result<Bootstrap, Nod
             Verdict::MustJoin => break,
             Verdict::ConfigMismatch => {
                 return Err(NodeError::Config {
-                    problem: "another member of `cluster.nodes` begins with other nodes in its own \
-                              `cluster.nodes`, or another number of shards: make them the same on all"
+                    problem: "another member has a different `cluster.nodes` or another number of \
+                              shards: use the same settings on all nodes"
                         .to_string(),
                 });
             }
@@ -169,7 +169,8 @@ async fn check_name_is_unused(
     // an empty list.
     if answer.is_some_and(|answer| answer.met.last().is_some_and(|member| member.name == *name)) {
         let problem = format!(
-            "another process runs as `{name}` at {}: give this one a `node.name` of its own, or stop that one",
+            "another process runs as `{name}` at {}: stop it, or give this node a different \
+             `node.name`",
             addresses.peer
         );
         return Err(NodeError::Config { problem });
@@ -184,7 +185,10 @@ async fn join(
     others: &mut [OtherMember],
 ) -> Result<Bootstrap, NodeError> {
     let replica = ReplicaId(runtime::random_u64().max(1));
-    tracing::info!(replica = replica.0, "this disk is empty: joining the cluster as a new node");
+    tracing::info!(
+        replica = replica.0,
+        "the data directory is empty: joining the cluster as a new node"
+    );
     let (mut last_logged, mut known_members) = (None, Vec::new());
     loop {
         for other in &mut *others {
@@ -210,14 +214,15 @@ async fn join(
             let (actual, configured) = (map.shards().len(), config.cluster.shard_count);
             if actual != configured as usize {
                 let problem = format!(
-                    "the cluster has {actual} shards, the configuration says {configured}: the number is fixed"
+                    "the cluster has {actual} shards, but `cluster.shards` is {configured}: the \
+                     shard count cannot be changed"
                 );
                 return Err(NodeError::Config { problem });
             }
             if !reply.refused.is_empty() && last_logged.is_none() {
                 tracing::error!(
                     reason = reply.refused,
-                    "this node cannot begin with an empty disk"
+                    "this node cannot join with an empty data directory"
                 );
                 last_logged = Some(Verdict::Unknown);
             }
@@ -241,10 +246,12 @@ fn log_wait_reason(last_logged: &mut Option<Verdict>, verdict: Verdict, name: &s
     }
     match verdict {
         Verdict::NotAMember => tracing::warn!(
-            "the cluster has no node `{name}` and expects none: let it in with `evenkeel cluster join \
-             {name}`, sent to a node that is in it"
+            "the cluster has no node `{name}` and expects none: run `evenkeel cluster join \
+             {name}` against a member"
         ),
-        _ => tracing::info!("waiting for the other members: a new node must hear from each once"),
+        _ => tracing::info!(
+            "waiting for the other members: bootstrap needs an answer from each of them"
+        ),
     }
     *last_logged = Some(verdict);
 }

@@ -76,10 +76,7 @@ impl Membership {
         let refused = match map.only_copies(&join.name) {
             _ if join.node == 0 && was_seen => REFUSED_AS_KNOWN.to_string(),
             count if join.node != 0 && count != 0 => {
-                format!(
-                    "{count} shards had no other copy than the one that `{}` has lost",
-                    join.name
-                )
+                format!("{count} shards had their only replica on the lost disk of `{}`", join.name)
             }
             _ => String::new(),
         };
@@ -123,13 +120,13 @@ impl Membership {
         match self.removed_us.get() {
             _ if is_member => self.removed_us.set(None),
             None => {
-                tracing::warn!(epoch, "this node is not in the placement map any more");
+                tracing::warn!(epoch, "this node is no longer in the placement map");
                 self.removed_us.set(Some(now));
             }
             Some(since) if since + REMOVED_GRACE_US < now && !planted(Bug::RemovedLivesOn) => {
                 runtime::process::give_up(format!(
-                    "node `{}` was removed from the cluster (placement map of epoch {epoch}); to let \
-                     it in again, empty its data directory and say `evenkeel cluster join {}`",
+                    "node `{}` was removed from the cluster (placement map of epoch {epoch}); to \
+                     rejoin, empty its data directory and run `evenkeel cluster join {}`",
                     self.context.config().name,
                     self.context.config().name
                 ));

@@ -63,8 +63,8 @@ impl FromStr for Endpoint {
             name.and_then(|(host, port)| Some((host.to_ascii_lowercase(), port.parse().ok()?)));
         name.map(|(host, port)| Endpoint::Name { host, port }).ok_or_else(|| {
             format!(
-                "`{text}` is neither an address nor a host name with a port, such as 10.0.0.1:7001, \
-                 [::1]:7001 or db-1.example.org:7001"
+                "`{text}` is neither an address nor a host name with a port, such as \
+                 10.0.0.1:7001, [::1]:7001 or db-1.example.org:7001"
             )
         })
     }
@@ -124,9 +124,9 @@ impl Lookup {
             (Err(problem), false) => tracing::warn!(
                 host,
                 problem,
-                "a host name of `cluster.nodes` does not resolve; it is asked for again and again"
+                "a host name in `cluster.nodes` does not resolve; retrying"
             ),
-            (Ok(_), true) => tracing::info!(host, "the host name resolves now"),
+            (Ok(_), true) => tracing::info!(host, "the host name resolves again"),
             _ => (),
         }
         found.into_iter().flatten().map(|ip| SocketAddr::new(ip, *port)).collect()
@@ -146,7 +146,7 @@ fn usable(
         }
     }
     if found.is_empty() {
-        return Err("it has no address".to_owned());
+        return Err("the name has no address".to_owned());
     }
     if let Some(listen) = listen {
         // Debian's `/etc/hosts` maps the machine's own name to 127.0.1.1. Advertising that would
@@ -156,8 +156,9 @@ fn usable(
             return Ok(vec![listen]);
         }
         if found.is_empty() {
-            let problem = "on this machine it is a loopback address, which others cannot dial: correct \
-                           /etc/hosts, or name the machine's address in `listen`";
+            let problem = "the name resolves to a loopback address on this machine, which other \
+                           machines cannot reach: correct /etc/hosts, or set `listen` to the \
+                           machine's address";
             return Err(problem.to_owned());
         }
         found.sort_by_key(|ip| ip.is_ipv4() != listen.is_ipv4());

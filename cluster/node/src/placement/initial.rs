@@ -29,7 +29,7 @@ pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeE
         client_address: member.client.initial_address(),
     });
     let shard_count = u16::try_from(cluster.shard_count).map_err(|_| NodeError::Config {
-        problem: format!("{} shards are more than there are hash slots", cluster.shard_count),
+        problem: format!("{} shards exceed the number of hash slots", cluster.shard_count),
     })?;
     PlacementMap::initial(nodes.collect(), shard_count)
         .map_err(|error| NodeError::Config { problem: error.to_string() })

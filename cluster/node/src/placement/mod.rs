@@ -88,7 +88,7 @@ impl Placement {
     pub(crate) fn on_map_reply(&self, reply: &MapReply) {
         match PlacementMap::decode(&reply.placement) {
             Ok(map) => self.adopt_map(map),
-            Err(error) => tracing::warn!(%error, "a peer sent a placement map that is none"),
+            Err(error) => tracing::warn!(%error, "a peer sent an invalid placement map"),
         }
     }
 
@@ -134,7 +134,7 @@ impl Placement {
             Ok(u32::from(shard) + 1)
         } else {
             Err(ErrorKind::Rejected.error(format_args!(
-                "there is no shard {shard}: this cluster has 0 to {}",
+                "there is no shard {shard}: the shards are numbered 0 to {}",
                 count - 1
             )))
         }
@@ -146,7 +146,7 @@ impl Placement {
         map.node_named(name).map(|node| node.replica).ok_or_else(|| {
             let names: Vec<&str> = map.nodes().iter().map(|node| &*node.name).collect();
             ErrorKind::FailedPrecondition.error(format_args!(
-                "no node is called `{name}`: this cluster has {}",
+                "no node is called `{name}`: the members are {}",
                 names.join(", ")
             ))
         })
@@ -224,7 +224,7 @@ pub(crate) fn apply(map: &mut PlacementMap, command: &[u8]) -> Result<(), MapErr
     let applied = MapCommand::decode(command).and_then(|command| map.apply(&command));
     match &applied {
         Ok(()) => tracing::info!(epoch = map.epoch(), "the placement map has changed"),
-        Err(refusal) => tracing::info!(%refusal, "a placement command was refused"),
+        Err(refusal) => tracing::info!(%refusal, "a placement command was rejected"),
     }
     applied
 }

@@ -133,7 +133,7 @@ impl Loader {
         });
         if 0 < count {
             let ms = (runtime::clock::monotonic_us() - started_us) / 1_000;
-            tracing::info!(keys = store.len(), ms, "all keys are in the index");
+            tracing::info!(keys = store.len(), ms, "all shards are loaded");
         }
         drop(store);
         self.quota.grant_room();

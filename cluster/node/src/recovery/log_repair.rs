@@ -124,8 +124,9 @@ impl LogRepair {
                 reported_us = runtime::clock::monotonic_us();
                 tracing::error!(
                     groups = count,
-                    "the repair of this node's log waits for leaders that are elected without it: bring the other \
-                     nodes back; if they are lost or damaged too, see \"Losing a node\" in docs/operations.md"
+                    "log repair is waiting for leaders that are elected without this node: bring \
+                     the other nodes back; if they are lost or corrupt too, see \
+                     docs/operations/scrubbing.md"
                 );
             }
             runtime::sleep(POLL_INTERVAL).await;
@@ -144,7 +145,7 @@ impl LogRepair {
 /// Logs the corrupt ranges and marks every group as having lost an unknown amount of state.
 pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
     for range in damaged {
-        tracing::warn!("the log is damaged, and will be repaired from other nodes: {range}");
+        tracing::warn!("the log is corrupt and will be repaired from other nodes: {range}");
     }
     recovery.mark_unknown_loss(damaged);
 }

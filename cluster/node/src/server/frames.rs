@@ -47,7 +47,7 @@ impl PeerHandler for Node {
             Frame::Join(_)
             | Frame::JoinReply(_)
             | Frame::StatusRequest(_)
-            | Frame::StatusReply(_) => tracing::debug!("a frame out of place was ignored"),
+            | Frame::StatusReply(_) => tracing::debug!("ignored an unexpected frame"),
         }
     }
 }

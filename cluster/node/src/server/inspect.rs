@@ -72,10 +72,14 @@ impl Node {
         };
         let pending = self.storage.engine().pending_bytes();
         let mut queues = vec![
-            queue("bytes that wait for its disk", pending, PENDING_SIZE_MAX + CHUNK_SIZE_MAX),
-            queue("requests of peers under way", self.forward_server.in_flight(), SERVED_COUNT_MAX),
+            queue("bytes queued for the disk", pending, PENDING_SIZE_MAX + CHUNK_SIZE_MAX),
             queue(
-                "bytes that wait for one peer",
+                "forwarded requests in flight",
+                self.forward_server.in_flight(),
+                SERVED_COUNT_MAX,
+            ),
+            queue(
+                "bytes queued for one peer",
                 self.peers.waiting_bytes_max(),
                 SendQueue::BYTES_MAX,
             ),
@@ -89,7 +93,7 @@ impl Node {
                 // The limit does not apply to entries that the leader inherited at its election.
                 let length = last.0.saturating_sub(commit.0.max(group.term().opening));
                 let max = Limits::default().window_count_max;
-                queues.push(Queue { what: "proposals of a group open", length, max });
+                queues.push(Queue { what: "uncommitted proposals of a group", length, max });
             }
         }
         queues

@@ -169,7 +169,8 @@ async fn recover(
     if let Some(count) = recovery.mismatched_shard_count() {
         let configured = config.cluster.shard_count;
         let problem = format!(
-            "the cluster has {count} shards, the configuration says {configured} (`cluster.shards`): the number is fixed"
+            "the cluster has {count} shards, but `cluster.shards` is {configured}: the shard \
+             count cannot be changed"
         );
         return Err(NodeError::Config { problem });
     }
@@ -229,8 +230,8 @@ async fn recover(
 
 /// Returns the error for a data directory whose initialization was interrupted.
 fn abandoned_error() -> NodeError {
-    let problem = "the data directory (`node.dir`) was abandoned while it was being set up, and nothing is in it \
-                   yet: empty it";
+    let problem = "the data directory (`node.dir`) was abandoned during initialization and holds \
+                   no data: empty it";
     NodeError::Config { problem: problem.to_owned() }
 }
 
@@ -251,16 +252,16 @@ fn open_error(config: &NodeConfig, error: EngineError) -> NodeError {
 
 fn validate_config(config: &NodeConfig) -> Result<(), NodeError> {
     let problem = if config.cluster.member(&config.name).is_none() {
-        Some(format!("the node's name `{}` is not among the cluster's members", config.name))
+        Some(format!("the node name `{}` is not in `cluster.nodes`", config.name))
     } else if crate::config::NODE_COUNT_MAX < config.cluster.members.len() {
         Some(format!(
-            "{} members are more than the {} that one cluster may have",
+            "the cluster has {} members, but the maximum is {}",
             config.cluster.members.len(),
             crate::config::NODE_COUNT_MAX
         ))
     } else if !(1..=crate::config::SHARD_COUNT_MAX).contains(&config.cluster.shard_count) {
         Some(format!(
-            "{} shards: there must be 1 to {}",
+            "the shard count is {}, but must be between 1 and {}",
             config.cluster.shard_count,
             crate::config::SHARD_COUNT_MAX
         ))

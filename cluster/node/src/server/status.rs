@@ -122,7 +122,7 @@ impl Node {
         Execution::Pending(Box::pin(async move {
             match node.spill.reload_bucket(slot, &mut Hold::default()).await {
                 Some(()) => list(&node.storage.store()),
-                None => ErrorKind::TryAgain.reply("this node is stopping: ask another one"),
+                None => ErrorKind::TryAgain.reply("this node is shutting down: try another node"),
             }
         }))
     }

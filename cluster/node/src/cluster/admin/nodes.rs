@@ -31,7 +31,8 @@ impl Admin {
             let count = map.nodes().len() + map.expected().len() + 1;
             if NODE_COUNT_MAX < count {
                 return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                    "`{name}` would be node {count} of at most {NODE_COUNT_MAX}"
+                    "adding `{name}` would make {count} nodes, but the maximum is \
+                     {NODE_COUNT_MAX}"
                 )));
             }
             Ok(Some(MapCommand::Expect { at_epoch: map.epoch(), name: name.to_owned() }))
@@ -122,8 +123,9 @@ impl Admin {
         };
         while is_voter() {
             if deadline_us <= runtime::clock::monotonic_us() {
-                return Err(ErrorKind::Incomplete.error(format_args!("`{name}` is removed, but too few of the others are up to take its vote on the map \
-                     from it: leave it running until they are"
+                return Err(ErrorKind::Incomplete.error(format_args!(
+                    "`{name}` was removed, but is still a voter of the placement group because \
+                     too few other nodes are up: leave it running until they are back"
                 )));
             }
             runtime::sleep(VOTER_POLL_INTERVAL).await;
@@ -138,13 +140,15 @@ impl Admin {
             let is_learner = state.learner.as_deref() == Some(name);
             if state.voters.iter().any(|voter| voter == name) || is_learner {
                 let shard = state.shard;
-                return Err(ErrorKind::FailedPrecondition.error(format_args!("`{name}` still votes on shard {shard}: drain it, and wait until it has no votes"
+                return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                    "`{name}` still votes on shard {shard}: drain it, and wait until it has no \
+                     votes left"
                 )));
             }
             if state.leader.is_none() {
                 let shard = state.shard;
                 return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                    "shard {shard} has no leader: nobody knows whether `{name}` votes on it"
+                    "shard {shard} has no leader, so it is unknown whether `{name}` votes on it"
                 )));
             }
         }
@@ -165,8 +169,9 @@ impl Admin {
         }
         if reachable <= count / 2 {
             return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "of the {count} nodes that would stay, {reachable} can be reached from here: bring one \
-                 back first, without a majority of them nothing could be changed any more"
+                "of the {count} nodes that would stay, {reachable} can be reached from here: \
+                 bring a node back first, because the placement map cannot change without a \
+                 majority"
             )));
         }
         Ok(())

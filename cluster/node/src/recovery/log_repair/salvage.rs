@@ -24,7 +24,7 @@ impl LogRepair {
         if count != 0 {
             tracing::error!(
                 groups = count,
-                "a repair is given up (`serve_with_holes`): acknowledged data may be lost"
+                "abandoned a log repair (`serve_with_holes`): acknowledged data may be lost"
             );
         }
         if count != 0 || !lost.is_empty() {
@@ -50,10 +50,7 @@ pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange
         recovery.store.replace_pages(range.segment, |page| is_intact(page.offset));
     }
     for shard in recovery.shards_without_checkpoint() {
-        tracing::error!(
-            shard,
-            "what said where this shard's keys are is lost, and all of them with it"
-        );
+        tracing::error!(shard, "the index of this shard is lost, and with it all of its keys");
     }
     // The map is as of the first corrupt range, so later entries may name other voters.
     let was_single_node = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);
@@ -61,8 +58,9 @@ pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange
         recovery.groups.values_mut().for_each(RecoveredGroup::skip_corrupt_ranges);
     } else {
         tracing::error!(
-            "this node has lost data, and others take it for whole: it may answer wrongly and hand that on; as soon \
-             as all shards have leaders, stop it, empty its folder and start it again"
+            "this node has lost data, but other nodes treat it as intact, so it may return and \
+             replicate wrong results; as soon as all shards have leaders, stop it, empty its \
+             data directory and start it again"
         );
     }
 }
