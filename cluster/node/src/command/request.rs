@@ -12,7 +12,7 @@ use crate::encoding::entry::RequestId;
 
 /// The error for a value that is corrupt and has no other replica.
 pub(crate) const GONE: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
-    says how many, the node's log where; write the key again, or delete it";
+    counts such values and the node's log messages locate them; overwrite or delete the key";
 
 /// A task for one group, with the information needed to retry it safely.
 #[derive(Debug, Clone, PartialEq, Eq)]

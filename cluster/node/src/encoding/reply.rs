@@ -24,7 +24,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Reply {
     }
     match evenkeel_wire::reply::decode(bytes, &Limits::default()) {
         Ok(Some((reply, _))) => reply,
-        Ok(None) | Err(_) => ErrorKind::InvalidPeerReply.reply("a reply that cannot be read"),
+        Ok(None) | Err(_) => ErrorKind::InvalidPeerReply.reply("a reply that cannot be decoded"),
     }
 }
 

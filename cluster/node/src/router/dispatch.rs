@@ -205,7 +205,9 @@ impl Router {
                 match reply {
                     Reply::Array(versions) => match versions.first() {
                         Some(Reply::Integer(version)) => *version as u64,
-                        _ => return Err(ErrorKind::InvalidPeerReply.reply("a strange version")),
+                        _ => {
+                            return Err(ErrorKind::InvalidPeerReply.reply("an invalid key version"));
+                        }
                     },
                     error => return Err(error),
                 }
@@ -248,7 +250,7 @@ impl Router {
                 slots.borrow_mut().add(slot);
                 self.context.group_of(slot)
             }) {
-                Split::NoKeys => Err(Reply::error("ERR this command is not about keys")),
+                Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
                 Split::One { shard } => Ok(one(shard)),
                 Split::Refused(rejection) => Err(rejection),
                 // One part could get `MOVED` after another had taken effect.
@@ -408,7 +410,7 @@ pub(super) fn transaction_slot(
             .map_err(|error| Reply::error(error.to_string()))?;
         if key_scan::is_about_all_keys(&command) {
             return Err(Reply::error(
-                "ERR a command about all keys cannot be part of a transaction in the keyspace \
+                "ERR a command over all keys cannot be part of a transaction in the keyspace \
                  `default`",
             ));
         }

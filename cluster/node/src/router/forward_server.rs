@@ -86,7 +86,7 @@ impl ForwardServer {
             is_valid_target && request.group < self.context.group_count()
         });
         let (Some(request), None) = (request, &rejection) else {
-            let invalid = || ForwardOutcome::Failed("ERR a request for no shard".to_string());
+            let invalid = || ForwardOutcome::Failed("ERR invalid forwarded request".to_string());
             let outcome = Some(rejection.unwrap_or_else(invalid));
             let response = ForwardReply { id, outcome, ..ForwardReply::default() };
             self.peers.send(from, &Frame::ForwardReply(response));
@@ -201,7 +201,7 @@ impl ForwardServer {
             Frame::ForwardReply(ForwardReply { id, outcome, may_still_come, is_late })
         };
         if self.peers.answer(&admitted.reservation, &frame(outcome)).is_err() {
-            let error = ErrorKind::ReplyTooLarge.error(": ask for less");
+            let error = ErrorKind::ReplyTooLarge.error(": request less data");
             let failed = frame(ForwardOutcome::Failed(error.into()));
             self.peers
                 .answer(&admitted.reservation, &failed)

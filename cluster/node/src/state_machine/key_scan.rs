@@ -97,7 +97,7 @@ pub(crate) fn evaluate(
         Command::FlushDb | Command::FlushAll => {
             return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
         }
-        _ => Reply::error("ERR not a command about all keys"),
+        _ => Reply::error("ERR not a command over all keys"),
     };
     Ok((reply, Vec::new()))
 }

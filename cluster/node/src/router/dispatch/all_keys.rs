@@ -82,7 +82,7 @@ impl Router {
                 return reply;
             }
             let Some((next, page)) = scan::parts(reply) else {
-                return ErrorKind::InvalidPeerReply.reply("a strange answer to a scan");
+                return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
             };
             size += page.iter().map(value_size).sum::<usize>();
             if REPLY_SIZE_MAX < size {
@@ -161,5 +161,5 @@ impl Router {
 }
 
 fn invalid_flushdb_reply() -> Reply {
-    ErrorKind::InvalidPeerReply.reply("a strange answer to a flush")
+    ErrorKind::InvalidPeerReply.reply("an invalid reply to FLUSHDB")
 }

@@ -26,7 +26,7 @@ impl Router {
             let next = {
                 let arguments = command.arguments();
                 let Ok(Command::KeyRange(range)) = parse(&arguments) else {
-                    return Reply::error("ERR this is no range of keys");
+                    return Reply::error("ERR the command is not a valid KEYRANGE");
                 };
                 let part = match self.query_all_shards(&command, &range, &caller).await {
                     Ok(part) => part,
@@ -66,8 +66,9 @@ impl Router {
                     if reply.is_error() {
                         return Err(reply);
                     }
-                    let (groups, part) = Part::decode(reply, range)
-                        .ok_or_else(|| ErrorKind::InvalidPeerReply.reply("a strange range"))?;
+                    let (groups, part) = Part::decode(reply, range).ok_or_else(|| {
+                        ErrorKind::InvalidPeerReply.reply("an invalid reply to KEYRANGE")
+                    })?;
                     merged.merge(part, range);
                     remaining.retain(|group| !groups.contains(group));
                 }
