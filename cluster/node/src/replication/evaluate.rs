@@ -151,8 +151,8 @@ impl Evaluator {
     ) -> Result<Proposal<'a>, Reply> {
         if CONDITION_COUNT_MAX < evaluated.conditions.len() {
             return Err(Reply::error(format!(
-                "ERR the request depends on {} keys of one shard, at most {CONDITION_COUNT_MAX} are \
-                 possible: split it",
+                "ERR the request depends on {} keys of one shard, but the limit is \
+                 {CONDITION_COUNT_MAX}: split it",
                 evaluated.conditions.len()
             )));
         }
@@ -287,8 +287,8 @@ impl Draft<'_> {
             + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();
         if FETCHED_BYTES_MAX < size {
             return Ok(self.refuse(Reply::error(format!(
-                "ERR the transaction needs {size} bytes of values that are not in memory, at most \
-                 {FETCHED_BYTES_MAX} are possible: split it"
+                "ERR the transaction needs {size} bytes of values that are not in memory, but the \
+                 limit is {FETCHED_BYTES_MAX}: split it"
             ))));
         }
         Err(Missing::Values(missing.into_iter().collect()))
@@ -347,8 +347,8 @@ impl TransactionSize {
         }
         if PRODUCED_BYTES_MAX < self.produced {
             return Err(Reply::error(format!(
-                "ERR the transaction makes {} bytes of values or more, one out of the other, at most \
-                 {PRODUCED_BYTES_MAX} are possible: split it",
+                "ERR the transaction produces at least {} bytes including overwritten values, but \
+                 the limit is {PRODUCED_BYTES_MAX}: split it",
                 self.produced
             )));
         }
@@ -358,8 +358,8 @@ impl TransactionSize {
 
 fn write_too_large(size: usize) -> Reply {
     Reply::error(format!(
-        "ERR the request writes {size} bytes or more to one shard at once, at most \
-         {RECORD_PAYLOAD_SIZE_MAX} are possible: split it"
+        "ERR the request writes {size} bytes or more to one shard, but the limit is \
+         {RECORD_PAYLOAD_SIZE_MAX}: split it"
     ))
 }
 

@@ -158,7 +158,7 @@ impl Leader {
         }
         let Some(request_id) = request.stamp else {
             // Reads never get here: they see only applied state and need no entry.
-            return Attempt::Answered(Reply::error("ERR a write came without its session"));
+            return Attempt::Answered(Reply::error("ERR write request has no client session"));
         };
         if let Some(refusal) = self.check_quota(&evaluated.writes) {
             return refusal;

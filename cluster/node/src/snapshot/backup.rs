@@ -125,13 +125,15 @@ impl Backups {
         }
         if BACKUP_COUNT_MAX <= self.backups.borrow().len() {
             return Attempt::Answered(ErrorKind::Busy.reply(format_args!(
-                "{BACKUP_COUNT_MAX} snapshots are being fetched from this node, which is all it \
-                 hands out at a time: try again later"
+                "this node is already serving its maximum of {BACKUP_COUNT_MAX} snapshots: try \
+                 again later"
             )));
         }
         if !self.quota.has_space_for_put() {
-            return Attempt::Answered(ErrorKind::Busy.reply("the disk of the node that leads this shard is short of room, which a snapshot would \
-                 hold back: try again later"));
+            return Attempt::Answered(ErrorKind::Busy.reply(
+                "the shard's leader is low on disk space, and a snapshot would keep it from \
+                 freeing more: try again later",
+            ));
         }
         let leads = confirmed || group.lease_holds(now()) || planted(Bug::BackupUnconfirmed);
         if !leads {
@@ -203,7 +205,7 @@ impl Backups {
                 || self.context.is_closing()
             {
                 let shard = backup.group - 1;
-                tracing::info!(shard, is_silent = is_idle, "a snapshot for a backup was given up");
+                tracing::info!(shard, is_idle, "dropped a backup snapshot");
                 self.close_backup(id);
             }
         }
@@ -228,8 +230,8 @@ impl Backups {
         let backup = self.backups.borrow().get(&id).cloned();
         let backup = backup.ok_or_else(|| {
             gone(
-                "it is not held any more: nobody asked for its parts for too long, the shard changed \
-                 too much, or the disk was short of room",
+                "the snapshot was dropped because the client was idle for too long, the shard \
+                 changed too much, or disk space was low",
             )
         })?;
         backup.last_request_us.set(runtime::clock::monotonic_us());
@@ -241,7 +243,7 @@ impl Backups {
         }
         if index != parts.built_count {
             let expected = parts.built_count;
-            return Err(gone(&format!("part {index} was asked for, and part {expected} is due")));
+            return Err(gone(&format!("part {index} was requested, but part {expected} is next")));
         }
         let (sender, receiver) = oneshot::channel();
         parts.waiting.push(sender);
@@ -274,7 +276,7 @@ impl Backups {
         let mut part = PartBuilder::new(backup.group - 1);
         while part.count() == 0 {
             let Some(entries) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await else {
-                return Err(gone("the shard has changed too much since it was begun"));
+                return Err(gone("the shard has changed too much since the snapshot began"));
             };
             if entries.is_empty() && backup.view.is_over() {
                 return Ok(Reply::Null);
@@ -289,12 +291,13 @@ impl Backups {
                 if backup.view.is_broken() || self.context.is_closing() {
                     // The snapshot was dropped and its pin released, so the failed read does not
                     // imply corruption.
-                    return Err(gone("it is not held any more"));
+                    return Err(gone("the snapshot was dropped"));
                 }
                 let _unserved = self.fetcher.damaged(&key);
                 let key = key.escape_ascii();
                 return Err(gone(&format!(
-                    "the value of `{key}` is damaged on the disk of the node that holds it (if that stays so, write it anew, or delete it)"
+                    "the value of `{key}` is damaged on the node that holds the snapshot (if this \
+                     persists, overwrite or delete the key)"
                 )));
             }
             runtime::yield_now().await;
@@ -305,5 +308,5 @@ impl Backups {
 
 /// Returns the `NOSNAPSHOT` error, which tells the client to restart the shard's backup.
 pub(crate) fn gone(reason: &str) -> RequestError {
-    ErrorKind::SnapshotGone.error(format_args!("{reason}: begin again"))
+    ErrorKind::SnapshotGone.error(format_args!("{reason}: start a new snapshot"))
 }

@@ -131,10 +131,10 @@ impl SnapshotReceiver {
             return;
         }
         if self.is_paused.get() {
-            return self.refuse_snapshot(from, begin.id, "a checkpoint has to be taken first");
+            return self.refuse_snapshot(from, begin.id, "a checkpoint is pending");
         }
         if !self.admits_snapshot(number) {
-            return self.refuse_snapshot(from, begin.id, "room is short: it has to wait");
+            return self.refuse_snapshot(from, begin.id, "low on disk space");
         }
         let checkpoints = self.groups.get(number).checkpoints();
         let (state, items) = (begin.state.to_vec(), SnapshotItems::default());
@@ -154,14 +154,14 @@ impl SnapshotReceiver {
         let mut transfers = self.inbound.borrow_mut();
         let Some(inbound) = transfers.values_mut().find(|inbound| inbound.begin.id == chunk.id)
         else {
-            return self.refuse_snapshot(from, chunk.id, "it has been given up, or is there");
+            return self.refuse_snapshot(from, chunk.id, "unknown snapshot");
         };
         if !self.has_space_for_snapshot(inbound.begin.shard) {
             if self.quota.is_out_of_space() {
                 self.note_abandoned(inbound);
             }
             transfers.retain(|_, inbound| inbound.begin.id != chunk.id);
-            return self.refuse_snapshot(from, chunk.id, "there is no room for it now");
+            return self.refuse_snapshot(from, chunk.id, "no space for the snapshot");
         }
         let state_size = inbound.state.len() + chunk.state.len();
         if inbound.from != from || inbound.chunks != chunk.index || STATE_SIZE_MAX < state_size {
@@ -260,7 +260,7 @@ impl SnapshotReceiver {
     fn seal_and_install(self: Rc<Self>, inbound: Inbound) {
         let (number, from, id) = (inbound.begin.shard, inbound.from, inbound.begin.id);
         let Some(sealed) = self.seal(number, inbound) else {
-            return self.refuse_snapshot(from, id, "it has been overtaken");
+            return self.refuse_snapshot(from, id, "obsolete or malformed snapshot");
         };
         drop(runtime::spawn(async move {
             if self.install(number, sealed, KeepAlive::new(&self, from, id)).await.is_some() {

@@ -178,7 +178,11 @@ impl SnapshotSender {
                 stream.keep_alive(self.fetcher.read_view_values(entries, take)).await?
             {
                 let key = key.escape_ascii();
-                tracing::error!(%key, "a value cannot be read, so that its shard cannot be sent: write it anew, or delete it");
+                tracing::error!(
+                    %key,
+                    "cannot send a snapshot because a value cannot be read: overwrite or delete \
+                     the key"
+                );
                 self.groups.step(number, Input::Unreadable);
                 return None;
             }

@@ -96,7 +96,7 @@ impl ValueFetcher {
             && !self.quota.is_out_of_space_to_move()
             && let Err(error) = self.try_rewrite(&lost, value)
         {
-            tracing::debug!(%error, "a mended value waits for the look at its segment");
+            tracing::debug!(%error, "cannot rewrite a repaired value; the scrubber will retry");
         }
         answer
     }

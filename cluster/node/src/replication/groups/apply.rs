@@ -51,7 +51,11 @@ impl Groups {
             let next = group.core.entry(group.machine.applied.next());
             if next.is_some_and(|next| self.needs_spilled_keys(&next.payload)) {
                 count(&self.stalls);
-                tracing::debug!(group = group.number, leads = group.is_leader(), "stalled");
+                tracing::debug!(
+                    group = group.number,
+                    leads = group.is_leader(),
+                    "apply stalled on spilled keys"
+                );
                 self.reload_spilled_keys(group);
                 break;
             }

@@ -38,7 +38,7 @@ impl Leader {
         };
         let arguments = command.arguments();
         let Ok(Command::KeyRange(range)) = parse(&arguments) else {
-            return Attempt::Answered(Reply::error("ERR another node asked for a strange range"));
+            return Attempt::Answered(Reply::error("ERR malformed range request from a peer"));
         };
         if !confirmed {
             if !group.lease_holds(now()) {

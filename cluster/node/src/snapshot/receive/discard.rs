@@ -67,7 +67,7 @@ impl SnapshotReceiver {
         );
         let mut group = self.groups.get_mut(number);
         group.reset(core, machine);
-        tracing::info!(group = number, "gave up the keys of a shard that others have");
+        tracing::info!(group = number, "discarded the local replica of a shard");
     }
 
     /// Whether the replica is being read for a snapshot or a catch-up, or is receiving or

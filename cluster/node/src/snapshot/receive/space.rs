@@ -66,8 +66,8 @@ impl SnapshotReceiver {
         tracing::warn!(
             group = number,
             arrived_bytes = inbound.bytes,
-            "a shard that this node is being sent does not fit: room is made for it; if this goes on, give the log \
-             more (`disk_bytes_max`)"
+            "an incoming snapshot does not fit in the log; compacting to make space. If this \
+             persists, raise `disk_bytes_max`"
         );
         let headroom =
             HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size() + 2 * inbound.bytes;
