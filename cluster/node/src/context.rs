@@ -39,7 +39,7 @@ impl NodeContext {
     }
 
     /// Returns the number of entries per group whose disk locations are cached.
-    pub(crate) fn history_max(&self) -> usize {
+    pub(crate) fn cached_locations_max(&self) -> usize {
         self.config.history_max / self.group_count() as usize
     }
 

@@ -152,15 +152,15 @@ impl Invariants {
                 shard.restart(replica, *applied, *state, *promised)
             }
             Fact::Installed { applied, state } => shard.install(replica, *applied, *state),
-            Fact::GivenUp => {
+            Fact::DataDiscarded => {
                 shard.forget(replica);
                 Ok(())
             }
-            Fact::Forgot => {
+            Fact::LossUnknown => {
                 shard.begin_repair(replica);
                 Ok(())
             }
-            Fact::Reminded => {
+            Fact::LossBounded => {
                 shard.replica(replica).in_repair_during = None;
                 Ok(())
             }
@@ -180,7 +180,7 @@ impl Invariants {
             | Fact::ValueDamaged
             | Fact::LogDamaged
             | Fact::Shunned(_)
-            | Fact::EndUnwritten => Ok(()),
+            | Fact::ExpiryNotLogged => Ok(()),
         };
         result.map_err(|violation| InvariantViolation {
             claim: format!("shard {}: {}", Name(observation.shard), violation.claim),

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::observe::Alike;
+use evenkeel_node::observe::KeysAtRank;
 use evenkeel_runtime::simulated;
 
 use crate::environment::fault::NodeIndex;
@@ -38,7 +38,7 @@ fn compare(world: &World) -> Result<(), String> {
             let Some(running) = world.hosts[node].node.borrow().upgrade() else { continue };
             let (applied, keys) = running.keys_of(group);
             let (other, wanted, known) = first.get_or_insert_with(|| (node, applied, keys.clone()));
-            let (mut places, none) = (keys.keys().chain(known.keys()), Alike::default());
+            let (mut places, none) = (keys.keys().chain(known.keys()), KeysAtRank::default());
             let both = |place| [&keys, &*known].map(|all| all.get(place).unwrap_or(&none));
             let differs = places.find(|place| !may_be_same(both(place)));
             if let Some([here, there]) = differs.filter(|_| applied == *wanted).map(both) {
@@ -55,10 +55,10 @@ fn compare(world: &World) -> Result<(), String> {
 
 /// For a spilled key, only its position is known and that it has no expiry. Its value is read
 /// afterwards.
-fn may_be_same([one, other]: [&Alike; 2]) -> bool {
+fn may_be_same([one, other]: [&KeysAtRank; 2]) -> bool {
     let mut all = one.named.clone();
     let agree = other.named.iter().all(|(key, it)| all.entry(key.clone()).or_insert(*it) == it);
-    let volatile = |it: &Alike| it.named.values().filter(|key| key.expires_at_ms != 0).count();
+    let volatile = |it: &KeysAtRank| it.named.values().filter(|key| key.expires_at_ms != 0).count();
     agree && volatile(one) == volatile(other) && one.count == other.count && all.len() <= one.count
 }
 

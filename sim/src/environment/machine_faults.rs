@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
-use evenkeel_runtime::simulated::dns::{self, Fault};
+use evenkeel_runtime::simulated::dns;
 
 use super::fault::{DnsFault, Fault, KillMode, NodeIndex, node_name};
 use super::injector::{kill, stop_for, wait};
@@ -36,9 +36,9 @@ pub(crate) async fn inject(world: &Rc<World>, fault: Fault) {
         }
         Fault::Names { node, answers, lasts } => {
             let trouble = match answers {
-                DnsFault::Stale => Fault::Stale,
-                DnsFault::Unknown => Fault::Unknown,
-                DnsFault::Silent => Fault::Silent,
+                DnsFault::Stale => dns::Fault::Stale,
+                DnsFault::Unknown => dns::Fault::Unknown,
+                DnsFault::Silent => dns::Fault::Silent,
             };
             let window = names::begin(trouble, node.map(|node| world.id(node)));
             wait(world, lasts).await;

@@ -43,7 +43,7 @@ pub(super) fn observe(observation: Observation) {
     if let Fact::Shunned(incarnation) = observation.fact {
         lost_flush::verify_fencing(&world, node, incarnation);
     }
-    if observation.fact == Fact::EndUnwritten {
+    if observation.fact == Fact::ExpiryNotLogged {
         expiry::allow_reappearance(&world);
     }
     let result = world.invariants.borrow_mut().note(node, &observation);
@@ -64,7 +64,7 @@ fn kind(fact: &Fact) -> &'static str {
         Fact::Restarted { .. } => "recover",
         Fact::Voters { .. } => "voters",
         Fact::Met(_) => "meet",
-        Fact::GivenUp => "give-up",
+        Fact::DataDiscarded => "give-up",
         _ => "fact",
     }
 }

@@ -24,7 +24,7 @@ use self::dirty::DirtyKeys;
 use self::fetched::Changes;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::PipelineOrder;
-use crate::state_machine::is_over;
+use crate::state_machine::is_expired;
 
 pub(super) mod access;
 mod dirty;
@@ -268,5 +268,5 @@ fn reads_overtake() -> bool {
 
 /// Returns whether an expiry time has passed. Reads the clock only for keys that have one.
 fn has_expired(expires_at_ms: u64) -> bool {
-    expires_at_ms != 0 && is_over(expires_at_ms, runtime::clock::wall_ms())
+    expires_at_ms != 0 && is_expired(expires_at_ms, runtime::clock::wall_ms())
 }

@@ -21,11 +21,13 @@ use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
 use crate::api::{KEYSPACE_CACHE, NodeStatus};
 use crate::command::{
-    self, Access, Outcome, REPLY_SIZE_MAX, Seen, View, Write, refuse_transaction,
+    self, Access, Outcome, REPLY_SIZE_MAX, Seen, View, Write, check_transaction_reply_size,
 };
 use crate::context::NodeContext;
 use crate::pipeline::PipelineOrder;
-use crate::state_machine::{ABSENT, Fetched, is_over, key_scan, look, touch_keys, unordered};
+use crate::state_machine::{
+    ABSENT, Fetched, is_expired, key_scan, no_ordered_index_error, read_range, touch_keys,
+};
 
 mod disk_tier;
 
@@ -117,7 +119,7 @@ impl LocalCache {
         let now_ms = runtime::clock::wall_ms();
         let (store, slot) = (self.store(), slots::slot(key));
         match store.peek(slot, key) {
-            Some(found) if is_over(found.expires_at_ms, now_ms) => ABSENT | found.version,
+            Some(found) if is_expired(found.expires_at_ms, now_ms) => ABSENT | found.version,
             Some(_) => self.last_version.get(),
             None => ABSENT | store.removal_counter(slot),
         }
@@ -178,7 +180,7 @@ impl LocalCache {
         fetched: &FetchedValues,
         now_ms: u64,
     ) -> Reply {
-        if key_scan::is_about_all_keys(command) {
+        if key_scan::covers_all_keys(command) {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
         let ttl_jitter_percent = self.context.config().cache_ttl_jitter_percent;
@@ -238,7 +240,7 @@ impl LocalCache {
                     .filter(|(slot, key)| {
                         store
                             .peek(*slot, key)
-                            .is_some_and(|found| !is_over(found.expires_at_ms, now_ms))
+                            .is_some_and(|found| !is_expired(found.expires_at_ms, now_ms))
                     });
                 keys.next().map_or(Reply::Null, |(_, key)| Reply::bulk(key))
             }
@@ -284,7 +286,7 @@ impl LocalCache {
     ) -> Option<Reply> {
         let store = &*self.store();
         let view = CacheView { store, fetched, ttl_jitter_percent: 0 };
-        refuse_transaction(commands, |key| view.get(key).size())
+        check_transaction_reply_size(commands, |key| view.get(key).size())
     }
 
     /// Returns whether a key is unchanged since `token` was taken. The store keeps only 32 bits of
@@ -295,7 +297,7 @@ impl LocalCache {
         let found = self
             .store()
             .peek(slots::slot(key), key)
-            .map(|found| (found.version as u32, is_over(found.expires_at_ms, now_ms)));
+            .map(|found| (found.version as u32, is_expired(found.expires_at_ms, now_ms)));
         match found {
             Some((version, false)) if token & ABSENT == 0 => {
                 let now = self.last_version.get();
@@ -321,9 +323,9 @@ impl LocalCache {
     /// Returns the reply to `KEYRANGE`. All keys of `cache` are local.
     fn key_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
         if !store.is_ordered() {
-            return unordered(KEYSPACE_CACHE, &self.context.config().name);
+            return no_ordered_index_error(KEYSPACE_CACHE, &self.context.config().name);
         }
-        match look(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {
+        match read_range(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {
             Ok(part) => part.reply(range),
             Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
         }
@@ -355,7 +357,7 @@ fn get_unexpired<'a>(store: &'a mut Store, key: &[u8]) -> Option<&'a [u8]> {
     let found = store.get(slots::slot(key), key)?;
     // Most keys have no expiry, so avoid reading the clock for them.
     let is_expired =
-        found.expires_at_ms != 0 && is_over(found.expires_at_ms, runtime::clock::wall_ms());
+        found.expires_at_ms != 0 && is_expired(found.expires_at_ms, runtime::clock::wall_ms());
     match found.value {
         Value::Memory(value) if !is_expired => Some(value),
         Value::Memory(_) | Value::Log(..) => None,

@@ -118,7 +118,7 @@ impl Admin {
                 )));
             }
             if polls % POLLS_PER_TRANSFER == 0 {
-                self.client.ask(number, Task::Transfer(wanted)).await?;
+                self.client.try_call(number, Task::Transfer(wanted)).await?;
             }
             polls += 1;
             runtime::sleep(POLL_INTERVAL).await;
@@ -169,7 +169,7 @@ impl Admin {
                 // If no voter can take over now, leadership moves when this node stops being a
                 // voter.
                 let result =
-                    self.client.ask(u32::from(state.shard) + 1, Task::Transfer(None)).await;
+                    self.client.try_call(u32::from(state.shard) + 1, Task::Transfer(None)).await;
                 tracing::debug!(
                     shard = state.shard,
                     ?result,
@@ -234,14 +234,14 @@ impl Admin {
         };
         // Request the commit index after the voters, so that it covers their configuration entry.
         let progress =
-            self.client.ask(number, Task::Progress).await.ok().filter(|_| is_complete)?;
-        let commit_index = ReadIndex::read(&progress)?.chosen;
+            self.client.try_call(number, Task::ReadIndex).await.ok().filter(|_| is_complete)?;
+        let commit_index = ReadIndex::decode(&progress)?.commit;
         // The voters' logs show that this index is committed only once they contain two more
         // entries. Until then, a restarted voter would look for the old voters. Any entries will
         // do.
         for _ in 0..2 {
             let nonce = runtime::random_u64();
-            let opened = self.client.ask(number, Task::OpenSession { nonce }).await.ok()?;
+            let opened = self.client.try_call(number, Task::OpenSession { nonce }).await.ok()?;
             if !matches!(opened, Reply::Integer(index) if commit_index.0 < index as u64) {
                 return None;
             }
@@ -306,7 +306,7 @@ impl Admin {
     /// Asks a group's leader for its voters, learner and lag.
     async fn describe(&self, number: u32) -> Result<GroupDescription, RequestError> {
         let malformed = || ErrorKind::InvalidPeerReply.error("a malformed group description");
-        let Reply::Array(parts) = self.client.ask(number, Task::Describe).await? else {
+        let Reply::Array(parts) = self.client.try_call(number, Task::Describe).await? else {
             return Err(malformed());
         };
         let numbers = parts.iter().map(|part| match part {
@@ -374,7 +374,7 @@ impl Admin {
         command: &MapCommand,
         deadline_us: u64,
     ) -> Result<MapChange, RequestError> {
-        let task = Task::Place(Bytes::from(command.encode()));
+        let task = Task::ChangePlacement(Bytes::from(command.encode()));
         let (epoch, is_applied) =
             match self.client.call(PLACEMENT_GROUP, task).await.into_result() {
                 Ok(Reply::Integer(epoch)) => (epoch as u64, true),

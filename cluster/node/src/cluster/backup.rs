@@ -16,8 +16,8 @@ use crate::command::{Request, Task};
 use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::router::{GroupClient, LocalExecutor};
-use crate::snapshot::gone;
-use crate::transport::{Answer, Forwarder};
+use crate::snapshot::snapshot_gone;
+use crate::transport::{ForwardResult, Forwarder};
 
 /// A holder that is unreachable for this long is considered lost.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,7 +64,8 @@ impl BackupClient {
     pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, RequestError> {
         let number = self.placement.group_of_shard(shard)?;
         let id = runtime::random_u64() >> 1;
-        let Reply::Array(parts) = self.client.ask(number, Task::BackupBegin { id }).await? else {
+        let Reply::Array(parts) = self.client.try_call(number, Task::BackupBegin { id }).await?
+        else {
             return Err(ErrorKind::InvalidPeerReply.error("a malformed reply"));
         };
         let [Reply::Integer(holder), Reply::Integer(position), Reply::Integer(taken_ms)] =
@@ -131,13 +132,13 @@ impl BackupClient {
         loop {
             let answer = if self.context.is_self(token.holder) {
                 match self.local.lead(&request, self.local.attempt(&request)).await {
-                    Ok(reply) => Answer::Reply(reply),
-                    Err(unserved) => Answer::Unserved(unserved),
+                    Ok(reply) => ForwardResult::Reply(reply),
+                    Err(unserved) => ForwardResult::Unserved(unserved),
                 }
             } else {
                 self.forwarder.forward(token.holder, &request, deadline).await
             };
-            if let Answer::Reply(reply) = answer {
+            if let ForwardResult::Reply(reply) = answer {
                 return reply.into_result();
             }
             let now_us = runtime::clock::monotonic_us();
@@ -146,7 +147,9 @@ impl BackupClient {
             }
             if holder_timeout_us <= now_us.saturating_sub(last_seen_us) {
                 let shard = token.shard;
-                return Err(gone(&format!("the node that holds shard {shard} is unreachable")));
+                return Err(snapshot_gone(&format!(
+                    "the node that holds shard {shard} is unreachable"
+                )));
             }
             if deadline <= now_us {
                 return Err(ErrorKind::Timeout.error(format_args!(

@@ -103,7 +103,7 @@ impl Membership {
         }
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
-            let task = Task::Place(Bytes::from(command.encode()));
+            let task = Task::ChangePlacement(Bytes::from(command.encode()));
             let _retried_next_tick = this.client.call(PLACEMENT_GROUP, task).await;
             this.is_changing_map.set(false);
         }));
@@ -123,7 +123,9 @@ impl Membership {
                 tracing::warn!(epoch, "this node is no longer in the placement map");
                 self.removed_us.set(Some(now));
             }
-            Some(since) if since + REMOVED_GRACE_US < now && !planted(Bug::RemovedLivesOn) => {
+            Some(since)
+                if since + REMOVED_GRACE_US < now && !planted(Bug::RemovedNodeKeepsRunning) =>
+            {
                 runtime::process::give_up(format!(
                     "node `{}` was removed from the cluster (placement map of epoch {epoch}); to \
                      rejoin, empty its data directory and run `evenkeel cluster join {}`",
@@ -144,7 +146,7 @@ impl Membership {
         tracing::info!(name = join.name, replica = join.node, "a node with an empty disk joins");
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
-            let task = Task::Place(Bytes::from(command.encode()));
+            let task = Task::ChangePlacement(Bytes::from(command.encode()));
             let _retried_by_joiner = this.client.call(PLACEMENT_GROUP, task).await;
             this.is_changing_map.set(false);
         }));

@@ -77,7 +77,7 @@ impl ReplicaGc {
                     // Check again, because the map may have changed during the request.
                     && this.has_moved_away(number)
                 {
-                    this.snapshot_receiver.give_up(number, commit_index).await;
+                    this.snapshot_receiver.discard_replica(number, commit_index).await;
                 }
             }
             runtime::sleep(ROUND_PAUSE).await;

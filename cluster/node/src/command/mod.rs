@@ -25,8 +25,8 @@ use evenkeel_wire::reply::Reply;
 use crate::api::KEYSPACE_NAMES;
 use crate::diagnostics::observe::digest;
 
-pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, refuse_transaction, returns_values};
-pub(crate) use self::request::{GONE, Request, Task, Unserved, is_refusal};
+pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size, returns_values};
+pub(crate) use self::request::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error};
 
 mod keys;
 mod number;
@@ -283,7 +283,7 @@ pub(crate) fn is_write(command: &Command<'_>) -> bool {
 }
 
 /// Returns the hash slots of a command's keys.
-pub(crate) fn slots_named(command: &Command<'_>) -> BTreeSet<u16> {
+pub(crate) fn key_slots(command: &Command<'_>) -> BTreeSet<u16> {
     let slots = RefCell::new(BTreeSet::new());
     let _split = scatter::split(command, |key| {
         slots.borrow_mut().insert(slots::slot(key));

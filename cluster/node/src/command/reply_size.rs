@@ -22,7 +22,7 @@ const _: () = assert!(VALUE_COUNT_SAFE * (VALUE_SIZE_MAX + VALUE_FRAMING_SIZE) <
 
 /// Returns an error reply if the transaction's reply could exceed `REPLY_SIZE_MAX`. `size_before`
 /// returns the size of a key's value before the transaction.
-pub(crate) fn refuse_transaction(
+pub(crate) fn check_transaction_reply_size(
     commands: &[OwnedCommand],
     size_before: impl Fn(&[u8]) -> usize,
 ) -> Option<Reply> {

@@ -11,7 +11,7 @@ use crate::command::is_write;
 use crate::encoding::entry::RequestId;
 
 /// The error for a value that is corrupt and has no other replica.
-pub(crate) const GONE: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
+pub(crate) const VALUE_LOST_ERROR: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
     counts such values and the node's log messages locate them; overwrite or delete the key";
 
 /// A task for one group, with the information needed to retry it safely.
@@ -20,15 +20,15 @@ pub(crate) struct Request {
     pub(crate) group: u32,
     pub(crate) task: Task,
     /// Identifies a write, so that a retry is applied at most once. `None` for reads.
-    pub(crate) stamp: Option<RequestId>,
+    pub(crate) request_id: Option<RequestId>,
     /// Another copy of this write may be in flight. This one must then be logged even if it changes
     /// nothing. Otherwise the other copy could be evaluated on different data and take effect after
     /// the client was told that nothing changed.
-    pub(crate) is_copy: bool,
+    pub(crate) is_retry: bool,
     /// An earlier write of the same connection and hash slot is in this node's log but may still
     /// lose its position. This write must then be logged even if it changes nothing. Otherwise it
     /// would be answered while the earlier write could still be evaluated again, on a newer state.
-    pub(crate) is_behind: bool,
+    pub(crate) has_earlier_write: bool,
 }
 
 /// The operation that a request asks for.
@@ -45,7 +45,7 @@ pub(crate) enum Task {
     /// The reply is an array of the number of deleted keys and, unless the shard is done, the next
     /// cursor. Without a cursor, only the keys up to `upto` are deleted and the reply is their
     /// number.
-    Flush { upto: LogIndex, from: Option<u64> },
+    FlushDb { upto: LogIndex, from: Option<u64> },
     /// Run `KEYRANGE` in those of `groups` that the receiving node leads. See
     /// `state_machine::range`.
     Range { command: OwnedCommand, groups: Vec<u32> },
@@ -55,14 +55,14 @@ pub(crate) enum Task {
     OpenSession { nonce: u64 },
     /// Commit a change to the placement map. The reply is the new epoch. For the placement group
     /// only.
-    Place(Bytes),
+    ChangePlacement(Bytes),
     /// Transfer leadership to this replica, or to the best candidate. The reply is an immediate
     /// `OK`.
     Transfer(Option<ReplicaId>),
     /// Report the group's leader, learner, replication lag and voters.
     Describe,
     /// Report the log index that a follower must apply before it serves a read. See `ReadIndex`.
-    Progress,
+    ReadIndex,
     /// Take a snapshot for a backup under this id. The reply is an array: the node that holds the
     /// snapshot, its log index and its time.
     BackupBegin { id: u64 },
@@ -80,16 +80,16 @@ pub(crate) enum Task {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unserved {
     /// This node is not the leader. Holds the leader, if known.
-    Leader(Option<ReplicaId>),
+    NotLeader(Option<ReplicaId>),
     /// The outcome is unknown: the request may have been logged before a leader change, or no
     /// result arrived.
-    Unsure,
+    OutcomeUnknown,
     /// The node is overloaded or not ready. Retry later.
     Busy,
     /// The value is corrupt on this node, and some other replicas have not answered.
     Damaged,
     /// The value is corrupt on this node, and there is no other replica.
-    Gone,
+    ValueLost,
     /// The session is unknown. This attempt had no effect, but an earlier one may have.
     NoSession,
 }
@@ -97,7 +97,7 @@ pub(crate) enum Unserved {
 impl Request {
     /// Creates a request without a request id.
     pub(crate) fn new(group: u32, task: Task) -> Request {
-        Request { group, task, stamp: None, is_copy: false, is_behind: false }
+        Request { group, task, request_id: None, is_retry: false, has_earlier_write: false }
     }
 
     /// Returns whether the task is a write, which needs a request id.
@@ -107,14 +107,14 @@ impl Request {
                 let arguments = owned.arguments();
                 evenkeel_wire::command::parse(&arguments).is_ok_and(|command| is_write(&command))
             }
-            Task::Transaction { .. } | Task::Flush { .. } => true,
+            Task::Transaction { .. } | Task::FlushDb { .. } => true,
             Task::Range { .. }
             | Task::Versions(_)
             | Task::OpenSession { .. }
-            | Task::Place(_)
+            | Task::ChangePlacement(_)
             | Task::Transfer(_)
             | Task::Describe
-            | Task::Progress
+            | Task::ReadIndex
             | Task::BackupBegin { .. }
             | Task::BackupNext { .. }
             | Task::BackupEnd { .. }
@@ -141,14 +141,14 @@ impl Task {
         match self {
             Task::Command(_)
             | Task::Transaction { .. }
-            | Task::Flush { .. }
+            | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::Versions(_)
             | Task::OpenSession { .. }
-            | Task::Place(_)
+            | Task::ChangePlacement(_)
             | Task::Transfer(_)
             | Task::Describe
-            | Task::Progress
+            | Task::ReadIndex
             | Task::BackupBegin { .. } => true,
             Task::BackupNext { .. } | Task::BackupEnd { .. } | Task::Value { .. } => false,
         }
@@ -156,6 +156,6 @@ impl Task {
 }
 
 /// Returns whether a reply rejects a write for lack of disk space or memory.
-pub(crate) fn is_refusal(reply: &Reply) -> bool {
+pub(crate) fn is_capacity_error(reply: &Reply) -> bool {
     reply.error_kind().is_some_and(ErrorKind::is_out_of_capacity)
 }

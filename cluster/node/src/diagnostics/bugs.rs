@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 #[repr(u32)]
 pub enum Bug {
     /// `replication`: a write is acknowledged to a peer before it is flushed.
-    VouchBeforeFlush = 1,
+    AckBeforeFlush = 1,
     /// `state_machine`: a retried write is applied again.
     RepeatedWriteApplied,
     /// `state_machine`: a write takes effect although its conditions fail.
@@ -41,19 +41,19 @@ pub enum Bug {
     /// arrived, so replay will miss those items.
     SnapshotAcrossCheckpoint,
     /// `maintenance`: a checkpoint frees segments that gained live data while it was being taken.
-    VictimNotAskedAgain,
+    VictimNotRechecked,
     /// `maintenance`: a checkpoint omits small changes made after a group's pages were written.
     SmallChangesLeftOut,
     /// `state_machine`: a write is applied although it was evaluated in an earlier leader's term.
-    GhostChainApplied,
+    StaleTermWriteApplied,
     /// `router`: if a client disconnects while its node opens a session, the session stays half
     /// open forever.
-    OpeningLeftOpen,
+    SessionLeftHalfOpen,
     /// `router`: the write of a disconnected client stays in flight forever, so cached replies are
     /// never released.
-    GoneClientAwaited,
+    AbandonedWriteStaysInFlight,
     /// `state_machine`: a snapshot view does not save a key's old state before the key changes.
-    CutMovesOn,
+    SnapshotViewNotPreserved,
     /// `snapshot`: a backup snapshot does not pin the segments that it refers to.
     BackupNotPinned,
     /// `snapshot`: a leader takes a backup snapshot without confirming its leadership.
@@ -61,19 +61,19 @@ pub enum Bug {
     /// `snapshot`: the backup snapshot of a disconnected client is never released.
     BackupHeldForEver,
     /// `cluster`: a node that was removed from the cluster keeps running.
-    RemovedLivesOn,
+    RemovedNodeKeepsRunning,
     /// `replication`: a replica answers a repair request with its own value, regardless of the
     /// version.
     AnotherVersionGiven,
     /// `replication`: a value fetched from another replica is used once but not written back.
-    MendNotKept,
+    RepairNotPersisted,
     /// `recovery`: entries that were applied before a restart pin their segments until the process
     /// exits.
     AppliedHoldsSegments,
     /// `storage`: no space is reserved for the unapplied entries that a checkpoint appends again.
     UnappliedNotReserved,
     /// `replication`: a replica answers reads without a ReadIndex request.
-    ReplicaAsksNobody,
+    ReadIndexSkipped,
     /// `replication`: a replica answers a read before it has applied up to the read index.
     ReplicaReadsEarly,
     /// `replication`: a replica that was up to date once is never considered stale.
@@ -82,7 +82,7 @@ pub enum Bug {
     ReplicaHalfInstalled,
     /// `replication`: a replica read returns older state than a leader has already returned to the
     /// client.
-    ReplicaUnsays,
+    ReplicaReadRegresses,
     /// `transport`: a forwarded request whose reply is lost waits forever.
     LostAnswerAwaited,
     /// `state_machine`: after a clock was ahead, a group's time stops until the wall clocks catch
@@ -92,14 +92,14 @@ pub enum Bug {
     MovedShardKept,
     /// `replication`: a key is reported as expired by the leader's clock alone, which the next
     /// leader may not share.
-    EndNotKept,
+    UnloggedExpiryServed,
     /// `replication`: a leader answers a range request for all requested shards, including those it
     /// does not lead.
     RangeSkipsAShard,
     /// `snapshot`: a chunk is acknowledged before it is durable, regardless of the disk's backlog.
     SnapshotOutrunsDisk,
     /// `server`: a node opens the data directory of another node.
-    StrangersFolderOpened,
+    ForeignDirectoryOpened,
     /// `pipeline`: a write starts before an earlier write of its connection to the same hash slot
     /// has a log index.
     WriteOvertakes,
@@ -107,19 +107,19 @@ pub enum Bug {
     /// still take effect.
     FirstAnswerCounts,
     /// `pipeline`: the later of two pipelined reads may return older state.
-    ReadUnsaysRead,
+    PipelinedReadRegresses,
     /// `replication`: a new leader evaluates writes before it has applied the entries of earlier
     /// leaders.
     EvaluatedTooEarly,
     /// `replication`: a write that may have to be retried lets later writes of its connection
     /// proceed.
-    UnsurePlaceCounts,
+    SpeculativeWriteTreatedAsFinal,
     /// `replication`: a leader does not advance its clock to the time in an entry that it proposed
     /// without a client request.
-    OwnTimeUnheard,
+    OwnEntryTimeIgnored,
     /// `replication`: entries written during a snapshot transfer may be dropped before the follower
     /// requests them.
-    StateIsNeverEnough,
+    LogNotPinnedDuringSnapshot,
     /// `router`: an expired key is served until it is removed.
     ExpiredKeyServed,
     /// `state_machine`: a key that was written after `FLUSHDB` began survives with its earlier
@@ -129,27 +129,27 @@ pub enum Bug {
     RestOfSlotSkipped,
     /// `snapshot`: the final record of a snapshot is appended late, after items of the next
     /// snapshot.
-    ArrivalsInterleave,
+    InboundSnapshotsInterleave,
     /// `snapshot`: snapshots that were abandoned for lack of space restart without reserving space.
-    ArrivalsCrowd,
+    SnapshotSpaceNotReserved,
     /// `snapshot`: a follower that will need a snapshot anyway is first sent the early entries that
     /// the log still has.
-    ReplayedInVain,
+    LogSentBeforeSnapshot,
     /// `cache`: a read is answered before an earlier read of its connection that waits for the disk
     /// tier.
     CachedReadOvertakes,
     /// `snapshot`: a leader sends no snapshot to a follower that needs entries which the log no
     /// longer has.
-    StateNeverSent,
+    SnapshotNeverSent,
     /// `placement`: any placement map from a peer is adopted, even an older one.
     OldMapAdopted,
     /// `replication`: a lease is extended when the wall clock is set back.
     LeaseByWallClock,
     /// `router`: a read whose reply is late is treated as if it had started when the reply arrived.
-    LateTakenForNew,
+    LateReplyTreatedAsFresh,
     /// `router`: a replica's reply is treated as current, although a leader has returned newer
     /// state to the client meanwhile.
-    CaughtUpTakenForNew,
+    ReplicaReplyTreatedAsFresh,
     /// `replication`: a no-op write is answered immediately, although an earlier write of its
     /// connection is only proposed.
     NoOpOvertakes,
@@ -163,32 +163,32 @@ pub enum Bug {
     LostPromiseBroken,
     /// `recovery`: a replica treats the log before a corrupt range as complete, and may become
     /// leader.
-    LeaderDespiteHoles,
+    LeaderDespiteCorruption,
     /// `replication`: applied entries stay in memory without limit for a follower that may lack
     /// them.
     TailKeptForEver,
     /// `state_machine`: a spilled key is treated as absent.
-    ShelvedTakenForAbsent,
+    SpilledKeyTreatedAsAbsent,
     /// `state_machine`: a scan skips buckets that have spilled keys.
-    ShelvedNotScanned,
+    SpilledKeysNotScanned,
     /// `replication`: a leader serves lease reads while committed entries wait for spilled keys.
     StalledLeaseServed,
     /// `replication`: a confirmed read does not wait for committed entries to be applied.
     StalledReadAnswered,
     /// `storage`: a write is rejected as soon as compaction falls behind.
-    RoomNotAwaited,
+    FreeSpaceNotAwaited,
     /// `storage`: the space that a compaction cycle uses for copies is unavailable to clients until
     /// the cycle ends.
-    MovesCrowdOutPuts,
+    CompactionStarvesPuts,
     /// `maintenance`: a compaction cycle counts as useless if it frees less than a segment or only
     /// pinned segments.
-    GainsUnseen,
+    CompactionGainUndercounted,
 }
 
 impl Bug {
     /// All planted bugs.
     pub const ALL: &'static [Bug] = &[
-        Bug::VouchBeforeFlush,
+        Bug::AckBeforeFlush,
         Bug::RepeatedWriteApplied,
         Bug::ConditionsIgnored,
         Bug::SessionsLeftOut,
@@ -203,71 +203,71 @@ impl Bug {
         Bug::ReplyBeforeCommit,
         Bug::SnapshotWithoutVoters,
         Bug::SnapshotAcrossCheckpoint,
-        Bug::VictimNotAskedAgain,
+        Bug::VictimNotRechecked,
         Bug::SmallChangesLeftOut,
-        Bug::GhostChainApplied,
-        Bug::OpeningLeftOpen,
-        Bug::GoneClientAwaited,
-        Bug::CutMovesOn,
+        Bug::StaleTermWriteApplied,
+        Bug::SessionLeftHalfOpen,
+        Bug::AbandonedWriteStaysInFlight,
+        Bug::SnapshotViewNotPreserved,
         Bug::BackupNotPinned,
         Bug::BackupUnconfirmed,
         Bug::BackupHeldForEver,
-        Bug::RemovedLivesOn,
+        Bug::RemovedNodeKeepsRunning,
         Bug::AnotherVersionGiven,
-        Bug::MendNotKept,
+        Bug::RepairNotPersisted,
         Bug::AppliedHoldsSegments,
         Bug::UnappliedNotReserved,
-        Bug::ReplicaAsksNobody,
+        Bug::ReadIndexSkipped,
         Bug::ReplicaReadsEarly,
         Bug::ReplicaNeverStale,
         Bug::ReplicaHalfInstalled,
-        Bug::ReplicaUnsays,
+        Bug::ReplicaReadRegresses,
         Bug::LostAnswerAwaited,
         Bug::TimeStandsStill,
         Bug::MovedShardKept,
-        Bug::EndNotKept,
+        Bug::UnloggedExpiryServed,
         Bug::RangeSkipsAShard,
         Bug::SnapshotOutrunsDisk,
-        Bug::StrangersFolderOpened,
+        Bug::ForeignDirectoryOpened,
         Bug::WriteOvertakes,
         Bug::FirstAnswerCounts,
-        Bug::ReadUnsaysRead,
+        Bug::PipelinedReadRegresses,
         Bug::EvaluatedTooEarly,
-        Bug::UnsurePlaceCounts,
-        Bug::OwnTimeUnheard,
-        Bug::StateIsNeverEnough,
+        Bug::SpeculativeWriteTreatedAsFinal,
+        Bug::OwnEntryTimeIgnored,
+        Bug::LogNotPinnedDuringSnapshot,
         Bug::ExpiredKeyServed,
         Bug::RewrittenKeySpared,
         Bug::RestOfSlotSkipped,
-        Bug::ArrivalsInterleave,
-        Bug::ArrivalsCrowd,
-        Bug::ReplayedInVain,
+        Bug::InboundSnapshotsInterleave,
+        Bug::SnapshotSpaceNotReserved,
+        Bug::LogSentBeforeSnapshot,
         Bug::CachedReadOvertakes,
-        Bug::StateNeverSent,
+        Bug::SnapshotNeverSent,
         Bug::OldMapAdopted,
         Bug::LeaseByWallClock,
-        Bug::LateTakenForNew,
-        Bug::CaughtUpTakenForNew,
+        Bug::LateReplyTreatedAsFresh,
+        Bug::ReplicaReplyTreatedAsFresh,
         Bug::NoOpOvertakes,
         Bug::NameResolvedOnce,
         Bug::DamagedEntryNacked,
         Bug::LostPromiseBroken,
-        Bug::LeaderDespiteHoles,
+        Bug::LeaderDespiteCorruption,
         Bug::TailKeptForEver,
-        Bug::ShelvedTakenForAbsent,
-        Bug::ShelvedNotScanned,
+        Bug::SpilledKeyTreatedAsAbsent,
+        Bug::SpilledKeysNotScanned,
         Bug::StalledLeaseServed,
         Bug::StalledReadAnswered,
-        Bug::RoomNotAwaited,
-        Bug::MovesCrowdOutPuts,
-        Bug::GainsUnseen,
+        Bug::FreeSpaceNotAwaited,
+        Bug::CompactionStarvesPuts,
+        Bug::CompactionGainUndercounted,
     ];
 
     /// Returns the bug's name on the command line.
     #[expect(clippy::too_many_lines, reason = "a table")]
     pub fn name(self) -> &'static str {
         match self {
-            Bug::VouchBeforeFlush => "vouch-before-flush",
+            Bug::AckBeforeFlush => "vouch-before-flush",
             Bug::RepeatedWriteApplied => "repeated-write-applied",
             Bug::ConditionsIgnored => "conditions-ignored",
             Bug::SessionsLeftOut => "sessions-left-out",
@@ -282,64 +282,64 @@ impl Bug {
             Bug::ReplyBeforeCommit => "reply-before-commit",
             Bug::SnapshotWithoutVoters => "snapshot-without-voters",
             Bug::SnapshotAcrossCheckpoint => "snapshot-across-checkpoint",
-            Bug::VictimNotAskedAgain => "victim-not-asked-again",
+            Bug::VictimNotRechecked => "victim-not-asked-again",
             Bug::SmallChangesLeftOut => "small-changes-left-out",
-            Bug::GhostChainApplied => "ghost-chain-applied",
-            Bug::OpeningLeftOpen => "opening-left-open",
-            Bug::GoneClientAwaited => "gone-client-awaited",
-            Bug::CutMovesOn => "cut-moves-on",
+            Bug::StaleTermWriteApplied => "ghost-chain-applied",
+            Bug::SessionLeftHalfOpen => "opening-left-open",
+            Bug::AbandonedWriteStaysInFlight => "gone-client-awaited",
+            Bug::SnapshotViewNotPreserved => "cut-moves-on",
             Bug::BackupNotPinned => "backup-not-pinned",
             Bug::BackupUnconfirmed => "backup-unconfirmed",
             Bug::BackupHeldForEver => "backup-held-for-ever",
-            Bug::RemovedLivesOn => "removed-lives-on",
+            Bug::RemovedNodeKeepsRunning => "removed-lives-on",
             Bug::AnotherVersionGiven => "another-version-given",
-            Bug::MendNotKept => "mend-not-kept",
+            Bug::RepairNotPersisted => "mend-not-kept",
             Bug::AppliedHoldsSegments => "applied-holds-segments",
             Bug::UnappliedNotReserved => "unapplied-not-reserved",
-            Bug::ReplicaAsksNobody => "replica-asks-nobody",
+            Bug::ReadIndexSkipped => "replica-asks-nobody",
             Bug::ReplicaReadsEarly => "replica-reads-early",
             Bug::ReplicaNeverStale => "replica-never-stale",
             Bug::ReplicaHalfInstalled => "replica-half-installed",
-            Bug::ReplicaUnsays => "replica-unsays",
+            Bug::ReplicaReadRegresses => "replica-unsays",
             Bug::LostAnswerAwaited => "lost-answer-awaited",
             Bug::TimeStandsStill => "time-stands-still",
             Bug::MovedShardKept => "moved-shard-kept",
-            Bug::EndNotKept => "end-not-kept",
+            Bug::UnloggedExpiryServed => "end-not-kept",
             Bug::RangeSkipsAShard => "range-skips-a-shard",
             Bug::SnapshotOutrunsDisk => "snapshot-outruns-disk",
-            Bug::StrangersFolderOpened => "strangers-folder-opened",
+            Bug::ForeignDirectoryOpened => "strangers-folder-opened",
             Bug::WriteOvertakes => "write-overtakes",
             Bug::FirstAnswerCounts => "first-answer-counts",
-            Bug::ReadUnsaysRead => "read-unsays-read",
+            Bug::PipelinedReadRegresses => "read-unsays-read",
             Bug::EvaluatedTooEarly => "evaluated-too-early",
-            Bug::UnsurePlaceCounts => "unsure-place-counts",
-            Bug::OwnTimeUnheard => "own-time-unheard",
-            Bug::StateIsNeverEnough => "state-is-never-enough",
+            Bug::SpeculativeWriteTreatedAsFinal => "unsure-place-counts",
+            Bug::OwnEntryTimeIgnored => "own-time-unheard",
+            Bug::LogNotPinnedDuringSnapshot => "state-is-never-enough",
             Bug::ExpiredKeyServed => "expired-key-served",
             Bug::RewrittenKeySpared => "rewritten-key-spared",
             Bug::RestOfSlotSkipped => "rest-of-slot-skipped",
-            Bug::ArrivalsInterleave => "arrivals-interleave",
-            Bug::ArrivalsCrowd => "arrivals-crowd",
-            Bug::ReplayedInVain => "replayed-in-vain",
+            Bug::InboundSnapshotsInterleave => "arrivals-interleave",
+            Bug::SnapshotSpaceNotReserved => "arrivals-crowd",
+            Bug::LogSentBeforeSnapshot => "replayed-in-vain",
             Bug::CachedReadOvertakes => "cached-read-overtakes",
-            Bug::StateNeverSent => "state-never-sent",
+            Bug::SnapshotNeverSent => "state-never-sent",
             Bug::OldMapAdopted => "old-map-adopted",
             Bug::LeaseByWallClock => "lease-by-wall-clock",
-            Bug::LateTakenForNew => "late-taken-for-new",
-            Bug::CaughtUpTakenForNew => "caught-up-taken-for-new",
+            Bug::LateReplyTreatedAsFresh => "late-taken-for-new",
+            Bug::ReplicaReplyTreatedAsFresh => "caught-up-taken-for-new",
             Bug::NoOpOvertakes => "no-op-overtakes",
             Bug::NameResolvedOnce => "name-resolved-once",
             Bug::DamagedEntryNacked => "damaged-entry-nacked",
             Bug::LostPromiseBroken => "lost-promise-broken",
-            Bug::LeaderDespiteHoles => "leader-despite-holes",
+            Bug::LeaderDespiteCorruption => "leader-despite-holes",
             Bug::TailKeptForEver => "tail-kept-for-ever",
-            Bug::ShelvedTakenForAbsent => "shelved-taken-for-absent",
-            Bug::ShelvedNotScanned => "shelved-not-scanned",
+            Bug::SpilledKeyTreatedAsAbsent => "shelved-taken-for-absent",
+            Bug::SpilledKeysNotScanned => "shelved-not-scanned",
             Bug::StalledLeaseServed => "stalled-lease-served",
             Bug::StalledReadAnswered => "stalled-read-answered",
-            Bug::RoomNotAwaited => "room-not-awaited",
-            Bug::MovesCrowdOutPuts => "moves-crowd-out-puts",
-            Bug::GainsUnseen => "gains-unseen",
+            Bug::FreeSpaceNotAwaited => "room-not-awaited",
+            Bug::CompactionStarvesPuts => "moves-crowd-out-puts",
+            Bug::CompactionGainUndercounted => "gains-unseen",
         }
     }
 }

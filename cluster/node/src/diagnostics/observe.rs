@@ -71,13 +71,13 @@ pub enum Fact {
         state: u64,
     },
     /// The replica discarded all of its state except its promise.
-    GivenUp,
+    DataDiscarded,
     /// The node found corruption in its log and is starting anyway.
     LogDamaged,
     /// The replica that restarts next knows that it may have lost any promise or entry.
-    Forgot,
+    LossUnknown,
     /// A replica that lost data has learned up to which log index it must catch up before it votes.
-    Reminded,
+    LossBounded,
     /// The replica restarted from its on-disk state.
     Restarted {
         /// The recovered applied index.
@@ -106,7 +106,7 @@ pub enum Fact {
     ValueDamaged,
     /// A key was reported as expired by this replica's clock alone, because the log has no space to
     /// record the time.
-    EndUnwritten,
+    ExpiryNotLogged,
     /// The replica has durably recorded this incarnation of another member, and accepts its
     /// messages from now on.
     Met(ReplicaId),

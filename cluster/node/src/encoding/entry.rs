@@ -61,7 +61,7 @@ pub(crate) enum Context<'a> {
 pub(crate) struct WriteContext<'a> {
     pub(crate) term_of_evaluation: LeaderTerm,
     pub(crate) time_ms: u64,
-    pub(crate) session: RequestId,
+    pub(crate) request_id: RequestId,
     pub(crate) reply: &'a [u8],
     /// The versions that keys must have for the write to take effect; 0 means absent.
     pub(crate) conditions: Conditions<'a>,
@@ -71,7 +71,7 @@ pub(crate) struct WriteContext<'a> {
 #[derive(Debug, Clone)]
 pub(crate) enum Conditions<'a> {
     /// Borrowed from the leader's evaluation.
-    Given(&'a [(Bytes, u64)]),
+    Borrowed(&'a [(Bytes, u64)]),
     /// The remaining count and the encoded conditions. Decoding has checked that all are present.
     Encoded(u32, Reader<'a>),
 }
@@ -81,7 +81,7 @@ impl<'a> Iterator for Conditions<'a> {
 
     fn next(&mut self) -> Option<(&'a [u8], u64)> {
         match self {
-            Conditions::Given(all) => {
+            Conditions::Borrowed(all) => {
                 all.split_off_first().map(|(key, version)| (&key[..], *version))
             }
             Conditions::Encoded(count, reader) => {
@@ -109,7 +109,7 @@ pub(crate) struct LeaderTerm {
     pub(crate) ballot: Ballot,
     /// The log index at which the term began. The leader applied all entries up to it before
     /// evaluating any write.
-    pub(crate) opening: u64,
+    pub(crate) start_index: u64,
 }
 
 /// Identifies a write, so that a retry can be told from a new write.
@@ -128,11 +128,11 @@ impl WriteContext<'_> {
         let mut target = Vec::with_capacity(65 + self.reply.len() + count * 32);
         target.push(KIND_WRITE_OF_BALLOT);
         put_ballot(&mut target, self.term_of_evaluation.ballot);
-        target.extend_from_slice(&self.term_of_evaluation.opening.to_le_bytes());
+        target.extend_from_slice(&self.term_of_evaluation.start_index.to_le_bytes());
         target.extend_from_slice(&self.time_ms.to_le_bytes());
-        target.extend_from_slice(&self.session.session.to_le_bytes());
-        target.extend_from_slice(&self.session.sequence.to_le_bytes());
-        target.extend_from_slice(&self.session.acknowledged_below.to_le_bytes());
+        target.extend_from_slice(&self.request_id.session.to_le_bytes());
+        target.extend_from_slice(&self.request_id.sequence.to_le_bytes());
+        target.extend_from_slice(&self.request_id.acknowledged_below.to_le_bytes());
         put_bytes(&mut target, self.reply);
         target.extend_from_slice(&(count as u32).to_le_bytes());
         for (key, version) in self.conditions.clone() {
@@ -204,7 +204,7 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
         kind @ (KIND_WRITE | KIND_WRITE_OF_BALLOT) => {
             let term_of_evaluation = match kind {
                 KIND_WRITE => LeaderTerm::default(),
-                _ => LeaderTerm { ballot: ballot(&mut reader)?, opening: reader.u64()? },
+                _ => LeaderTerm { ballot: ballot(&mut reader)?, start_index: reader.u64()? },
             };
             let time_ms = reader.u64()?;
             let session = RequestId {
@@ -218,7 +218,13 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
             if CONDITION_COUNT_MAX < count as usize || conditions.clone().count() < count as usize {
                 return None;
             }
-            let write = WriteContext { term_of_evaluation, time_ms, session, reply, conditions };
+            let write = WriteContext {
+                term_of_evaluation,
+                time_ms,
+                request_id: session,
+                reply,
+                conditions,
+            };
             Some(Context::Write(write))
         }
         KIND_OPEN_SESSION => {

@@ -142,9 +142,8 @@ impl Checkpointer {
             }
             // Recovery reads the group's current pages and the values that they refer to, even if
             // those become obsolete later. Their segments must stay.
-            let is_referenced = |victim| {
-                self.storage.holds_live_bytes(victim) && !planted(Bug::VictimNotAskedAgain)
-            };
+            let is_referenced =
+                |victim| self.storage.holds_live_bytes(victim) && !planted(Bug::VictimNotRechecked);
             if !victims.is_empty() {
                 let page_segments = self.page_segments(number);
                 victims.retain(|victim| !page_segments.contains(victim) && !is_referenced(*victim));
@@ -162,7 +161,7 @@ impl Checkpointer {
         let unapplied = self.groups.unapplied_segments();
         let is_needed =
             |victim: &u32| self.storage.holds_live_bytes(*victim) || unapplied.contains(victim);
-        victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotAskedAgain));
+        victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotRechecked));
         let cold_upto = self.storage.engine().cold_appended();
         let checkpoint = Checkpoint { start, upto, aside_upto: cold_upto, victims };
         self.storage.engine_mut().commit_checkpoint(checkpoint);
@@ -237,7 +236,7 @@ impl Checkpointer {
                 Vec::new()
             },
             is_initial_member: self.placement.is_initial_member(),
-            met: if is_placement { self.members.all_known() } else { Vec::new() },
+            known_members: if is_placement { self.members.all_known() } else { Vec::new() },
         };
         let bytes = state.encode();
         let part_size = meta_record::part_size(self.storage.engine().segment_size());
@@ -323,7 +322,7 @@ impl Checkpointer {
             Err(EngineError::Busy { .. }) => None,
             Err(EngineError::Full { .. }) => {
                 // The data that filled the log is freed when this checkpoint takes effect.
-                self.quota.grant_room();
+                self.quota.grant_checkpoint_space();
                 None
             }
             Err(error) => {

@@ -148,7 +148,7 @@ impl Compactor {
         let has_gained =
             |taken: u64| before < self.effective_headroom().saturating_add(taken) || has_shrunk;
         if is_for_snapshot && !has_gained(0) {
-            self.snapshot_receiver.note_futile();
+            self.snapshot_receiver.note_failed_cycle();
         }
         self.log_cycle("finished", &[]);
         self.last_cycle.set((written(), before.max(self.effective_headroom())));
@@ -220,8 +220,12 @@ impl Compactor {
         let engine = self.storage.engine();
         let uncounted =
             engine.cold_free_space() + engine.retired_count() as u64 * engine.segment_size();
-        let uncounted = if planted(Bug::GainsUnseen) { 0 } else { uncounted };
-        self.quota.room().to_move.saturating_add(uncounted).saturating_sub(engine.granted_space())
+        let uncounted = if planted(Bug::CompactionGainUndercounted) { 0 } else { uncounted };
+        self.quota
+            .headroom()
+            .to_move
+            .saturating_add(uncounted)
+            .saturating_sub(engine.granted_space())
     }
 
     /// Returns the headroom that a cycle must exceed to count as a gain. The rest of the cold
@@ -239,7 +243,7 @@ impl Compactor {
 
     fn log_cycle(&self, event: &str, victims: &[u32]) {
         let (headroom, engine, store) =
-            (self.quota.room(), self.storage.engine(), self.storage.store());
+            (self.quota.headroom(), self.storage.engine(), self.storage.store());
         tracing::debug!(
             node = self.context.config().name,
             ?victims,
@@ -273,7 +277,7 @@ impl Compactor {
             loop {
                 let headroom_min =
                     compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
-                if self.quota.room().to_move < headroom_min || self.context.is_stopping() {
+                if self.quota.headroom().to_move < headroom_min || self.context.is_stopping() {
                     return false;
                 }
                 match self.relocate(&piece) {

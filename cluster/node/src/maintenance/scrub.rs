@@ -86,7 +86,7 @@ impl Scrubber {
 
     /// Requests an immediate pass. It is complete when `ScrubStatus::answered` reaches the current
     /// value of `ScrubStatus::asked`.
-    pub(crate) fn ask_for_scrub(&self) {
+    pub(crate) fn request_pass(&self) {
         self.is_requested.set(true);
         self.storage.damage().wake_scrubber();
         self.update_status(|status| status.asked += 1);
@@ -325,12 +325,12 @@ impl Scrubber {
                     .repair_value(&lost, consecutive_failures < CONSECUTIVE_FAILURES_MAX)
                     .await
                 {
-                    RepairOutcome::Sound => intact += 1,
-                    RepairOutcome::Moved => {
+                    RepairOutcome::Intact => intact += 1,
+                    RepairOutcome::Repaired => {
                         repaired += 1;
                         consecutive_failures = 0;
                     }
-                    RepairOutcome::Left => {
+                    RepairOutcome::Unrepaired => {
                         unrepaired += 1;
                         consecutive_failures += 1;
                     }

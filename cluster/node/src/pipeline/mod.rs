@@ -120,7 +120,7 @@ pub(crate) enum Kind {
     Read,
     Write,
     /// Runs only while no other command does.
-    Alone,
+    Exclusive,
 }
 
 /// The connection that a request comes from, and the request's options.
@@ -250,7 +250,8 @@ impl PipelineOrder {
 
 impl State {
     fn may_run(&self, kind: Kind, slots: &Slots) -> bool {
-        let is_compatible = self.running == 0 || self.phase == Some(kind) && kind != Kind::Alone;
+        let is_compatible =
+            self.running == 0 || self.phase == Some(kind) && kind != Kind::Exclusive;
         let is_multi_slot = matches!(slots, Slots::Several(_));
         let mut earlier = slots.as_slice().iter().flat_map(|slot| self.writes_to(*slot));
         let is_ordered = |write: &RunningWrite| write.is_logged && !is_multi_slot;
@@ -360,7 +361,7 @@ impl Permit {
 
     /// Returns a receiver that completes when all earlier reads have finished, or when one of them
     /// has to be retried. Returns `None` if no earlier read is running.
-    pub(crate) fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
+    pub(crate) fn wait_for_earlier_reads(&self) -> Option<oneshot::Receiver<()>> {
         if !self.has_earlier_reads() {
             return None;
         }
@@ -404,7 +405,7 @@ impl Permit {
     /// If so, `finish_read` is certain to fail for it.
     pub(crate) fn may_be_stale(&self, interval: ReadInterval) -> bool {
         self.state.borrow().finished_reads.may_be_newer_than(interval)
-            && !planted(Bug::ReadUnsaysRead)
+            && !planted(Bug::PipelinedReadRegresses)
     }
 
     /// Returns a range of `State::writes` that contains all entries of this permit.

@@ -43,8 +43,8 @@ fn a_read_is_retried_if_an_earlier_read_was_looked_up_later() {
     let first = granted(order.enter(Kind::Read, Slots::None));
     let second = granted(order.enter(Kind::Read, Slots::None));
     let (_, of_second) = (read_now(&order, 1), read_now(&order, 1));
-    assert!(first.reads_before().is_none() && !order.is_idle());
-    let mut wakeup = second.reads_before().expect("the first read is running");
+    assert!(first.wait_for_earlier_reads().is_none() && !order.is_idle());
+    let mut wakeup = second.wait_for_earlier_reads().expect("the first read is running");
     let retry = read_now(&order, 1);
     assert!(first.finish_read(retry) && wakeup.try_recv().is_err());
     drop(first);
@@ -67,9 +67,9 @@ fn a_read_is_retried_if_an_earlier_read_was_looked_up_later() {
 #[test]
 fn exclusive_commands_run_one_at_a_time() {
     let order = PipelineOrder::new();
-    let first = granted(order.enter(Kind::Alone, Slots::None));
-    let mut second = queued(order.enter(Kind::Alone, Slots::None));
-    let mut third = queued(order.enter(Kind::Alone, Slots::None));
+    let first = granted(order.enter(Kind::Exclusive, Slots::None));
+    let mut second = queued(order.enter(Kind::Exclusive, Slots::None));
+    let mut third = queued(order.enter(Kind::Exclusive, Slots::None));
     assert!(!order.is_idle() && !order.reads_may_run());
     drop(first);
     let running = second.try_recv().expect("the previous command has finished");
@@ -165,7 +165,7 @@ fn only_reads_of_the_same_group_are_retried_and_concurrently() {
         [0; 4].map(|_| granted(order.enter(Kind::Read, Slots::None)));
     let [of_other, of_third, of_fourth, of_first] =
         [2, 1, 1, 1].map(|group| read_now(&order, group));
-    let mut woken = fourth.reads_before().expect("three earlier reads are running");
+    let mut woken = fourth.wait_for_earlier_reads().expect("three earlier reads are running");
     assert!(first.finish_read(of_first));
     drop(first);
     assert!(other.finish_read(of_other));

@@ -69,7 +69,8 @@ impl KnownMembers {
             return;
         }
         let (name, replica) = (format!("{PREFIX}{}", token.name), ReplicaId(token.replica));
-        MetaRecord::Met { name: name.clone(), replica }.append(&self.storage, PLACEMENT_GROUP);
+        MetaRecord::KnownMember { name: name.clone(), replica }
+            .append(&self.storage, PLACEMENT_GROUP);
         self.recorded.borrow_mut().push((name, replica));
         self.peers.set_bootstrap_tokens(bootstrap_token::extract(&self.recorded.borrow()));
     }
@@ -94,10 +95,10 @@ impl KnownMembers {
         if self.recorded.borrow().iter().any(is_same) {
             return;
         }
-        let record = MetaRecord::Met { name: name.to_string(), replica };
+        let record = MetaRecord::KnownMember { name: name.to_string(), replica };
         let sequence = record.append(&self.storage, PLACEMENT_GROUP);
         self.pending.borrow_mut().push((name.to_string(), replica));
-        self.storage.flushed(sequence).await;
+        self.storage.wait_durable(sequence).await;
         self.pending.borrow_mut().retain(|pending| !is_same(pending));
         if !self.recorded.borrow().iter().any(is_same) {
             self.recorded.borrow_mut().push((name.to_string(), replica));

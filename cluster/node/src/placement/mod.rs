@@ -99,7 +99,7 @@ impl Placement {
         if epoch < peer_epoch {
             // Address the peer by name: an incarnation that joined while this node was down is only
             // in the newer map.
-            self.peers.ask(name, &Frame::MapRequest(MapRequest { epoch }));
+            self.peers.send_by_name(name, &Frame::MapRequest(MapRequest { epoch }));
         }
         self.notify_if_removed(from, name, peer_epoch);
     }
@@ -123,7 +123,7 @@ impl Placement {
         let map = self.map();
         if epoch < map.epoch() && map.node(from).is_none() {
             let reply = MapReply { epoch: map.epoch(), placement: map.encode().into() };
-            self.peers.ask(name, &Frame::MapReply(reply));
+            self.peers.send_by_name(name, &Frame::MapReply(reply));
         }
     }
 

@@ -110,7 +110,7 @@ impl Loader {
             let loaded = self.pending_shards.step(
                 number,
                 &mut self.storage.store_mut(),
-                self.context.history_max(),
+                self.context.cached_locations_max(),
             );
             match loaded {
                 Some(loaded) => {
@@ -118,7 +118,7 @@ impl Loader {
                     self.activate_group(number, loaded);
                     let key_counts =
                         self.context.slots_of(number).map(|slot| self.storage.store().len_in(slot));
-                    self.spill.shelve(2 * key_counts.sum::<usize>()).await;
+                    self.spill.spill_up_to(2 * key_counts.sum::<usize>()).await;
                 }
                 None => runtime::yield_now().await,
             }
@@ -136,7 +136,7 @@ impl Loader {
             tracing::info!(keys = store.len(), ms, "all shards are loaded");
         }
         drop(store);
-        self.quota.grant_room();
+        self.quota.grant_checkpoint_space();
     }
 
     /// Reads a group's next pages that replay did not keep in memory. They were intact during

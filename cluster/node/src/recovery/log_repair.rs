@@ -96,8 +96,8 @@ impl LogRepair {
             }
             let this = Rc::clone(self);
             drop(runtime::spawn(async move {
-                let answer = this.client.ask(number, Task::Progress).await;
-                match answer.ok().and_then(|reply| ReadIndex::read(&reply)) {
+                let answer = this.client.try_call(number, Task::ReadIndex).await;
+                match answer.ok().and_then(|reply| ReadIndex::decode(&reply)) {
                     Some(read_index) => this.groups.advance_repair(number, read_index),
                     None => runtime::sleep(POLL_INTERVAL).await,
                 }

@@ -183,7 +183,7 @@ impl<'a> Recovery<'a> {
                 self.has_incomplete_index = true;
                 *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
             }
-            if !planted(Bug::LeaderDespiteHoles) {
+            if !planted(Bug::LeaderDespiteCorruption) {
                 group.machine.discarded_upto = fencing::UNKNOWN_LOSS;
             }
         }
@@ -194,7 +194,8 @@ impl<'a> Recovery<'a> {
     /// checkpoint part may belong to a checkpoint that never completed.
     fn replay_after_corruption(&mut self, record: &Record<'_>) {
         if record.kind == RecordKind::State
-            && let Some(MetaRecord::Met { name, replica }) = MetaRecord::decode(record.payload)
+            && let Some(MetaRecord::KnownMember { name, replica }) =
+                MetaRecord::decode(record.payload)
         {
             self.known_members.push((name, replica));
         }
@@ -236,7 +237,7 @@ impl<'a> Recovery<'a> {
                     return if nested { None } else { self.replay_meta_record(stream, &assembled) };
                 }
             }
-            MetaRecord::Met { name, replica } => self.known_members.push((name, replica)),
+            MetaRecord::KnownMember { name, replica } => self.known_members.push((name, replica)),
             MetaRecord::Bootstrap { is_initial_member, map } => {
                 let map = PlacementMap::decode(&map).ok()?;
                 self.bootstrap_map = Some((is_initial_member, map.clone()));
@@ -261,7 +262,7 @@ impl<'a> Recovery<'a> {
                     self.store.clear_slots(slots_of(stream, self.shard_count));
                 }
                 if group.snapshot_id == id {
-                    while items.install_piece(self.store) {}
+                    while items.install_chunk(self.store) {}
                 }
                 if machine.applied == LogIndex(0) {
                     // This replica discarded its data. See `cluster/replica_gc.rs`.
@@ -302,7 +303,7 @@ impl<'a> Recovery<'a> {
             let bootstrap_map = PlacementMap::decode(&state.bootstrap_map).ok()?;
             self.bootstrap_map = Some((state.is_initial_member, bootstrap_map));
             self.map = Some(PlacementMap::decode(&state.map).ok()?);
-            self.known_members = state.met;
+            self.known_members = state.known_members;
         } else {
             let slots = slots_of(stream, self.shard_count);
             let pages = self.store.adopt_pages(&slots, &state.pages)?;
@@ -510,7 +511,7 @@ impl RecoveredGroup {
         let snapshot = SnapshotMark { slot: mark, configuration };
         let hard_state = HardState { promised: self.promised };
         let recovered = Recovered { hard_state, snapshot, entries, commit: applied };
-        (recovered, StateMachine { lost: LogIndex(0), ..self.machine }, locations)
+        (recovered, StateMachine { lost_upto: LogIndex(0), ..self.machine }, locations)
     }
 
     /// Moves `unsorted` into `entries`. Of two entries with the same log index, the later one wins.
@@ -525,7 +526,7 @@ impl RecoveredGroup {
             && let Some((&next, _)) = self.entries.range(self.machine.applied.next()..).next()
             && next != self.machine.applied.next()
         {
-            (self.machine.applied, self.machine.lost) = (next.previous(), next.previous());
+            (self.machine.applied, self.machine.lost_upto) = (next.previous(), next.previous());
             (self.entries, self.applied_bytes) = (self.entries.split_off(&next), 0);
         }
         let index = self.machine.applied.next();

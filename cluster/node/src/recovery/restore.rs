@@ -66,7 +66,7 @@ pub(super) fn restore_group(
     assert!(effects.is_empty(), "restoring the applied index has no effects");
     let promised = core.status().promised;
     if machine.discarded_upto == fencing::UNKNOWN_LOSS {
-        observe(replica, number, || Fact::Forgot);
+        observe(replica, number, || Fact::LossUnknown);
     }
     observe(replica, number, || Fact::Restarted { applied, state: machine.digest, promised });
     observe(replica, number, || {

@@ -12,7 +12,7 @@ use evenkeel_engine::Location;
 /// Maximum number of locations that a node retains for lagging followers, in all groups together
 /// (192 MiB). If more entries are written while a follower receives a snapshot, it needs another
 /// snapshot.
-pub(crate) const HELD_COUNT_MAX: usize = 16 << 20;
+pub(crate) const RETAINED_LOCATIONS_MAX: usize = 16 << 20;
 
 /// The locations of consecutive entries, starting at index `first`.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(crate) struct EntryLocations {
 
 impl EntryLocations {
     /// Records the location of an applied entry. Keeps the last `count_max` locations and, up to
-    /// `HELD_COUNT_MAX`, all from `retain_from` on.
+    /// `RETAINED_LOCATIONS_MAX`, all from `retain_from` on.
     pub(crate) fn push(
         &mut self,
         index: LogIndex,
@@ -35,7 +35,7 @@ impl EntryLocations {
             self.locations.clear(); // A snapshot skipped the entries in between.
         }
         let is_retained = |count: usize| {
-            count < HELD_COUNT_MAX
+            count < RETAINED_LOCATIONS_MAX
                 && retain_from.is_some_and(|retain_from| retain_from.0 + count as u64 <= index.0)
         };
         while count_max <= self.locations.len() && !is_retained(self.locations.len()) {

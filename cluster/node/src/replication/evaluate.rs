@@ -16,7 +16,7 @@ use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{
-    self, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View, refuse_transaction,
+    self, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
 };
 use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
@@ -107,7 +107,7 @@ impl Evaluator {
         now_ms: u64,
     ) -> Result<Evaluated, Missing> {
         let store = self.storage.store();
-        let overlay = request.stamp.is_some().then_some(&group.overlay);
+        let overlay = request.request_id.is_some().then_some(&group.overlay);
         let view = GroupView::new(&store, overlay, fetched);
         let view = view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent);
         let mut view = view.at(now_ms, group.machine.time_ms);
@@ -135,7 +135,7 @@ impl Evaluator {
         fetched: &Fetched,
         now_ms: u64,
     ) -> Result<Option<Reply>, Missing> {
-        assert!(request.stamp.is_none(), "a read has no request id");
+        assert!(request.request_id.is_none(), "a read has no request id");
         let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
         Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
@@ -163,9 +163,9 @@ impl Evaluator {
         let context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
-            session: request_id,
+            request_id: request_id,
             reply: if is_short { &encoded } else { &[] },
-            conditions: Conditions::Given(&evaluated.conditions),
+            conditions: Conditions::Borrowed(&evaluated.conditions),
         };
         let context = context.encode();
         let size: usize = evaluated.writes.iter().map(operation_size).sum();
@@ -192,10 +192,10 @@ impl Evaluator {
     /// local clock is trusted.
     pub(super) fn is_valid_after_failover(&self, request: &Request, evaluated: &Evaluated) -> bool {
         if evaluated.sees_unlogged_expiry && self.quota.is_out_of_space() {
-            observe(self.context.replica(), request.group, || Fact::EndUnwritten);
+            observe(self.context.replica(), request.group, || Fact::ExpiryNotLogged);
             return true;
         }
-        !evaluated.sees_unlogged_expiry || planted(Bug::EndNotKept)
+        !evaluated.sees_unlogged_expiry || planted(Bug::UnloggedExpiryServed)
     }
 
     /// Records the accesses of an answered read for the eviction policy.
@@ -219,10 +219,10 @@ impl Draft<'_> {
         view: &mut GroupView<'_>,
     ) -> Result<Reply, Missing> {
         let now_ms = self.now_ms;
-        let token = |key: &Bytes| view.token(&group.machine.vanished, key, now_ms);
+        let token = |key: &Bytes| view.token(&group.machine.delete_watermarks, key, now_ms);
         match task {
             Task::Command(owned) => self.run(owned, view),
-            Task::Flush { upto, from } => {
+            Task::FlushDb { upto, from } => {
                 let reply;
                 (reply, self.writes) =
                     flushdb::step(self.store, &group.overlay, self.slots.clone(), *upto, *from)?;
@@ -236,7 +236,9 @@ impl Draft<'_> {
                 if watches.iter().filter(|(key, watched)| token(key) != *watched).count() != 0 {
                     return Ok(Reply::NullArray);
                 }
-                if let Some(refusal) = refuse_transaction(commands, |key| view.get(key).size()) {
+                if let Some(refusal) =
+                    check_transaction_reply_size(commands, |key| view.get(key).size())
+                {
                     return Ok(refusal);
                 }
                 self.conditions.extend(watches.iter().rev().cloned());
@@ -244,10 +246,10 @@ impl Draft<'_> {
             }
             Task::OpenSession { .. }
             | Task::Range { .. }
-            | Task::Place(_)
+            | Task::ChangePlacement(_)
             | Task::Transfer(_)
             | Task::Describe
-            | Task::Progress
+            | Task::ReadIndex
             | Task::BackupBegin { .. }
             | Task::BackupNext { .. }
             | Task::BackupEnd { .. }
@@ -308,8 +310,8 @@ impl Draft<'_> {
             Ok(command) => command,
             Err(error) => return Ok(Reply::error(error.to_string())),
         };
-        if key_scan::is_about_all_keys(&command) {
-            let time_ms = view.time_for_all(&self.slots);
+        if key_scan::covers_all_keys(&command) {
+            let time_ms = view.scan_time_ms(&self.slots);
             let (slots, random) = (self.slots.clone(), self.fetched.random);
             let (reply, scan_writes) =
                 key_scan::evaluate(&command, self.store, slots, time_ms, random)?;
@@ -323,7 +325,8 @@ impl Draft<'_> {
             Evaluation::Done { reply, writes, reads } => {
                 let read_set = reads.into_iter().map(|(key, version)| (owned.share(key), version));
                 self.conditions.extend(read_set);
-                self.writes.extend(writes.into_iter().map(|write| Write::keep(write, owned)));
+                self.writes
+                    .extend(writes.into_iter().map(|write| Write::from_command(write, owned)));
                 Ok(reply)
             }
         }

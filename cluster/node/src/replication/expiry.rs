@@ -204,12 +204,12 @@ fn is_deleting(group: &Group) -> bool {
 /// between.
 fn expiry_payload(term_of_evaluation: LeaderTerm, keys: &[Bytes], now_ms: u64) -> Bytes {
     let absent: Vec<_> = keys.iter().map(|key| (key.clone(), 0)).collect();
-    let conditions = Conditions::Given(&absent);
+    let conditions = Conditions::Borrowed(&absent);
     let session = RequestId::default();
     let context = WriteContext {
         term_of_evaluation,
         time_ms: now_ms,
-        session,
+        request_id: session,
         reply: b"+OK\r\n",
         conditions,
     };

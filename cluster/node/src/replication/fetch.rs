@@ -84,10 +84,10 @@ impl ValueFetcher {
         let deposed = Some(self.groups.get(number))
             .filter(|group| group.is_leader())
             .map(|group| Rc::clone(&group.deposed));
-        let deposed = deposed.ok_or(Unserved::Leader(None))?;
+        let deposed = deposed.ok_or(Unserved::NotLeader(None))?;
         match runtime::either(self.fetch(missing, fetched), deposed.notified()).await {
             Either::Left(result) => result,
-            Either::Right(()) => Err(Unserved::Leader(None)),
+            Either::Right(()) => Err(Unserved::NotLeader(None)),
         }
     }
 
@@ -109,9 +109,9 @@ impl ValueFetcher {
         };
         let reloaded = match missing {
             Missing::Values(keys) => return self.fetch_values(keys, fetched).await,
-            Missing::Names(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
+            Missing::Keys(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
             Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
-            Missing::Drawn { random, slot, rank } => {
+            Missing::RandomKey { random, slot, rank } => {
                 *saved_random = Some(random);
                 self.spill
                     .reload_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
@@ -164,14 +164,14 @@ impl ValueFetcher {
                 }
             }
         }
-        on_disk.sort_unstable_by_key(|entry| entry.home);
-        let mut on_disk = on_disk.iter().map(|entry| (entry.home, entry));
+        on_disk.sort_unstable_by_key(|entry| entry.pointer);
+        let mut on_disk = on_disk.iter().map(|entry| (entry.pointer, entry));
         while on_disk.len() != 0 {
             for read in self.storage.begin_reads(&mut on_disk, READS_AHEAD_MAX) {
                 for (entry, value) in read.values().await {
                     let value = match value {
                         Some(value) => value,
-                        None => match self.fetch_from_replicas(entry.wanted()).await {
+                        None => match self.fetch_from_replicas(entry.to_lost()).await {
                             PeerValue::Value(value) => value,
                             PeerValue::AllCorrupt | PeerValue::Inconclusive => {
                                 return Err(entry.key.clone());
@@ -187,7 +187,7 @@ impl ValueFetcher {
 
     /// Handles a value that is corrupt here and that no other replica has supplied. One of them may
     /// still have it, so leadership is transferred.
-    pub(crate) fn damaged(&self, key: &[u8]) -> Unserved {
+    pub(crate) fn transfer_after_corruption(&self, key: &[u8]) -> Unserved {
         let slot = slots::slot(key);
         let group = group_of(slot, self.context.config().cluster.shard_count);
         self.groups.step(group, Input::Transfer(None));
@@ -245,10 +245,12 @@ impl ValueFetcher {
         let key = lost.key.clone();
         match self.fetch_from_replicas(lost).await {
             PeerValue::Value(value) => Ok(value),
-            PeerValue::AllCorrupt if self.placement.map().nodes().len() == 1 => Err(Unserved::Gone),
+            PeerValue::AllCorrupt if self.placement.map().nodes().len() == 1 => {
+                Err(Unserved::ValueLost)
+            }
             // Read errors can be transient even on several disks, so allow a retry.
             PeerValue::AllCorrupt => Err(Unserved::Damaged),
-            PeerValue::Inconclusive => Err(self.damaged(&key)),
+            PeerValue::Inconclusive => Err(self.transfer_after_corruption(&key)),
         }
     }
 }

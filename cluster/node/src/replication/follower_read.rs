@@ -37,7 +37,7 @@ use crate::replication::fetch::ValueFetcher;
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::state_machine::{Fetched, Moment};
-use crate::transport::{Answer, Forwarder};
+use crate::transport::{ForwardResult, Forwarder};
 
 /// A read that the follower cannot serve within this time falls back to the leader.
 const FOLLOWER_READ_TIMEOUT: Duration = Duration::from_millis(250);
@@ -85,13 +85,13 @@ struct Freshness {
     time_ms: u64,
 }
 
-/// The leader's answer to `Task::Progress`. It is sent as an array of four integers: ballot round,
+/// The leader's answer to `Task::ReadIndex`. It is sent as an array of four integers: ballot round,
 /// ballot replica, commit index and time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadIndex {
     pub(crate) ballot: Ballot,
     /// All entries up to this index are committed.
-    pub(crate) chosen: LogIndex,
+    pub(crate) commit: LogIndex,
     /// The time by which the leader judges expiry.
     pub(super) time_ms: u64,
 }
@@ -120,7 +120,7 @@ impl FollowerReads {
     ///
     /// `last_remote_reply_us` is when a leader on another node last replied to the client. The read
     /// sees no state older than that reply.
-    pub(crate) async fn read_as_replica(
+    pub(crate) async fn try_follower_read(
         self: &Rc<Self>,
         request: &Request,
         last_remote_reply_us: u64,
@@ -137,7 +137,7 @@ impl FollowerReads {
     /// Returns the time at which to evaluate a read if this follower may serve it without a query:
     /// the client has sent `READONLY`, and the state is within the staleness bound.
     #[cold]
-    pub(crate) fn time_as_replica(&self, group: &Group, order: &PipelineOrder) -> Option<u64> {
+    pub(crate) fn stale_read_time_ms(&self, group: &Group, order: &PipelineOrder) -> Option<u64> {
         let is_allowed = self.staleness_us_max() > 0 && order.reads_replicas();
         is_allowed.then(|| self.time_if_fresh(group, order.last_remote_reply_us())).flatten()
     }
@@ -165,7 +165,7 @@ impl FollowerReads {
             self.time_if_fresh(&self.groups.get(request.group), last_remote_reply_us);
         let time_ms = match fresh_time_ms {
             Some(time_ms) => time_ms,
-            None if planted(Bug::ReplicaAsksNobody) => 0,
+            None if planted(Bug::ReadIndexSkipped) => 0,
             None => self.join_next_query(request.group)?.await.ok()?,
         };
         let mut fetched = Fetched::default();
@@ -273,13 +273,14 @@ impl FollowerReads {
     async fn query_leader(&self, number: u32, leader: ReplicaId) -> Option<u64> {
         count(&self.replica_questions);
         let sent_at = Moment::now();
-        let request = Request::new(number, Task::Progress);
+        let request = Request::new(number, Task::ReadIndex);
         let deadline_us = sent_at.monotonic_us + FOLLOWER_READ_TIMEOUT.as_micros() as u64;
-        let Answer::Reply(reply) = self.forwarder.forward(leader, &request, deadline_us).await
+        let ForwardResult::Reply(reply) =
+            self.forwarder.forward(leader, &request, deadline_us).await
         else {
             return None;
         };
-        let ReadIndex { ballot, chosen, time_ms } = ReadIndex::read(&reply)?;
+        let ReadIndex { ballot, commit: chosen, time_ms } = ReadIndex::decode(&reply)?;
         self.groups.step(number, Input::Chosen { ballot, upto: chosen });
         let applied = pin!(self.wait_for_applied(number, chosen));
         let in_time = runtime::timeout(FOLLOWER_READ_TIMEOUT, applied).await.is_ok();
@@ -331,7 +332,8 @@ impl FollowerState {
         let Freshness { sent_at, time_ms } = self.freshness?;
         let is_fresh = now.since_us(sent_at) < age_us_max || planted(Bug::ReplicaNeverStale);
         let last_reply_us = last_remote_reply_us.max(self.leadership_changed_us);
-        let predates_reply = sent_at.monotonic_us <= last_reply_us && !planted(Bug::ReplicaUnsays);
+        let predates_reply =
+            sent_at.monotonic_us <= last_reply_us && !planted(Bug::ReplicaReadRegresses);
         (is_fresh && !predates_reply).then_some(time_ms)
     }
 
@@ -344,7 +346,7 @@ impl FollowerState {
 }
 
 impl ReadIndex {
-    pub(crate) fn read(reply: &Reply) -> Option<ReadIndex> {
+    pub(crate) fn decode(reply: &Reply) -> Option<ReadIndex> {
         let Reply::Array(parts) = reply else { return None };
         let [
             Reply::Integer(round),
@@ -357,13 +359,13 @@ impl ReadIndex {
         };
         Some(ReadIndex {
             ballot: Ballot { round: round as u64, replica: ReplicaId(replica as u64) },
-            chosen: LogIndex(chosen as u64),
+            commit: LogIndex(chosen as u64),
             time_ms: time_ms as u64,
         })
     }
 
     pub(super) fn encode(self) -> Reply {
-        let ReadIndex { ballot, chosen, time_ms } = self;
+        let ReadIndex { ballot, commit: chosen, time_ms } = self;
         let numbers = [ballot.round, ballot.replica.0, chosen.0, time_ms];
         Reply::Array(numbers.into_iter().map(|number| Reply::Integer(number as i64)).collect())
     }

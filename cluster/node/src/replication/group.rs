@@ -131,7 +131,7 @@ impl Recipient {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ProposalResult {
     /// The entry was applied, with this outcome.
-    Settled(Outcome),
+    Applied(Outcome),
     /// Another entry was committed at its index, so the proposal had no effect.
     Displaced,
     /// This replica lost leadership. The entry may or may not be committed later.
@@ -156,7 +156,7 @@ impl Group {
     ) -> Group {
         let role = core.status().role;
         let mut clock = Clock::default();
-        clock.hear(machine.time_ms, runtime::clock::monotonic_us());
+        clock.observe(machine.time_ms, runtime::clock::monotonic_us());
         Group {
             number,
             core,
@@ -258,10 +258,11 @@ impl Group {
 
     /// Whether a read may be served from the applied state at `now` without asking a quorum.
     pub(crate) fn lease_holds(&self, now: Micros) -> bool {
-        let set_back_us = if planted(Bug::LeaseByWallClock) { self.clock.set_back_us() } else { 0 };
+        let wall_clock_lag_us =
+            if planted(Bug::LeaseByWallClock) { self.clock.wall_clock_lag_us() } else { 0 };
         self.is_leader()
             && (!self.is_stalled() || planted(Bug::StalledLeaseServed))
-            && self.core.lease_holds(Micros(now.0.saturating_sub(set_back_us)))
+            && self.core.lease_holds(Micros(now.0.saturating_sub(wall_clock_lag_us)))
     }
 
     /// Returns the highest index that is applied or known to be committed.
@@ -279,7 +280,7 @@ impl Group {
         let batch = Batch::decode(payload).expect("entries are validated before they are appended");
         for view in &self.views {
             if let Some(view) = view.upgrade() {
-                view.note(&batch, store);
+                view.save_pre_images(&batch, store);
             }
         }
     }
@@ -359,7 +360,7 @@ impl Group {
     pub(crate) fn finish_install(&mut self, machine: StateMachine) {
         self.installing = false;
         self.unapplied.remove_up_to(machine.applied);
-        self.clock.hear(machine.time_ms, runtime::clock::monotonic_us());
+        self.clock.observe(machine.time_ms, runtime::clock::monotonic_us());
         self.machine = machine;
         self.follower_state.on_applied();
     }
@@ -410,7 +411,8 @@ impl Group {
     /// Whether no pending write can fail without a leader change, so that a new proposal can rely
     /// on all of them.
     pub(crate) fn has_no_speculation(&self) -> bool {
-        self.speculative_index <= self.machine.applied || planted(Bug::UnsurePlaceCounts)
+        self.speculative_index <= self.machine.applied
+            || planted(Bug::SpeculativeWriteTreatedAsFinal)
     }
 
     /// Sets the barrier after a proposed write has failed. The writes that were evaluated on top of

@@ -168,7 +168,7 @@ impl Groups {
         let mut group = self.get_mut(number);
         group.lagging_followers.remove(&follower);
         if group.lagging_followers.is_empty() {
-            group.entry_locations.release(self.context.history_max());
+            group.entry_locations.release(self.context.cached_locations_max());
         }
     }
 
@@ -186,7 +186,7 @@ impl Groups {
                 .lagging_followers
                 .values()
                 .for_each(|lagging_follower| lagging_follower.retain_from(None));
-            group.entry_locations.release(self.context.history_max());
+            group.entry_locations.release(self.context.cached_locations_max());
         }
     }
 

@@ -48,7 +48,7 @@ impl LaggingFollower {
     }
 
     pub(crate) fn retained_from(&self) -> Option<LogIndex> {
-        self.retained_from.get().filter(|_| !planted(Bug::StateIsNeverEnough))
+        self.retained_from.get().filter(|_| !planted(Bug::LogNotPinnedDuringSnapshot))
     }
 
     /// Waits for the next request and returns its first index. `is_behind` returns whether an

@@ -29,7 +29,9 @@ use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
 use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome, Recipient, Waiter};
 use crate::replication::groups::Groups;
-use crate::state_machine::{Fetched, Missing, Outcome, PendingWrite, Seen, VERSION_OF_NONE, Write};
+use crate::state_machine::{
+    Fetched, Missing, Outcome, PendingWrite, SessionLookup, VERSION_IMPOSSIBLE, Write,
+};
 use crate::storage::{Quota, Storage, WriteRefusal};
 
 mod range;
@@ -60,11 +62,11 @@ pub(crate) enum Attempt<P = oneshot::Receiver<ProposalResult>> {
     Confirming(oneshot::Receiver<ReadOutcome>),
     /// A proposed write failed, and pending entries may depend on it. Wait until they are applied,
     /// then retry.
-    Later(oneshot::Receiver<()>),
+    AwaitingBarrier(oneshot::Receiver<()>),
     /// The request needs data from the log. Fetch it, then retry.
     Fetch(Missing),
     /// A background task is reading from the log and will send the reply.
-    Part(oneshot::Receiver<Reply>),
+    AwaitingDisk(oneshot::Receiver<Reply>),
     Unserved(Unserved),
 }
 
@@ -79,7 +81,7 @@ pub(crate) struct Proposal<'a> {
 }
 
 /// State that a request carries from one attempt to the next.
-pub(crate) struct Known {
+pub(crate) struct AttemptState {
     /// A quorum has just confirmed this leader.
     pub(crate) confirmed: bool,
     /// The data that earlier attempts read from the log.
@@ -107,11 +109,11 @@ impl Leader {
     }
 
     /// Makes one attempt to serve a request, without waiting.
-    pub(crate) fn try_with(&self, request: &Request, state: &Known) -> Attempt<LogIndex> {
-        let Known { confirmed, ref fetched, since_ms } = *state;
+    pub(crate) fn try_request(&self, request: &Request, state: &AttemptState) -> Attempt<LogIndex> {
+        let AttemptState { confirmed, ref fetched, since_ms } = *state;
         let mut group = self.groups.get_mut(request.group);
         let group = &mut *group;
-        let is_read = request.stamp.is_none() && matches!(request.task, Task::Command(_));
+        let is_read = request.request_id.is_none() && matches!(request.task, Task::Command(_));
         let skips_leader_check = is_read && planted(Bug::ReadAnywhere);
         if skips_leader_check
             && let Ok(Some(reply)) = self.evaluator.read(group, request, fetched, group.time_ms())
@@ -119,13 +121,13 @@ impl Leader {
             return Attempt::Answered(reply);
         }
         if !group.is_leader() {
-            return Attempt::Unserved(Unserved::Leader(group.leader()));
+            return Attempt::Unserved(Unserved::NotLeader(group.leader()));
         }
         if let Some(attempt) = self.attempt_control(group, &request.task) {
             return attempt;
         }
         match request.task {
-            Task::Progress => {
+            Task::ReadIndex => {
                 return self.answer_read(group, self.progress_reply(group), confirmed);
             }
             Task::Range { .. } => {
@@ -133,12 +135,12 @@ impl Leader {
             }
             _ => (),
         }
-        if let Some(request_id) = request.stamp
+        if let Some(request_id) = request.request_id
             && let Some(attempt) = self.check_write_request(group, request_id, confirmed)
         {
             return attempt;
         }
-        let now_ms = match request.stamp {
+        let now_ms = match request.request_id {
             Some(_) => group.time_ms(),
             None => group.time_of_read(since_ms),
         };
@@ -156,7 +158,7 @@ impl Leader {
             }
             return attempt;
         }
-        let Some(request_id) = request.stamp else {
+        let Some(request_id) = request.request_id else {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR write request has no client session"));
         };
@@ -166,7 +168,7 @@ impl Leader {
         match self.evaluator.write_proposal(
             group,
             &evaluated,
-            (request_id, request.is_copy),
+            (request_id, request.is_retry),
             now_ms,
         ) {
             Ok(proposal) => {
@@ -178,7 +180,7 @@ impl Leader {
             }
             // The entry is too large, but the request may need none once the earlier writes of its
             // connection have finished.
-            Err(_) if request.is_behind => Attempt::Unserved(Unserved::Busy),
+            Err(_) if request.has_earlier_write => Attempt::Unserved(Unserved::Busy),
             Err(refusal) => Attempt::Answered(refusal),
         }
     }
@@ -207,16 +209,16 @@ impl Leader {
         time_ms: u64,
         proposal: Proposal<'_>,
     ) -> Attempt<LogIndex> {
-        if !(planted(Bug::OwnTimeUnheard) && proposal.writes.is_empty()) {
-            group.clock.hear(time_ms, now().0);
+        if !(planted(Bug::OwnEntryTimeIgnored) && proposal.writes.is_empty()) {
+            group.clock.observe(time_ms, now().0);
         }
         self.propose(group, proposal)
     }
 
-    /// Builds the reply to `Task::Progress`: this leader's ballot, applied index and time.
+    /// Builds the reply to `Task::ReadIndex`: this leader's ballot, applied index and time.
     pub(crate) fn progress_reply(&self, group: &Group) -> Reply {
         let (ballot, applied) = (group.term.ballot, group.machine.applied);
-        ReadIndex { ballot, chosen: applied, time_ms: group.time_ms() }.encode()
+        ReadIndex { ballot, commit: applied, time_ms: group.time_ms() }.encode()
     }
 
     /// Fills in this module's fields of the node's status.
@@ -231,7 +233,7 @@ impl Leader {
                 let payload = entry::open_session(group.time_ms(), *nonce);
                 Some(self.propose(group, Proposal::from_payload(payload)))
             }
-            Task::Place(command) => {
+            Task::ChangePlacement(command) => {
                 Some(self.propose(group, Proposal::from_payload(entry::placement(command))))
             }
             Task::Transfer(to) => {
@@ -241,10 +243,10 @@ impl Leader {
             Task::Describe => Some(Attempt::Answered(self.describe(group))),
             Task::Command(_)
             | Task::Transaction { .. }
-            | Task::Flush { .. }
+            | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::Versions(_)
-            | Task::Progress
+            | Task::ReadIndex
             | Task::BackupBegin { .. }
             | Task::BackupNext { .. }
             | Task::BackupEnd { .. }
@@ -269,16 +271,16 @@ impl Leader {
         self.groups.step_group(group, Input::Propose(vec![(id, payload.clone())]));
         match group.proposed.take().expect("the core answers a proposal within the step") {
             Proposed::Refused { busy: true, .. } => Attempt::Unserved(Unserved::Busy),
-            Proposed::Refused { leader, .. } => Attempt::Unserved(Unserved::Leader(leader)),
+            Proposed::Refused { leader, .. } => Attempt::Unserved(Unserved::NotLeader(leader)),
             Proposed::At(index) => {
-                let may_fail = !is_final && !planted(Bug::UnsurePlaceCounts);
+                let may_fail = !is_final && !planted(Bug::SpeculativeWriteTreatedAsFinal);
                 let is_final = !may_fail && group.has_no_speculation();
                 if may_fail && !writes.is_empty() {
                     group.speculative_index = index;
                 }
                 if group.machine.applied < index && group.is_leader() {
                     for write in writes {
-                        let pending = PendingWrite { slot: index, value: write.value() };
+                        let pending = PendingWrite { index: index, value: write.value() };
                         group.overlay.push(write.key().clone(), pending);
                     }
                     let (has_writes, recipient) = (!writes.is_empty(), Recipient::None);
@@ -332,14 +334,14 @@ impl Leader {
         // Entries of earlier leaders are not applied yet. A write evaluated now could fail its
         // conditions, and later writes of its pipeline would overtake its retry. A quorum
         // confirmation completes only after those entries are applied.
-        let is_early = !confirmed && group.machine.applied.0 < group.term.opening;
+        let is_early = !confirmed && group.machine.applied.0 < group.term.start_index;
         if is_early && !planted(Bug::EvaluatedTooEarly) {
             return Some(self.confirm(group));
         }
-        match group.machine.sessions.look(request_id) {
-            Seen::New => group.wait_for_barrier().map(Attempt::Later),
-            Seen::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
-            Seen::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
+        match group.machine.sessions.lookup(request_id) {
+            SessionLookup::New => group.wait_for_barrier().map(Attempt::AwaitingBarrier),
+            SessionLookup::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
+            SessionLookup::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
         }
     }
 
@@ -349,11 +351,11 @@ impl Leader {
     fn needs_log(&self, request: &Request, evaluated: &Evaluated) -> bool {
         // If a write became a no-op only because a key expired, log it anyway. A retry after a
         // time-advance entry would run after later commands of its pipeline.
-        let depends_on_expiry = request.stamp.is_some()
+        let depends_on_expiry = request.request_id.is_some()
             && !self.evaluator.is_valid_after_failover(request, evaluated)
-            && !planted(Bug::UnsurePlaceCounts);
-        let is_behind = request.is_behind && !planted(Bug::NoOpOvertakes);
-        let needs_log = evaluated.speculative || request.is_copy || is_behind || depends_on_expiry;
+            && !planted(Bug::SpeculativeWriteTreatedAsFinal);
+        let is_behind = request.has_earlier_write && !planted(Bug::NoOpOvertakes);
+        let needs_log = evaluated.speculative || request.is_retry || is_behind || depends_on_expiry;
         needs_log && !planted(Bug::SpeculativeReply)
     }
 
@@ -367,10 +369,10 @@ impl Leader {
         let context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
-            session: RequestId::default(),
+            request_id: RequestId::default(),
             reply: b"+OK\r\n",
             // This condition always fails, which makes the caller retry the request.
-            conditions: Conditions::Given(&[(Bytes::new(), VERSION_OF_NONE)]),
+            conditions: Conditions::Borrowed(&[(Bytes::new(), VERSION_IMPOSSIBLE)]),
         };
         let payload = BatchBuilder::new(&context.encode()).finish();
         self.propose_at(group, now_ms, Proposal::from_payload(payload))
@@ -403,10 +405,10 @@ impl Proposal<'_> {
     }
 }
 
-impl Default for Known {
+impl Default for AttemptState {
     /// Returns the state for a first attempt.
-    fn default() -> Known {
-        Known { confirmed: false, fetched: Fetched::default(), since_ms: u64::MAX }
+    fn default() -> AttemptState {
+        AttemptState { confirmed: false, fetched: Fetched::default(), since_ms: u64::MAX }
     }
 }
 
@@ -414,14 +416,14 @@ impl Default for Known {
 /// and the request must be retried.
 pub(crate) fn to_response(result: ProposalResult) -> Option<Result<Reply, Unserved>> {
     match result {
-        ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) => {
+        ProposalResult::Applied(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) => {
             Some(Ok(reply::decode(&bytes)))
         }
-        ProposalResult::Settled(Outcome::SessionOpened(id)) => Some(Ok(Reply::Integer(id as i64))),
-        ProposalResult::Settled(Outcome::NoSession) => Some(Err(Unserved::NoSession)),
-        ProposalResult::Settled(Outcome::Placement(_) | Outcome::Nothing) => Some(Ok(Reply::OK)),
-        ProposalResult::Settled(Outcome::ConditionFailed) | ProposalResult::Displaced => None,
-        ProposalResult::Unknown => Some(Err(Unserved::Unsure)),
+        ProposalResult::Applied(Outcome::SessionOpened(id)) => Some(Ok(Reply::Integer(id as i64))),
+        ProposalResult::Applied(Outcome::NoSession) => Some(Err(Unserved::NoSession)),
+        ProposalResult::Applied(Outcome::Placement(_) | Outcome::Nothing) => Some(Ok(Reply::OK)),
+        ProposalResult::Applied(Outcome::ConditionFailed) | ProposalResult::Displaced => None,
+        ProposalResult::Unknown => Some(Err(Unserved::OutcomeUnknown)),
     }
 }
 

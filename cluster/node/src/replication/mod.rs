@@ -16,7 +16,7 @@
 //! A parameter called `number` is a group number. Group 0 is the placement group, and shard `n` is
 //! group `n + 1`.
 
-pub(crate) use self::entry_locations::{EntryLocations, HELD_COUNT_MAX};
+pub(crate) use self::entry_locations::{EntryLocations, RETAINED_LOCATIONS_MAX};
 pub(crate) use self::evaluate::Evaluator;
 pub(crate) use self::expiry::{Expiry, ExpiryCursor};
 pub(crate) use self::fencing::UNKNOWN_LOSS;
@@ -26,7 +26,7 @@ pub(crate) use self::follower_read::{FollowerReads, ReadIndex};
 pub(crate) use self::group::{Group, ProposalResult, ReadOutcome, Recipient};
 pub(crate) use self::groups::Groups;
 pub(crate) use self::lagging::LaggingFollower;
-pub(crate) use self::leader::{Attempt, Known, Leader, to_response};
+pub(crate) use self::leader::{Attempt, AttemptState, Leader, to_response};
 pub(crate) use self::restore::{RETAINED_BYTES_MAX, build_core};
 pub(crate) use self::unapplied::Unapplied;
 

@@ -22,7 +22,7 @@ use crate::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Watched};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
 use crate::command::{
-    self, Access, Request, Task, is_refusal, is_write, scan, slots_named, unknown_keyspace,
+    self, Access, Request, Task, is_capacity_error, is_write, key_slots, scan, unknown_keyspace,
 };
 use crate::config::ClusterMode;
 use crate::context::NodeContext;
@@ -31,7 +31,7 @@ use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
 use crate::router::reply_size::ReplySizes;
-use crate::state_machine::{key_scan, unordered};
+use crate::state_machine::{key_scan, no_ordered_index_error};
 use crate::storage::Storage;
 
 mod all_keys;
@@ -108,10 +108,10 @@ impl Router {
                 self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
             }
             KEYSPACE_DEFAULT | KEYSPACE_CACHE => {
-                let kind = match (is_write(command), key_scan::is_about_all_keys(command)) {
+                let kind = match (is_write(command), key_scan::covers_all_keys(command)) {
                     // `FLUSHDB` and `FLUSHALL` must follow all earlier writes and precede all later
                     // commands.
-                    (true, true) => Kind::Alone,
+                    (true, true) => Kind::Exclusive,
                     (true, false) => Kind::Write,
                     (false, _) => Kind::Read,
                 };
@@ -191,7 +191,7 @@ impl Router {
         };
         for key in keys {
             let version = if keyspace == KEYSPACE_CACHE {
-                self.cache.recall(&key).await;
+                self.cache.promote_for_watch(&key).await;
                 self.cache.watch_token(&key)
             } else {
                 let group = self.context.group_of(slots::slot(&key));
@@ -240,7 +240,9 @@ impl Router {
             Command::KeyRange(_) if self.context.config().default_ordered => {
                 Ok(Job::Range(owned()))
             }
-            Command::KeyRange(_) => Err(unordered(KEYSPACE_DEFAULT, &self.context.config().name)),
+            Command::KeyRange(_) => {
+                Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
+            }
             Command::DbSize => Ok(Job::Sweep(owned(), Sweep::Sum)),
             Command::Keys { pattern } => Ok(Job::Keys(Bytes::copy_from_slice(pattern))),
             Command::RandomKey => Ok(Job::Sweep(owned(), Sweep::FirstKey)),
@@ -320,7 +322,7 @@ impl Router {
             let parts = Rc::new(PartIntervals::default());
             let caller = Caller { parts: Some(Rc::clone(&parts)), ..caller.clone() };
             let reply = Rc::clone(&self).run_parts(job, caller).await;
-            while let Some(earlier) = permit.reads_before() {
+            while let Some(earlier) = permit.wait_for_earlier_reads() {
                 let _woken = earlier.await;
             }
             let is_in_order = permit.finish_read_parts(&parts.borrow());
@@ -374,7 +376,7 @@ fn combine_outcome(reply: Reply, may_have_changed: bool) -> Reply {
 
 /// Returns whether the reply is an error that guarantees that the write had no effect.
 fn had_no_effect(reply: &Reply) -> bool {
-    is_refusal(reply) || reply.error_kind() == Some(ErrorKind::NoLeader)
+    is_capacity_error(reply) || reply.error_kind() == Some(ErrorKind::NoLeader)
 }
 
 /// Rejects arguments above the value size limit before they are copied. The parser has already
@@ -408,14 +410,14 @@ pub(super) fn transaction_slot(
         let arguments = owned.arguments();
         let command = evenkeel_wire::command::parse(&arguments)
             .map_err(|error| Reply::error(error.to_string()))?;
-        if key_scan::is_about_all_keys(&command) {
+        if key_scan::covers_all_keys(&command) {
             return Err(Reply::error(
                 "ERR a command over all keys cannot be part of a transaction in the keyspace \
                  `default`",
             ));
         }
         check_limits(&arguments)?;
-        slots.extend(slots_named(&command));
+        slots.extend(key_slots(&command));
     }
     if slots.len() <= 1 {
         Ok(slots.first().copied())

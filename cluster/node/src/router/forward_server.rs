@@ -19,14 +19,14 @@ use evenkeel_wire::peer::messages::{
 use evenkeel_wire::reply::Reply;
 
 use self::admission::{AdmittedRequest, Queue};
-use crate::command::{GONE, Request, Task, Unserved};
+use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::encoding::reply;
 use crate::replication::{Attempt, Groups, ProposalResult, Recipient, to_response};
 use crate::router::local::LocalExecutor;
 use crate::router::local::read_validation::ReadSet;
 use crate::router::reply_size::ReplySizes;
-use crate::state_machine::{Outcome, Seen};
+use crate::state_machine::{Outcome, SessionLookup};
 use crate::transport::{Peers, decode_request};
 
 mod admission;
@@ -79,8 +79,8 @@ impl ForwardServer {
             None
         };
         let request = decode_request(forward).filter(|request| {
-            let is_placement_change = matches!(request.task, Task::Place(_));
-            let is_for_any_group = matches!(request.task, Task::Progress);
+            let is_placement_change = matches!(request.task, Task::ChangePlacement(_));
+            let is_for_any_group = matches!(request.task, Task::ReadIndex);
             let is_valid_target =
                 is_for_any_group || is_placement_change == (request.group == PLACEMENT_GROUP);
             is_valid_target && request.group < self.context.group_count()
@@ -106,7 +106,7 @@ impl ForwardServer {
                 if !group.is_pending(index) {
                     // The entry was applied within the step. A retry finds its reply in the session
                     // table.
-                    return self.send_result(&admitted, Err(Unserved::Unsure));
+                    return self.send_result(&admitted, Err(Unserved::OutcomeUnknown));
                 }
                 // A strong reference would form a cycle, because `self` holds the groups.
                 let this = Rc::downgrade(self);
@@ -119,9 +119,9 @@ impl ForwardServer {
                 return;
             }
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
-            Attempt::Later(receiver) => Attempt::Later(receiver),
+            Attempt::AwaitingBarrier(receiver) => Attempt::AwaitingBarrier(receiver),
             Attempt::Fetch(missing) => Attempt::Fetch(missing),
-            Attempt::Part(receiver) => Attempt::Part(receiver),
+            Attempt::AwaitingDisk(receiver) => Attempt::AwaitingDisk(receiver),
         };
         let read_set = self.local.read_set(&admitted.request, &attempt);
         drop(runtime::spawn(Rc::clone(self).serve_slow_path(admitted, Some((attempt, read_set)))));
@@ -138,15 +138,15 @@ impl ForwardServer {
             first.unwrap_or_else(|| (self.local.attempt(&admitted.request), ReadSet::Unknown));
         let response = self.local.lead(&admitted.request, first);
         let response = runtime::timeout(self.context.config().request_timeout, response).await;
-        admitted.is_late = admitted.request.stamp.is_none()
+        admitted.is_late = admitted.request.request_id.is_none()
             && self.local.has_changed_since(&admitted.request, &read_set);
-        self.send_result(&admitted, response.unwrap_or(Err(Unserved::Unsure)));
+        self.send_result(&admitted, response.unwrap_or(Err(Unserved::OutcomeUnknown)));
     }
 
     /// Replies to a forwarded request whose proposal has a result, or evaluates it again if the
     /// proposal had no effect.
     fn reply_to_proposal(self: &Rc<Self>, mut admitted: AdmittedRequest, result: ProposalResult) {
-        if let ProposalResult::Settled(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = result
+        if let ProposalResult::Applied(Outcome::Applied(bytes) | Outcome::Repeated(bytes)) = result
         {
             return self.send_outcome(&admitted, ForwardOutcome::Reply(bytes), false);
         }
@@ -155,7 +155,7 @@ impl ForwardServer {
             None => {
                 // The sender may have resent the write by now. If that copy is applied first, this
                 // one has no effect, so treat it as a retry.
-                admitted.request.is_copy = admitted.request.stamp.is_some();
+                admitted.request.is_retry = admitted.request.request_id.is_some();
                 drop(runtime::spawn(Rc::clone(self).serve_slow_path(admitted, None)));
             }
         }
@@ -163,22 +163,22 @@ impl ForwardServer {
 
     /// Converts the result of a forwarded request to its wire outcome and sends it.
     fn send_result(&self, admitted: &AdmittedRequest, response: Result<Reply, Unserved>) {
-        let Request { group, stamp, is_copy, .. } = admitted.request;
+        let Request { group, request_id: stamp, is_retry: is_copy, .. } = admitted.request;
         let is_unapplied = |request_id| {
             let group = self.groups.get(group);
-            group.machine().sessions.look(request_id) == Seen::New
+            group.machine().sessions.lookup(request_id) == SessionLookup::New
         };
         let may_still_come = response.is_ok() && !is_copy && stamp.is_some_and(is_unapplied);
         let outcome = match response {
             Ok(value) => ForwardOutcome::Reply(Bytes::from(reply::encode(&value))),
-            Err(Unserved::Leader(leader)) => {
+            Err(Unserved::NotLeader(leader)) => {
                 let leader = leader.map(|leader| leader.0);
                 ForwardOutcome::NotLeader(NotLeader { leader })
             }
             Err(Unserved::NoSession) => ForwardOutcome::UnknownSession(UnknownSession {}),
-            Err(Unserved::Gone) => ForwardOutcome::Failed(GONE.to_string()),
+            Err(Unserved::ValueLost) => ForwardOutcome::Failed(VALUE_LOST_ERROR.to_string()),
             // `NotLeader` would be wrong here: it tells the sender that the request had no effect.
-            Err(Unserved::Busy | Unserved::Damaged | Unserved::Unsure) => {
+            Err(Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown) => {
                 ForwardOutcome::Busy(Busy {})
             }
         };
@@ -200,11 +200,11 @@ impl ForwardServer {
             let outcome = Some(outcome);
             Frame::ForwardReply(ForwardReply { id, outcome, may_still_come, is_late })
         };
-        if self.peers.answer(&admitted.reservation, &frame(outcome)).is_err() {
+        if self.peers.send_reply(&admitted.reservation, &frame(outcome)).is_err() {
             let error = ErrorKind::ReplyTooLarge.error(": request less data");
             let failed = frame(ForwardOutcome::Failed(error.into()));
             self.peers
-                .answer(&admitted.reservation, &failed)
+                .send_reply(&admitted.reservation, &failed)
                 .expect("a short error fits into a frame");
         }
     }

@@ -70,7 +70,7 @@ impl GroupClient {
     }
 
     /// Like `call`, but returns an error reply as `Err`.
-    pub(crate) async fn ask(
+    pub(crate) async fn try_call(
         self: &Rc<Self>,
         number: u32,
         task: Task,

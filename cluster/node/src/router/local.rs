@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use crate::command::{Request, Task, Unserved};
 use crate::context::NodeContext;
 use crate::replication::{
-    Attempt, Groups, Known, Leader, ProposalResult, ReadOutcome, Recipient, ValueFetcher,
+    Attempt, AttemptState, Groups, Leader, ProposalResult, ReadOutcome, Recipient, ValueFetcher,
     to_response,
 };
 use crate::snapshot::Backups;
@@ -53,8 +53,8 @@ impl LocalExecutor {
     /// The caller must apply a timeout.
     pub(crate) async fn lead(&self, request: &Request, first: Attempt) -> Result<Reply, Unserved> {
         let mut attempt = first;
-        let mut known = Known::default();
-        if request.stamp.is_none() {
+        let mut known = AttemptState::default();
+        if request.request_id.is_none() {
             known.since_ms = self.groups.get(request.group).time_ms();
         }
         loop {
@@ -71,15 +71,15 @@ impl LocalExecutor {
                     ))
                     .await?;
                 }
-                Attempt::Part(receiver) => {
-                    return receiver.await.map_err(|_| Unserved::Unsure);
+                Attempt::AwaitingDisk(receiver) => {
+                    return receiver.await.map_err(|_| Unserved::OutcomeUnknown);
                 }
                 Attempt::Confirming(receiver) => match receiver.await {
                     Ok(ReadOutcome::Ready) => known.confirmed = true,
-                    Ok(ReadOutcome::Refused) | Err(_) => return Err(Unserved::Leader(None)),
+                    Ok(ReadOutcome::Refused) | Err(_) => return Err(Unserved::NotLeader(None)),
                 },
                 // The next attempt checks whether this node is still the leader.
-                Attempt::Later(receiver) => drop(receiver.await),
+                Attempt::AwaitingBarrier(receiver) => drop(receiver.await),
                 Attempt::Proposed { result, .. } => {
                     if let Some(response) =
                         to_response(result.await.unwrap_or(ProposalResult::Unknown))
@@ -88,7 +88,7 @@ impl LocalExecutor {
                     }
                 }
             }
-            attempt = self.subscribe_to_result(request.group, self.try_with(request, &known));
+            attempt = self.subscribe_to_result(request.group, self.try_request(request, &known));
         }
     }
 
@@ -100,7 +100,7 @@ impl LocalExecutor {
     /// Like `attempt`, but returns the log index of a proposal. The caller registers a recipient
     /// for its result.
     pub(crate) fn first_try(&self, request: &Request) -> Attempt<LogIndex> {
-        self.try_with(request, &Known::default())
+        self.try_request(request, &AttemptState::default())
     }
 
     /// If the attempt proposed an entry, registers a channel for the proposal's result.
@@ -116,16 +116,16 @@ impl LocalExecutor {
             }
             Attempt::Answered(reply) => Attempt::Answered(reply),
             Attempt::Confirming(receiver) => Attempt::Confirming(receiver),
-            Attempt::Later(receiver) => Attempt::Later(receiver),
+            Attempt::AwaitingBarrier(receiver) => Attempt::AwaitingBarrier(receiver),
             Attempt::Fetch(missing) => Attempt::Fetch(missing),
-            Attempt::Part(receiver) => Attempt::Part(receiver),
+            Attempt::AwaitingDisk(receiver) => Attempt::AwaitingDisk(receiver),
             Attempt::Unserved(unserved) => Attempt::Unserved(unserved),
         }
     }
 
     /// Makes one attempt without waiting. Any replica serves backup parts and value repair; all
     /// other tasks need the leader.
-    fn try_with(&self, request: &Request, known: &Known) -> Attempt<LogIndex> {
+    fn try_request(&self, request: &Request, known: &AttemptState) -> Attempt<LogIndex> {
         if self.context.is_closing() {
             return Attempt::Unserved(Unserved::Busy);
         }
@@ -136,6 +136,6 @@ impl LocalExecutor {
             .backups
             .attempt_backup(&request.task)
             .or_else(|| self.fetcher.attempt_value(&request.task));
-        on_any_replica.unwrap_or_else(|| self.leader.try_with(request, known))
+        on_any_replica.unwrap_or_else(|| self.leader.try_request(request, known))
     }
 }

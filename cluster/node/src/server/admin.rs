@@ -34,7 +34,7 @@ impl Node {
             Operation::Nodes => Ok(Operated::Nodes(self.admin.node_states())),
             Operation::Scrub { begin } => {
                 if begin {
-                    self.scrubber.ask_for_scrub();
+                    self.scrubber.request_pass();
                 }
                 Ok(Operated::Scrub(self.scrubber.status()))
             }
@@ -97,7 +97,7 @@ impl Node {
     /// Requests an immediate scrub pass. It has completed when `ScrubStatus::answered` reaches the
     /// current value of `ScrubStatus::asked`.
     pub fn ask_for_scrub(&self) {
-        self.scrubber.ask_for_scrub();
+        self.scrubber.request_pass();
     }
 
     /// Transfers a shard's leadership to the named node, or to the best voter. Returns once the new

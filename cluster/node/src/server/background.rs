@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_engine::DamagedRange;
 use evenkeel_runtime as runtime;
 
-use crate::replication::{ExpiryCursor, HELD_COUNT_MAX};
+use crate::replication::{ExpiryCursor, RETAINED_LOCATIONS_MAX};
 use crate::server::Node;
 
 /// The period of `run_periodic_tasks`.
@@ -54,7 +54,7 @@ impl Node {
                 self.replica_gc.collect_moved_shards();
                 self.log_repair.query_leaders();
                 self.spill.spill_if_needed();
-                self.groups.limit_entry_locations(HELD_COUNT_MAX);
+                self.groups.limit_entry_locations(RETAINED_LOCATIONS_MAX);
             }
         }
     }

@@ -33,7 +33,7 @@ impl PeerHandler for Node {
         match frame {
             Frame::Consensus(batch) => self.receive_batch(from, name, batch),
             Frame::Forward(forward) => self.forward_server.serve_forward(from, *forward),
-            Frame::ForwardReply(answer) => self.forwarder.forward_answered(answer),
+            Frame::ForwardReply(answer) => self.forwarder.handle_reply(answer),
             Frame::SnapshotBegin(begin) => self.snapshot_receiver.on_begin(from, begin),
             Frame::SnapshotChunk(chunk) => self.snapshot_receiver.on_chunk(from, chunk),
             Frame::SnapshotEnd(end) => self.snapshot_receiver.on_end(from, end),

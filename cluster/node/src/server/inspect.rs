@@ -78,11 +78,7 @@ impl Node {
                 self.forward_server.in_flight(),
                 SERVED_COUNT_MAX,
             ),
-            queue(
-                "bytes queued for one peer",
-                self.peers.waiting_bytes_max(),
-                SendQueue::BYTES_MAX,
-            ),
+            queue("bytes queued for one peer", self.peers.queued_bytes_max(), SendQueue::BYTES_MAX),
         ];
         for group in self.groups.iter() {
             let Status { first, commit, last, role, .. } = group.core().status();
@@ -91,7 +87,7 @@ impl Node {
             queues.push(Queue { what: "applied entries of a group in memory", length, max });
             if role == Role::Leader {
                 // The limit does not apply to entries that the leader inherited at its election.
-                let length = last.0.saturating_sub(commit.0.max(group.term().opening));
+                let length = last.0.saturating_sub(commit.0.max(group.term().start_index));
                 let max = Limits::default().window_count_max;
                 queues.push(Queue { what: "uncommitted proposals of a group", length, max });
             }

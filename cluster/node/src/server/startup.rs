@@ -124,8 +124,10 @@ async fn initialize(
     let identity =
         Identity { cluster: config.cluster.id, node: replica.0, name: config.name.clone() };
     let mut engine = Engine::create(disk, config.engine.clone(), identity).await?;
-    let known =
-        known_members.iter().cloned().map(|(name, replica)| MetaRecord::Met { name, replica });
+    let known = known_members
+        .iter()
+        .cloned()
+        .map(|(name, replica)| MetaRecord::KnownMember { name, replica });
     // The bootstrap record comes last, so that its presence shows that initialization completed.
     let records = known.chain([MetaRecord::Bootstrap { is_initial_member, map: map.encode() }]);
     let part_size = meta_record::part_size(engine.segment_size());
@@ -162,7 +164,7 @@ async fn recover(
     recovery.repair_from_peers = !config.engine.serve_with_holes;
     let started_us = runtime::clock::monotonic_us();
     let owner = Some((config.cluster.id, config.name.clone()));
-    let owner = owner.filter(|_| !planted(Bug::StrangersFolderOpened));
+    let owner = owner.filter(|_| !planted(Bug::ForeignDirectoryOpened));
     let options = evenkeel_engine::Options { owner, ..config.engine.clone() };
     let opened = Engine::open(disk, options, &mut recovery).await;
     let (engine, opened) = opened.map_err(|error| open_error(config, error))?;

@@ -62,7 +62,8 @@ impl Node {
 
     /// Returns a value that changes whenever the result of `topology` does.
     pub fn topology_generation(&self) -> u64 {
-        let changes = self.peers.presence().rotate_left(16) ^ self.groups.role_changes() as u32;
+        let changes =
+            self.peers.liveness_fingerprint().rotate_left(16) ^ self.groups.role_changes() as u32;
         self.peers.map_epoch() << 32 | u64::from(changes)
     }
 

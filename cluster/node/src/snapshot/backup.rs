@@ -34,7 +34,7 @@ use crate::command::{Task, Unserved};
 use crate::context::{NodeContext, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
-use crate::state_machine::{SnapshotView, ViewEntry, is_over};
+use crate::state_machine::{SnapshotView, ViewEntry, is_expired};
 use crate::storage::{Quota, Storage};
 
 /// Maximum number of backup snapshots that are open on one node.
@@ -117,7 +117,7 @@ impl Backups {
     ) -> Attempt<LogIndex> {
         let group = &mut *self.groups.get_mut(number);
         if !group.is_leader() {
-            return Attempt::Unserved(Unserved::Leader(group.leader()));
+            return Attempt::Unserved(Unserved::NotLeader(group.leader()));
         }
         let existing = self.backups.borrow().get(&id).cloned();
         if let Some(backup) = existing {
@@ -200,7 +200,7 @@ impl Backups {
             let is_idle =
                 IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
             if is_idle
-                || backup.view.is_broken()
+                || backup.view.is_invalidated()
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {
@@ -229,7 +229,7 @@ impl Backups {
     ) -> Result<Attempt<LogIndex>, RequestError> {
         let backup = self.backups.borrow().get(&id).cloned();
         let backup = backup.ok_or_else(|| {
-            gone(
+            snapshot_gone(
                 "the snapshot was dropped because the client was idle for too long, the shard \
                  changed too much, or disk space was low",
             )
@@ -243,7 +243,9 @@ impl Backups {
         }
         if index != parts.built_count {
             let expected = parts.built_count;
-            return Err(gone(&format!("part {index} was requested, but part {expected} is next")));
+            return Err(snapshot_gone(&format!(
+                "part {index} was requested, but part {expected} is next"
+            )));
         }
         let (sender, receiver) = oneshot::channel();
         parts.waiting.push(sender);
@@ -251,7 +253,7 @@ impl Backups {
             let (this, backup) = (Rc::clone(self), Rc::clone(&backup));
             drop(runtime::spawn(async move { this.build_part(id, &backup).await }));
         }
-        Ok(Attempt::Part(receiver))
+        Ok(Attempt::AwaitingDisk(receiver))
     }
 
     /// Builds the next part and sends it to all requests that wait for it.
@@ -276,26 +278,28 @@ impl Backups {
         let mut part = PartBuilder::new(backup.group - 1);
         while part.count() == 0 {
             let Some(entries) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await else {
-                return Err(gone("the shard has changed too much since the snapshot began"));
+                return Err(snapshot_gone(
+                    "the shard has changed too much since the snapshot began",
+                ));
             };
-            if entries.is_empty() && backup.view.is_over() {
+            if entries.is_empty() && backup.view.is_finished() {
                 return Ok(Reply::Null);
             }
             let take = |entry: &ViewEntry, value: &[u8]| {
-                if !is_over(entry.expires_at_ms, backup.taken_ms) {
+                if !is_expired(entry.expires_at_ms, backup.taken_ms) {
                     let ViewEntry { key, expires_at_ms, .. } = entry;
                     part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
                 }
             };
             if let Err(key) = self.fetcher.read_view_values(entries, take).await {
-                if backup.view.is_broken() || self.context.is_closing() {
+                if backup.view.is_invalidated() || self.context.is_closing() {
                     // The snapshot was dropped and its pin released, so the failed read does not
                     // imply corruption.
-                    return Err(gone("the snapshot was dropped"));
+                    return Err(snapshot_gone("the snapshot was dropped"));
                 }
-                let _unserved = self.fetcher.damaged(&key);
+                let _unserved = self.fetcher.transfer_after_corruption(&key);
                 let key = key.escape_ascii();
-                return Err(gone(&format!(
+                return Err(snapshot_gone(&format!(
                     "the value of `{key}` is damaged on the node that holds the snapshot (if this \
                      persists, overwrite or delete the key)"
                 )));
@@ -307,6 +311,6 @@ impl Backups {
 }
 
 /// Returns the `NOSNAPSHOT` error, which tells the client to restart the shard's backup.
-pub(crate) fn gone(reason: &str) -> RequestError {
+pub(crate) fn snapshot_gone(reason: &str) -> RequestError {
     ErrorKind::SnapshotGone.error(format_args!("{reason}: start a new snapshot"))
 }

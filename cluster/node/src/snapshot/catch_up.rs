@@ -148,7 +148,7 @@ impl CatchUp {
             lagging_follower.retain_from(None);
             let permit = self.snapshot_permits.acquire().await;
             pins = LogPins::new(&self, number);
-            let is_installed = !planted(Bug::StateNeverSent)
+            let is_installed = !planted(Bug::SnapshotNeverSent)
                 && self.snapshot_sender.transfer_snapshot(number, to, is_retry).await;
             is_retry = !is_installed;
             drop(permit);
@@ -189,7 +189,7 @@ impl CatchUp {
             .take(missing as usize)
             .map(|location| location.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
-        segments.all(|segment| engine.has_segment(segment)) || planted(Bug::ReplayedInVain)
+        segments.all(|segment| engine.has_segment(segment)) || planted(Bug::LogSentBeforeSnapshot)
     }
 
     /// Reads a batch of consecutive entries from the log, starting at `first`. Returns `None` if

@@ -194,7 +194,7 @@ impl SnapshotReceiver {
         let (this, number) = (Rc::clone(self), inbound.begin.shard);
         drop(runtime::spawn(async move {
             if let Some(sequence) = written.filter(|_| !planted(Bug::SnapshotOutrunsDisk)) {
-                this.storage.flushed(sequence).await;
+                this.storage.wait_durable(sequence).await;
             }
             let is_durable =
                 written.is_none_or(|written| written <= this.storage.engine().durable());
@@ -214,7 +214,7 @@ impl SnapshotReceiver {
             return;
         }
         let this = Rc::clone(self);
-        if planted(Bug::ArrivalsInterleave) {
+        if planted(Bug::InboundSnapshotsInterleave) {
             return drop(runtime::spawn(async move { this.seal_and_install(inbound) }));
         }
         this.seal_and_install(inbound);
@@ -289,7 +289,7 @@ impl SnapshotReceiver {
             Some(bytes) => Some(PlacementMap::decode(bytes).ok()?),
             None => None,
         };
-        let configuration = codec::voters_from(begin.configuration?)?;
+        let configuration = codec::voters_from_wire(begin.configuration?)?;
         let configuration = match planted(Bug::SnapshotWithoutVoters) {
             true => self.groups.get(number).core().configuration().clone(),
             false => configuration,
@@ -320,7 +320,7 @@ impl SnapshotReceiver {
     async fn install(&self, number: u32, sealed: Sealed, keep_alive: KeepAlive<'_>) -> Option<()> {
         let Sealed { sequence, mark, machine, map, items } = sealed;
         if !planted(Bug::SnapshotBeforeFlush) {
-            self.storage.flushed(sequence).await;
+            self.storage.wait_durable(sequence).await;
         }
         if number != PLACEMENT_GROUP {
             self.replace_keys(number, items, keep_alive).await?;
@@ -352,7 +352,7 @@ impl SnapshotReceiver {
         if !planted(Bug::SnapshotKeepsOldKeys) {
             self.clear_keys(number, || keep_alive.send_if_due()).await?;
         }
-        while items.install_piece(&mut self.storage.store_mut()) {
+        while items.install_chunk(&mut self.storage.store_mut()) {
             keep_alive.send_if_due();
             self.yield_step().await?;
         }

@@ -166,7 +166,7 @@ impl SnapshotSender {
             let size = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_BYTES };
             let entries = stream.keep_alive(self.fetcher.next_view_keys(&view, size)).await??;
             if entries.is_empty() {
-                if view.is_over() {
+                if view.is_finished() {
                     break;
                 }
                 runtime::yield_now().await;
@@ -220,7 +220,7 @@ impl SnapshotSender {
             from: self.context.replica().0,
             to: to.0,
             slot: index.0,
-            configuration: Some(codec::voters_to(configuration)),
+            configuration: Some(codec::voters_to_wire(configuration)),
             state: state.into(),
         };
         let slots = if number == PLACEMENT_GROUP { 0..0 } else { self.context.slots_of(number) };

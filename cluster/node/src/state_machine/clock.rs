@@ -65,13 +65,13 @@ impl Clock {
     }
 
     /// Returns how far the wall clock is behind the group's time, in microseconds.
-    pub(crate) fn set_back_us(&self) -> u64 {
+    pub(crate) fn wall_clock_lag_us(&self) -> u64 {
         let now = Moment::now();
         (self.time_ms(now) - now.wall_ms) * 1000
     }
 
     /// Advances the clock to an entry's time, unless it is already later.
-    pub(crate) fn hear(&mut self, entry_ms: u64, now_us: u64) {
+    pub(crate) fn observe(&mut self, entry_ms: u64, now_us: u64) {
         if self.extrapolated_ms(now_us) < entry_ms {
             *self = Clock { logged_ms: entry_ms, observed_at_us: now_us };
         }
@@ -103,7 +103,7 @@ mod tests {
     fn time_keeps_running_after_a_clock_was_ahead() {
         let mut clock = Clock::default();
         let set_ms = 5 * HOUR_MS;
-        clock.hear(set_ms + HOUR_MS, 1_000_000);
+        clock.observe(set_ms + HOUR_MS, 1_000_000);
         let taken_ms = clock.time_ms(at(1_000, set_ms));
         assert_eq!(taken_ms, set_ms + HOUR_MS, "time must not go back");
         let later_ms = clock.time_ms(at(11_000, set_ms + 10_000));
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn the_wall_clock_catches_up() {
         let mut clock = Clock::default();
-        clock.hear(HOUR_MS, 0);
+        clock.observe(HOUR_MS, 0);
         let [fourth, fifth] = [4, 5].map(|day| day * 24 * HOUR_MS);
         assert!(fourth < clock.time_ms(at(fourth, fourth)));
         assert_eq!(clock.time_ms(at(fifth, fifth)), fifth);
@@ -125,10 +125,10 @@ mod tests {
     #[test]
     fn entries_applied_late_do_not_slow_the_clock() {
         let mut clock = Clock::default();
-        clock.hear(HOUR_MS, 0);
+        clock.observe(HOUR_MS, 0);
         for now_ms in (0..1_000).step_by(2) {
             let entry_ms = clock.time_ms(at(now_ms, 0));
-            clock.hear(entry_ms, (now_ms + 2) * 1000);
+            clock.observe(entry_ms, (now_ms + 2) * 1000);
         }
         assert_eq!(clock.time_ms(at(1_000, 0)), HOUR_MS + 990);
     }

@@ -32,7 +32,7 @@ const COUNT_MAX: usize = 2048;
 /// Maximum total size of the keys that one entry deletes, in bytes.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// Evaluates one `Task::Flush` for the shard with these hash slots. Returns the reply and the
+/// Evaluates one `Task::FlushDb` for the shard with these hash slots. Returns the reply and the
 /// deletes to propose.
 pub(crate) fn step(
     store: &Store,

@@ -60,7 +60,7 @@ impl SnapshotItems {
 
     /// Installs the next chunk in the index. Call it only after the whole snapshot has arrived.
     /// Returns `false` if no chunk was left.
-    pub(crate) fn install_piece(&mut self, store: &mut Store) -> bool {
+    pub(crate) fn install_chunk(&mut self, store: &mut Store) -> bool {
         let Some(chunk) = self.0.pop_front() else { return false };
         for PendingItem { key, value_size, version, expires_at_ms, pointer } in chunk {
             store.put_pointer(slots::slot(&key), &key, value_size, version, expires_at_ms, pointer);

@@ -23,7 +23,7 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
-use crate::state_machine::view::{Missing, Write, is_over};
+use crate::state_machine::view::{Missing, Write, is_expired};
 
 /// Maximum number of hash slots that one `SCAN` call visits, which bounds its time on a sparse
 /// keyspace.
@@ -44,7 +44,7 @@ const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 const MATCHING_STEPS_MAX: usize = 8 << 20;
 
 /// Returns whether a command covers the whole keyspace instead of naming its keys.
-pub(crate) fn is_about_all_keys(command: &Command<'_>) -> bool {
+pub(crate) fn covers_all_keys(command: &Command<'_>) -> bool {
     matches!(
         command,
         Command::Scan { .. }
@@ -73,7 +73,7 @@ pub(crate) fn evaluate(
         Command::Keys { pattern } => {
             slots.clone().try_for_each(|slot| require_resident(store, slot))?;
             let keys = slots.flat_map(|slot| store.keys_in(slot));
-            let keys = keys.filter(|(_, found)| !is_over(found.expires_at_ms, now_ms));
+            let keys = keys.filter(|(_, found)| !is_expired(found.expires_at_ms, now_ms));
             let keys = keys.filter(|(key, _)| glob::matches(pattern, key));
             keys_reply(keys.map(|(key, _)| Reply::bulk(key)))
         }
@@ -82,7 +82,7 @@ pub(crate) fn evaluate(
             match random_key(store, slots, now_ms, random) {
                 Some(Ok(UnspilledKey { key, .. })) => Reply::bulk(key),
                 Some(Err(Spilled { slot, rank, .. })) => {
-                    return Err(Missing::Drawn { random, slot, rank });
+                    return Err(Missing::RandomKey { random, slot, rank });
                 }
                 None => Reply::Null,
             }
@@ -93,7 +93,7 @@ pub(crate) fn evaluate(
             let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired;
             Reply::Integer(count as i64)
         }
-        // Only an older release forwards these as commands instead of `Task::Flush`.
+        // Only an older release forwards these as commands instead of `Task::FlushDb`.
         Command::FlushDb | Command::FlushAll => {
             return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
         }
@@ -129,7 +129,7 @@ fn scan_page(
     for slot in start.slot..end {
         match require_resident(store, slot) {
             Ok(()) => (),
-            Err(_) if planted(Bug::ShelvedNotScanned) => continue,
+            Err(_) if planted(Bug::SpilledKeysNotScanned) => continue,
             Err(missing) if examined == 0 => return Err(missing),
             // Return the keys so far, so that a call reloads at most one bucket.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
@@ -151,7 +151,7 @@ fn scan_page(
                 return Ok(scan::reply(next.cursor(), keys));
             }
             (last, examined, steps) = (Some(rank), examined + 1, steps + filter.cost(key));
-            if !is_over(found.expires_at_ms, now_ms) && filter.shows(key) {
+            if !is_expired(found.expires_at_ms, now_ms) && filter.shows(key) {
                 size += key.len();
                 keys.push(Bytes::copy_from_slice(key));
             }
@@ -197,7 +197,7 @@ fn random_key(
     now_ms: u64,
     random: u64,
 ) -> Option<Result<UnspilledKey<'_>, Spilled>> {
-    let is_expired_key = |key: UnspilledKey<'_>| is_over(key.found.expires_at_ms, now_ms);
+    let is_expired_key = |key: UnspilledKey<'_>| is_expired(key.found.expires_at_ms, now_ms);
     let live = |slot| {
         let all = store.all_from(slot, Rank::default()).map(|(_, candidate)| candidate);
         all.filter(|candidate| !candidate.is_ok_and(is_expired_key))

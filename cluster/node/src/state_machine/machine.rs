@@ -17,7 +17,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
 use crate::encoding::entry::{Context, LeaderTerm, WriteContext, ballot, context, put_ballot};
-use crate::state_machine::sessions::{Seen, Sessions};
+use crate::state_machine::sessions::{SessionLookup, Sessions};
 
 /// For each hash slot, the log index of the latest entry that deleted one of its keys.
 pub(crate) type DeleteWatermarks = BTreeMap<u16, u64>;
@@ -27,7 +27,7 @@ pub(crate) const ABSENT: u64 = 1 << 62;
 
 /// A version that no key can have, because no log grows that long. A condition with it always
 /// fails, and its key is not looked up.
-pub(crate) const VERSION_OF_NONE: u64 = ABSENT - 1;
+pub(crate) const VERSION_IMPOSSIBLE: u64 = ABSENT - 1;
 
 /// The state of one group at the log index `applied`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -37,7 +37,7 @@ pub(crate) struct StateMachine {
     pub(crate) time_ms: u64,
     pub(crate) sessions: Sessions,
     /// The delete watermark of each hash slot; see `watch_token`.
-    pub(crate) vanished: DeleteWatermarks,
+    pub(crate) delete_watermarks: DeleteWatermarks,
     /// The ballot in which the latest effective write was evaluated.
     pub(crate) ballot: Ballot,
     /// The log index of that write.
@@ -52,7 +52,7 @@ pub(crate) struct StateMachine {
     pub(crate) term_start_index: LogIndex,
     /// The last log index that is missing because of corruption. Set only while a damaged log is
     /// replayed; see `recovery::log_repair::salvage`.
-    pub(crate) lost: LogIndex,
+    pub(crate) lost_upto: LogIndex,
 }
 
 /// The result of applying an entry.
@@ -122,23 +122,24 @@ impl StateMachine {
         store: &mut Store,
     ) -> Option<Outcome> {
         self.time_ms = self.time_ms.max(write.time_ms);
-        match self.sessions.look(write.session) {
-            Seen::New => (),
-            Seen::Applied(_) if planted(Bug::RepeatedWriteApplied) => (),
-            Seen::Applied(reply) => return Some(Outcome::Repeated(reply.into())),
-            Seen::NoSession if write.session.session <= self.lost.0 => {
-                self.sessions.open(write.session.session);
+        match self.sessions.lookup(write.request_id) {
+            SessionLookup::New => (),
+            SessionLookup::Applied(_) if planted(Bug::RepeatedWriteApplied) => (),
+            SessionLookup::Applied(reply) => return Some(Outcome::Repeated(reply.into())),
+            SessionLookup::NoSession if write.request_id.session <= self.lost_upto.0 => {
+                self.sessions.open(write.request_id.session);
             }
-            Seen::NoSession => return Some(Outcome::NoSession),
+            SessionLookup::NoSession => return Some(Outcome::NoSession),
         }
         let holds = |(key, expected): (&[u8], u64)| match expected & ABSENT {
             0 => version_of(store, key, self.time_ms) == expected,
-            _ => watch_token(store, &self.vanished, key, self.time_ms) == expected,
+            _ => watch_token(store, &self.delete_watermarks, key, self.time_ms) == expected,
         };
         // When a damaged log is replayed, a lost entry may have given the key the expected version.
-        let may_hold = |(key, _): (&[u8], u64)| version_of(store, key, self.time_ms) < self.lost.0;
+        let may_hold =
+            |(key, _): (&[u8], u64)| version_of(store, key, self.time_ms) < self.lost_upto.0;
         let holds = |condition @ (_, expected)| {
-            expected != VERSION_OF_NONE && (holds(condition) || may_hold(condition))
+            expected != VERSION_IMPOSSIBLE && (holds(condition) || may_hold(condition))
         };
         let conditions_hold =
             write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
@@ -150,10 +151,10 @@ impl StateMachine {
             if apply_operation(&operation, index, (location, position as u32), self.time_ms, store)
             {
                 let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-                self.vanished.insert(slots::slot(key), index.0);
+                self.delete_watermarks.insert(slots::slot(key), index.0);
             }
         }
-        self.sessions.applied(write.session, index.0, write.reply);
+        self.sessions.applied(write.request_id, index.0, write.reply);
         None
     }
 
@@ -166,10 +167,10 @@ impl StateMachine {
     /// - An index may now hold another leader's write to the same key. The key then has the
     ///   expected version but a different value, so the conditions do not detect the change.
     /// - The first of two pipelined writes may be lost. Its retry would then follow the second.
-    fn is_from_stale_term(&self, LeaderTerm { ballot, opening }: LeaderTerm) -> bool {
+    fn is_from_stale_term(&self, LeaderTerm { ballot, start_index: opening }: LeaderTerm) -> bool {
         let other_leader_wrote = self.ballot != ballot && opening < self.last_write_index;
         let is_superseded = other_leader_wrote || opening < self.term_start_index.0;
-        ballot.round != 0 && is_superseded && !planted(Bug::GhostChainApplied)
+        ballot.round != 0 && is_superseded && !planted(Bug::StaleTermWriteApplied)
     }
 
     fn update_digest(&mut self, index: LogIndex, payload: &[u8], outcome: &Outcome) {
@@ -188,8 +189,8 @@ impl StateMachine {
         target.extend_from_slice(&self.applied.0.to_le_bytes());
         target.extend_from_slice(&self.time_ms.to_le_bytes());
         target.extend_from_slice(&self.digest.to_le_bytes());
-        target.extend_from_slice(&(self.vanished.len() as u32).to_le_bytes());
-        for (slot, index) in &self.vanished {
+        target.extend_from_slice(&(self.delete_watermarks.len() as u32).to_le_bytes());
+        for (slot, index) in &self.delete_watermarks {
             target.extend_from_slice(&u32::from(*slot).to_le_bytes());
             target.extend_from_slice(&index.to_le_bytes());
         }
@@ -223,13 +224,13 @@ impl StateMachine {
             applied,
             time_ms,
             sessions,
-            vanished,
+            delete_watermarks: vanished,
             ballot,
             last_write_index,
             digest,
             discarded_upto,
             term_start_index,
-            lost: LogIndex(0),
+            lost_upto: LogIndex(0),
         })
     }
 }

@@ -58,7 +58,7 @@ pub(crate) enum MetaRecord {
         map: Option<Vec<u8>>,
     },
     /// This incarnation of a member has been seen, so it may have voted.
-    Met { name: String, replica: ReplicaId },
+    KnownMember { name: String, replica: ReplicaId },
     /// The placement map that this node started with. An initial member votes according to it; a
     /// node that joined later waits to be added.
     Bootstrap { is_initial_member: bool, map: Vec<u8> },
@@ -109,7 +109,7 @@ pub(crate) struct CheckpointState {
     pub(crate) map: Vec<u8>,
     pub(crate) bootstrap_map: Vec<u8>,
     pub(crate) is_initial_member: bool,
-    pub(crate) met: Vec<(String, ReplicaId)>,
+    pub(crate) known_members: Vec<(String, ReplicaId)>,
 }
 
 impl CheckpointState {
@@ -122,7 +122,7 @@ impl CheckpointState {
         put_bytes(&mut target, &self.map);
         put_bytes(&mut target, &self.bootstrap_map);
         target.push(u8::from(self.is_initial_member));
-        for (name, replica) in &self.met {
+        for (name, replica) in &self.known_members {
             target.extend_from_slice(&replica.0.to_le_bytes());
             put_bytes(&mut target, name.as_bytes());
         }
@@ -153,7 +153,7 @@ impl CheckpointState {
             map,
             bootstrap_map,
             is_initial_member,
-            met,
+            known_members: met,
         })
     }
 }
@@ -188,7 +188,7 @@ impl MetaRecord {
                 put_bytes(&mut target, &machine.encode());
                 put_bytes(&mut target, map.as_deref().unwrap_or_default());
             }
-            MetaRecord::Met { name, replica } => {
+            MetaRecord::KnownMember { name, replica } => {
                 target.push(KIND_KNOWN_MEMBER);
                 target.extend_from_slice(&replica.0.to_le_bytes());
                 put_bytes(&mut target, name.as_bytes());
@@ -225,7 +225,7 @@ impl MetaRecord {
             KIND_KNOWN_MEMBER => {
                 let replica = ReplicaId(reader.u64()?);
                 let name = String::from_utf8(reader.sized()?.to_vec()).ok()?;
-                Some(MetaRecord::Met { name, replica })
+                Some(MetaRecord::KnownMember { name, replica })
             }
             KIND_BOOTSTRAP => {
                 let is_initial_member = reader.u8()? != 0;

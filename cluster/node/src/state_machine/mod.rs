@@ -17,14 +17,14 @@
 pub(crate) use self::clock::{Clock, Moment};
 pub(crate) use self::ingest::SnapshotItems;
 pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
-pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_OF_NONE, watch_token};
+pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE, watch_token};
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
-pub(crate) use self::range::{PAGE_SIZE_MAX, Part, look, range_from, unordered};
-pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, Seen};
+pub(crate) use self::range::{PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range};
+pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, SessionLookup};
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::view::{
-    EXPIRY_SLACK_MS, Fetched, GroupView, Missing, Write, is_over, touch_keys,
+    EXPIRY_SLACK_MS, Fetched, GroupView, Missing, Write, is_expired, touch_keys,
 };
 
 mod clock;

@@ -19,7 +19,7 @@ pub(crate) struct Overlay {
 /// An unapplied write to one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PendingWrite {
-    pub(crate) slot: LogIndex,
+    pub(crate) index: LogIndex,
     /// The value and its expiry time, or `None` for a delete.
     pub(crate) value: Option<(Bytes, u64)>,
 }
@@ -36,7 +36,7 @@ impl Overlay {
 
     pub(crate) fn push(&mut self, key: Bytes, write: PendingWrite) {
         if write.value.is_none() {
-            self.note_pending_delete(&key, write.slot);
+            self.note_pending_delete(&key, write.index);
         }
         // `insert` would keep the old key, which shares the buffer of its whole command.
         self.keys.remove(&key);
@@ -54,14 +54,14 @@ impl Overlay {
     }
 
     /// Forgets the key's pending writes up to `upto`, which have been applied or never will be.
-    pub(crate) fn settle(&mut self, key: &[u8], upto: LogIndex) {
+    pub(crate) fn remove_upto(&mut self, key: &[u8], upto: LogIndex) {
         if !self.pending_deletes.is_empty() {
             let slot = slots::slot(key);
             if self.pending_delete(slot).is_some_and(|last| last <= upto) {
                 self.pending_deletes.remove(&slot);
             }
         }
-        if self.keys.get(key).is_some_and(|write| write.slot <= upto) {
+        if self.keys.get(key).is_some_and(|write| write.index <= upto) {
             self.keys.remove(key);
         }
     }

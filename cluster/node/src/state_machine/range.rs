@@ -29,7 +29,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_NAMES;
 use crate::command::REPLY_SIZE_MAX;
-use crate::state_machine::view::{Fetched, is_over};
+use crate::state_machine::view::{Fetched, is_expired};
 
 /// Maximum size of the keys and values in one page, in bytes. The first key may exceed it.
 pub(crate) const PAGE_SIZE_MAX: usize = 1024 * 1024;
@@ -118,7 +118,7 @@ impl Part {
 ///
 /// `time_of` returns the current time of a hash slot's shard, or `None` to skip that slot. Fails
 /// with the keys whose values must be fetched from the log first.
-pub(crate) fn look(
+pub(crate) fn read_range(
     store: &Store,
     range: &KeyRange<'_>,
     examined_max: usize,
@@ -135,7 +135,7 @@ pub(crate) fn look(
         examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
         let found = store.peek(slot, key).expect("a key in the ordered index is in the store");
-        if is_over(found.expires_at_ms, now_ms) {
+        if is_expired(found.expires_at_ms, now_ms) {
             return ControlFlow::Continue(());
         }
         let key = Bytes::copy_from_slice(key);
@@ -178,7 +178,7 @@ fn bulk(reply: Reply) -> Option<Bytes> {
 }
 
 /// Returns the error for `KEYRANGE` on a keyspace without an ordered index.
-pub(crate) fn unordered(keyspace: u8, node: &str) -> Reply {
+pub(crate) fn no_ordered_index_error(keyspace: u8, node: &str) -> Reply {
     let name = KEYSPACE_NAMES[usize::from(keyspace)];
     Reply::error(format!(
         "ERR the node `{node}` does not keep the keys of `{name}` in order: set \

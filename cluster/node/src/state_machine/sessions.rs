@@ -78,7 +78,7 @@ impl Session {
 
 /// The result of looking up a write in the session table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum SessionLookup {
     /// The write has not been applied.
     New,
     /// The write has been applied. Holds its reply, which is empty if it was not kept.
@@ -104,17 +104,19 @@ impl Sessions {
     }
 
     /// Returns whether a write has been applied.
-    pub(crate) fn look(&self, request_id: RequestId) -> Seen {
+    pub(crate) fn lookup(&self, request_id: RequestId) -> SessionLookup {
         if request_id.session == 0 {
-            return Seen::New;
+            return SessionLookup::New;
         }
-        let Some(session) = self.sessions.get(&request_id.session) else { return Seen::NoSession };
+        let Some(session) = self.sessions.get(&request_id.session) else {
+            return SessionLookup::NoSession;
+        };
         if request_id.sequence < session.acknowledged_below {
-            return Seen::Applied(Vec::new()); // The sender already has the reply.
+            return SessionLookup::Applied(Vec::new()); // The sender already has the reply.
         }
         match session.position_of(request_id.sequence) {
-            Ok(at) => Seen::Applied(session.applied[at].1.to_vec()),
-            Err(_) => Seen::New,
+            Ok(at) => SessionLookup::Applied(session.applied[at].1.to_vec()),
+            Err(_) => SessionLookup::New,
         }
     }
 

@@ -54,7 +54,7 @@ pub(crate) struct ViewEntry {
     pub(crate) expires_at_ms: u64,
     /// The size of the value, in bytes.
     pub(crate) size: u32,
-    pub(crate) home: (Location, u32),
+    pub(crate) pointer: (Location, u32),
 }
 
 /// An iterator over the keys that a shard had at one log index.
@@ -74,15 +74,15 @@ pub(crate) struct SnapshotView {
     pre_images: RefCell<BTreeMap<(u16, Rank), Vec<ViewEntry>>>,
     pre_image_bytes: Cell<usize>,
     pre_image_bytes_max: usize,
-    is_broken: Cell<bool>,
+    is_invalidated: Cell<bool>,
     /// Keeps the bucket that was last reloaded for this view in memory.
     hold: RefCell<Hold>,
 }
 
 impl ViewEntry {
     /// Describes this entry's value for a repair from another replica.
-    pub(crate) fn wanted(&self) -> Lost {
-        let ViewEntry { slot, key, version, home, .. } = self;
+    pub(crate) fn to_lost(&self) -> Lost {
+        let ViewEntry { slot, key, version, pointer: home, .. } = self;
         Lost { slot: *slot, key: key[..].into(), version: *version, home: *home }
     }
 }
@@ -104,7 +104,7 @@ impl SnapshotView {
             pre_images: RefCell::default(),
             pre_image_bytes: Cell::new(0),
             pre_image_bytes_max,
-            is_broken: Cell::new(false),
+            is_invalidated: Cell::new(false),
             hold: RefCell::default(),
         }
     }
@@ -112,10 +112,10 @@ impl SnapshotView {
     /// Returns the next entries: as many as fit into `bytes_max` with their values, or a single
     /// larger one. Returns `None` if the view was invalidated.
     ///
-    /// The result can be empty before the view `is_over`. The caller should then yield to other
+    /// The result can be empty before the view `is_expired`. The caller should then yield to other
     /// tasks, reload `spilled_slot` if there is one, and call again.
     pub(crate) fn next(&self, store: &Store, bytes_max: usize) -> Option<Vec<ViewEntry>> {
-        if self.is_broken.get() {
+        if self.is_invalidated.get() {
             return None;
         }
         let (mut entries, mut bytes, mut examined) = (Vec::new(), 0, 0);
@@ -143,15 +143,15 @@ impl SnapshotView {
     }
 
     /// Returns whether all entries have been returned.
-    pub(crate) fn is_over(&self) -> bool {
-        !self.is_broken.get()
+    pub(crate) fn is_finished(&self) -> bool {
+        !self.is_invalidated.get()
             && self.remaining.borrow().is_empty()
             && self.buffered.borrow().is_empty()
     }
 
     /// Saves the pre-images of the keys that `batch` is about to change. Invalidates the view if
     /// the pre-images exceed their memory limit.
-    pub(crate) fn note(&self, batch: &Batch<'_>, store: &Store) {
+    pub(crate) fn save_pre_images(&self, batch: &Batch<'_>, store: &Store) {
         let (remaining, mut pre_images) = (self.remaining.borrow(), self.pre_images.borrow_mut());
         for operation in batch.operations() {
             let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
@@ -160,7 +160,7 @@ impl SnapshotView {
                 slot < remaining.end && (remaining.start, self.rank.get()) <= position;
             let is_saved =
                 || pre_images.get(&position).is_some_and(|saved| contains_key(saved, key));
-            if !is_remaining || is_saved() || planted(Bug::CutMovesOn) {
+            if !is_remaining || is_saved() || planted(Bug::SnapshotViewNotPreserved) {
                 continue;
             }
             let pre_image = store.peek(slot, key).filter(|found| found.version <= self.index.0);
@@ -178,15 +178,15 @@ impl SnapshotView {
 
     /// Makes the view unusable and frees its memory.
     pub(crate) fn invalidate(&self) {
-        self.is_broken.set(true);
+        self.is_invalidated.set(true);
         self.buffered.take();
         self.pre_images.take();
         self.pre_image_bytes.set(0);
         self.remaining.replace(0..0);
     }
 
-    pub(crate) fn is_broken(&self) -> bool {
-        self.is_broken.get()
+    pub(crate) fn is_invalidated(&self) -> bool {
+        self.is_invalidated.get()
     }
 
     /// Keeps the bucket that is read next in memory, and releases the previous one.
@@ -227,7 +227,14 @@ impl SnapshotView {
 fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
     let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
     let home = store.value_pointer(slot, key).expect("every replicated value is in the log");
-    ViewEntry { slot, key: Bytes::copy_from_slice(key), version, expires_at_ms, size, home }
+    ViewEntry {
+        slot,
+        key: Bytes::copy_from_slice(key),
+        version,
+        expires_at_ms,
+        size,
+        pointer: home,
+    }
 }
 
 fn contains_key(saved: &[ViewEntry], key: &[u8]) -> bool {

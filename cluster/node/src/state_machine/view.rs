@@ -37,11 +37,11 @@ pub(crate) enum Missing {
     /// The values of these keys.
     Values(Vec<Bytes>),
     /// These keys, which may be spilled or absent.
-    Names(Vec<Bytes>),
+    Keys(Vec<Bytes>),
     /// All spilled keys in the bucket of this hash slot.
     Bucket(u16),
     /// The spilled key that `RANDOMKEY` picked with this random number.
-    Drawn { random: u64, slot: u16, rank: Rank },
+    RandomKey { random: u64, slot: u16, rank: Rank },
 }
 
 /// Data that has been read from the log for a request.
@@ -51,7 +51,7 @@ pub(crate) struct Fetched {
     pub(crate) values: BTreeMap<Bytes, (u64, Bytes)>,
     /// Keeps the reloaded keys from being spilled again.
     pub(crate) hold: Hold,
-    /// The number from `Missing::Drawn`, so that the next attempt picks the same key.
+    /// The number from `Missing::RandomKey`, so that the next attempt picks the same key.
     pub(crate) random: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ struct Scratch {
 
 impl Write {
     /// Converts a write that borrows from `command` into an owned one that shares its buffers.
-    pub(crate) fn keep(write: command::Write<'_>, command: &OwnedCommand) -> Write {
+    pub(crate) fn from_command(write: command::Write<'_>, command: &OwnedCommand) -> Write {
         match write {
             command::Write::Put { key, value, expires_at_ms } => {
                 let value = match value {
@@ -156,7 +156,7 @@ impl<'a> GroupView<'a> {
     /// This is the logged time. With the current time, a shard whose keys expire continuously would
     /// always have an unlogged expiry, and the reply could never be sent. An expiry counts as
     /// unlogged here only if it is more than `EXPIRY_SLACK_MS` old.
-    pub(crate) fn time_for_all(&self, slots: &Range<u16>) -> u64 {
+    pub(crate) fn scan_time_ms(&self, slots: &Range<u16>) -> u64 {
         let cutoff_ms = self.now_ms.saturating_sub(EXPIRY_SLACK_MS);
         let has_old_expiry = self.store.has_expiries_between(slots, self.logged_ms, cutoff_ms);
         self.unlogged_expiry.set(self.unlogged_expiry.get() || has_old_expiry);
@@ -171,7 +171,7 @@ impl<'a> GroupView<'a> {
     /// Fails with the possibly spilled keys that the evaluation accessed, if any.
     pub(crate) fn check(&self) -> Result<(), Missing> {
         let maybe_spilled = self.maybe_spilled.take();
-        if maybe_spilled.is_empty() { Ok(()) } else { Err(Missing::Names(maybe_spilled)) }
+        if maybe_spilled.is_empty() { Ok(()) } else { Err(Missing::Keys(maybe_spilled)) }
     }
 
     /// Returns whether the evaluation saw an unapplied write.
@@ -214,8 +214,10 @@ impl<'a> GroupView<'a> {
             Some(pending) => {
                 self.speculative.set(true);
                 match &pending.value {
-                    Some((_, expires_at_ms)) if !is_over(*expires_at_ms, now_ms) => pending.slot.0,
-                    Some(_) | None => ABSENT | pending.slot.0,
+                    Some((_, expires_at_ms)) if !is_expired(*expires_at_ms, now_ms) => {
+                        pending.index.0
+                    }
+                    Some(_) | None => ABSENT | pending.index.0,
                 }
             }
         }
@@ -229,13 +231,13 @@ impl<'a> GroupView<'a> {
         if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
             self.speculative.set(true);
             return match &pending.value {
-                Some((_, expires_at_ms)) if is_over(*expires_at_ms, now_ms) => 0,
-                Some(_) => pending.slot.0,
+                Some((_, expires_at_ms)) if is_expired(*expires_at_ms, now_ms) => 0,
+                Some(_) => pending.index.0,
                 None => 0,
             };
         }
         match self.peek(key) {
-            Some(found) if is_over(found.expires_at_ms, now_ms) => 0,
+            Some(found) if is_expired(found.expires_at_ms, now_ms) => 0,
             Some(found) => found.version,
             None => 0,
         }
@@ -249,7 +251,7 @@ impl<'a> GroupView<'a> {
     fn is_resident(&self, key: &[u8]) -> bool {
         let is_resident =
             self.store.spilled_len() == 0 || !self.store.may_be_spilled(slots::slot(key), key);
-        if !is_resident && !planted(Bug::ShelvedTakenForAbsent) {
+        if !is_resident && !planted(Bug::SpilledKeyTreatedAsAbsent) {
             self.maybe_spilled.borrow_mut().push(Bytes::copy_from_slice(key));
         }
         is_resident
@@ -267,11 +269,11 @@ impl View for GroupView<'_> {
         }
         if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
             self.speculative.set(true);
-            return present(pending.value.as_ref(), pending.slot.0);
+            return present(pending.value.as_ref(), pending.index.0);
         }
         let Some(found) = self.peek(key) else { return Seen::Absent };
         let (version, expires_at_ms) = (found.version, found.expires_at_ms);
-        if is_over(expires_at_ms, self.now_ms) && !is_over(expires_at_ms, self.logged_ms) {
+        if is_expired(expires_at_ms, self.now_ms) && !is_expired(expires_at_ms, self.logged_ms) {
             self.unlogged_expiry.set(true);
         }
         match found.value {
@@ -298,7 +300,7 @@ pub(crate) fn touch_keys(store: &mut Store, command: &Command<'_>) {
 }
 
 /// Returns whether a key with this expiry time has expired. 0 means no expiry.
-pub(crate) fn is_over(expires_at_ms: u64, now_ms: u64) -> bool {
+pub(crate) fn is_expired(expires_at_ms: u64, now_ms: u64) -> bool {
     expires_at_ms != 0 && expires_at_ms <= now_ms
 }
 

@@ -116,7 +116,7 @@ impl KeySpill {
         drop(runtime::spawn(async move {
             let (checkpoints, count) = state(&this);
             this.skipped_held.set(false);
-            let remaining = count - this.shelve(count).await;
+            let remaining = count - this.spill_up_to(count).await;
             if this.wants_spill() {
                 this.futile_at.set((!this.skipped_held.get()).then_some((checkpoints, remaining)));
                 runtime::sleep(
@@ -130,7 +130,7 @@ impl KeySpill {
 
     /// Examines up to `count` keys and spills them until keys no longer use too much memory.
     /// Returns the number spilled.
-    pub(crate) async fn shelve(&self, mut count: usize) -> usize {
+    pub(crate) async fn spill_up_to(&self, mut count: usize) -> usize {
         let mut spilled = 0;
         while count != 0 && self.wants_spill() && !self.context.is_closing() {
             let step = count.min(KEYS_PER_YIELD);
@@ -207,7 +207,7 @@ impl KeySpill {
         for attempt in 0..RETRY_COUNT_MAX {
             let permit =
                 self.bucket_permits.acquire().await.expect("the semaphore is never closed");
-            self.shelve(2 * remaining()).await; // Free memory for the reloaded keys.
+            self.spill_up_to(2 * remaining()).await; // Free memory for the reloaded keys.
             // With few spilled keys, reading their records is cheaper than reading the pages.
             if attempt != 0 || self.storage.store().bucket_pages(slot).len() < remaining() {
                 self.read_pages(slot).await;

@@ -109,7 +109,7 @@ impl Storage {
     }
 
     /// Waits until the log is durable up to `sequence`.
-    pub(crate) async fn flushed(&self, sequence: Sequence) {
+    pub(crate) async fn wait_durable(&self, sequence: Sequence) {
         if sequence <= self.engine().durable() {
             return;
         }

@@ -74,7 +74,7 @@ impl Quota {
 
     /// Returns whether too little space is left even to relocate values.
     pub(crate) fn is_out_of_space_to_move(&self) -> bool {
-        self.room().to_move < HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size()
+        self.headroom().to_move < HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size()
     }
 
     /// Reserves the space that `plan` needs, beyond the size limit if necessary.
@@ -86,7 +86,7 @@ impl Quota {
 
     /// Returns whether puts will soon be refused.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.room().to_put
+        self.headroom().to_put
             < compaction::HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size()
     }
 
@@ -109,16 +109,16 @@ impl Quota {
 
     /// Returns whether the headroom or the write reserve allows a put.
     pub(crate) fn has_space_for_put(&self) -> bool {
-        let (engine, headroom) = (self.storage.engine(), self.room());
+        let (engine, headroom) = (self.storage.engine(), self.headroom());
         compaction::HEADROOM_PUT_SEGMENTS * engine.segment_size() <= headroom.to_put
             || self.write_reserve.get().is_left(&engine, headroom, self.reserved_bytes())
-                && !planted(Bug::MovesCrowdOutPuts)
+                && !planted(Bug::CompactionStarvesPuts)
     }
 
     /// Returns whether the remaining space is reserved for compaction, so that this node must
     /// refuse deletes and entries from other nodes.
     pub(crate) fn is_out_of_space(&self) -> bool {
-        self.room().to_move
+        self.headroom().to_move
             < compaction::HEADROOM_DELETE_SEGMENTS * self.storage.engine().segment_size()
     }
 
@@ -127,8 +127,8 @@ impl Quota {
     /// reservation is ensured both before and after it.
     pub(crate) fn with_space_for_reappend(&self, write: impl FnOnce()) {
         let reserve = || {
-            if self.room().to_move == 0 {
-                self.grant_room();
+            if self.headroom().to_move == 0 {
+                self.grant_checkpoint_space();
             }
         };
         reserve();
@@ -137,7 +137,7 @@ impl Quota {
     }
 
     /// Returns the bytes that each kind of writer can still append.
-    pub(crate) fn room(&self) -> Headroom {
+    pub(crate) fn headroom(&self) -> Headroom {
         Headroom::of(&self.storage.engine(), &self.storage.store(), self.reserved_bytes())
     }
 
@@ -148,7 +148,7 @@ impl Quota {
 
     /// Reserves space for the next checkpoint, beyond the size limit if necessary. Call it after
     /// replay, once the index is complete, and when mandatory work lacks space.
-    pub(crate) fn grant_room(&self) {
+    pub(crate) fn grant_checkpoint_space(&self) {
         self.grant_space_plus(0);
     }
 
@@ -212,7 +212,7 @@ impl Quota {
         self.no_space_since_us.set(Some(no_space_since_us));
         let is_early = now_us - no_space_since_us
             < self.context.config().request_timeout.as_micros() as u64 / 2;
-        is_early && !self.is_exhausted.get() && !planted(Bug::RoomNotAwaited)
+        is_early && !self.is_exhausted.get() && !planted(Bug::FreeSpaceNotAwaited)
     }
 
     fn disk_full_error(&self, puts: bool) -> Reply {

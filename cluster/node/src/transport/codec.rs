@@ -114,12 +114,12 @@ pub(crate) fn from_wire(message: ConsensusMessage) -> Option<Message> {
     })
 }
 
-pub(crate) fn voters_to(configuration: &Configuration) -> wire::Configuration {
+pub(crate) fn voters_to_wire(configuration: &Configuration) -> wire::Configuration {
     wire::Configuration { voters: configuration.voters.iter().map(|voter| voter.0).collect() }
 }
 
 /// Returns `None` if the voters are empty or not strictly ascending.
-pub(crate) fn voters_from(configuration: wire::Configuration) -> Option<Configuration> {
+pub(crate) fn voters_from_wire(configuration: wire::Configuration) -> Option<Configuration> {
     let voters: Vec<ReplicaId> = configuration.voters.into_iter().map(ReplicaId).collect();
     let sorted = voters.windows(2).all(|pair| pair[0] < pair[1]);
     (sorted && !voters.is_empty()).then_some(Configuration { voters })
@@ -153,7 +153,7 @@ fn payload_to_wire(payload: Payload) -> wire::Payload {
     let kind = match payload {
         Payload::Noop => None,
         Payload::Application(bytes) => Some(PayloadKind::Application(bytes)),
-        Payload::Configuration(voters) => Some(PayloadKind::Configuration(voters_to(&voters))),
+        Payload::Configuration(voters) => Some(PayloadKind::Configuration(voters_to_wire(&voters))),
     };
     wire::Payload { kind }
 }
@@ -166,7 +166,9 @@ fn payload_from_wire(payload: wire::Payload) -> Option<Payload> {
             Payload::Application(bytes) => Some(Payload::Application(bytes)),
             Payload::Noop | Payload::Configuration(_) => None,
         },
-        Some(PayloadKind::Configuration(voters)) => voters_from(voters).map(Payload::Configuration),
+        Some(PayloadKind::Configuration(voters)) => {
+            voters_from_wire(voters).map(Payload::Configuration)
+        }
     }
 }
 

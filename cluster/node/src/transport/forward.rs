@@ -1,7 +1,7 @@
 //! The client side of request forwarding: sends a request to another node and waits for its reply.
 //!
 //! An unanswered request is sent again under the same id. After that, a refusal no longer proves
-//! that the request was not executed, so it is reported as `Answer::Lost`.
+//! that the request was not executed, so it is reported as `ForwardResult::Lost`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,15 +17,15 @@ use tokio::sync::oneshot;
 
 use self::wire::{encode_request, from_outcome};
 use crate::api::NodeStatus;
-use crate::command::{Request, Unserved, is_refusal};
+use crate::command::{Request, Unserved, is_capacity_error};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::link::Peers;
 
 pub(super) mod wire;
 
 /// Time to wait for a reply before sending the request again. The reply may be lost, or the peer
-/// may have failed. See also `admission::HELD_US_MAX`.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1000);
+/// may have failed. See also `admission::QUEUED_US_MAX`.
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Sends requests to other nodes and matches replies to them.
 pub(crate) struct Forwarder {
@@ -59,7 +59,7 @@ struct InFlightGuard<'a> {
 }
 
 /// The result of a forwarded request.
-pub(crate) enum Answer {
+pub(crate) enum ForwardResult {
     Reply(Reply),
     Unserved(Unserved),
     /// No usable reply arrived. The request may or may not have been executed.
@@ -82,7 +82,7 @@ impl Forwarder {
         leader: ReplicaId,
         request: &Request,
         deadline: u64,
-    ) -> Answer {
+    ) -> ForwardResult {
         self.forward_in_order(leader, request, deadline).await.0
     }
 
@@ -93,15 +93,15 @@ impl Forwarder {
         leader: ReplicaId,
         request: &Request,
         deadline: u64,
-    ) -> (Answer, IsLate) {
+    ) -> (ForwardResult, IsLate) {
         let (guard, mut receiver) = self.register(leader, request);
-        if !self.send_forward(guard.id, leader, request, request.is_copy) {
-            return (Answer::Unserved(Unserved::Busy), false);
+        if !self.send_forward(guard.id, leader, request, request.is_retry) {
+            return (ForwardResult::Unserved(Unserved::Busy), false);
         }
         let mut was_retried = false;
         loop {
             let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
-            let wait = ANSWER_TIMEOUT.min(Duration::from_micros(remaining_us));
+            let wait = REPLY_TIMEOUT.min(Duration::from_micros(remaining_us));
             match runtime::timeout(wait, &mut receiver).await {
                 Ok(Ok((outcome, is_late))) => {
                     return (
@@ -109,11 +109,11 @@ impl Forwarder {
                         is_late || was_retried,
                     );
                 }
-                Ok(Err(_)) => return (Answer::Lost, false),
+                Ok(Err(_)) => return (ForwardResult::Lost, false),
                 // The reply may only be delayed, and may hold data that cannot be produced again,
                 // such as the result of `GETDEL`. Resend under the same id and accept the first
-                // reply; see `forward_answered`.
-                Err(_) if ANSWER_TIMEOUT.as_micros() < u128::from(remaining_us) => {
+                // reply; see `handle_reply`.
+                Err(_) if REPLY_TIMEOUT.as_micros() < u128::from(remaining_us) => {
                     was_retried = true;
                     if let Some(pending) = self.in_flight.borrow_mut().get_mut(&guard.id) {
                         pending.was_retried = true;
@@ -121,16 +121,16 @@ impl Forwarder {
                     if !self.peers.is_responsive(leader)
                         || !self.send_forward(guard.id, leader, request, true)
                     {
-                        return (Answer::Lost, false);
+                        return (ForwardResult::Lost, false);
                     }
                 }
-                Err(_) => return (Answer::Lost, false),
+                Err(_) => return (ForwardResult::Lost, false),
             }
         }
     }
 
     /// Passes a reply to the task that waits for it.
-    pub(crate) fn forward_answered(&self, answer: ForwardReply) {
+    pub(crate) fn handle_reply(&self, answer: ForwardReply) {
         let mut in_flight = self.in_flight.borrow_mut();
         let was_retried = |pending: &PendingForward| pending.was_retried;
         if answer.may_still_come
@@ -198,13 +198,15 @@ impl Drop for InFlightGuard<'_> {
     }
 }
 
-impl Answer {
+impl ForwardResult {
     /// Accounts for retries: a refusal applies to one attempt only, so after a retry the outcome is
     /// unknown.
-    fn after_retry(self, was_retried: bool) -> Answer {
+    fn after_retry(self, was_retried: bool) -> ForwardResult {
         match self {
-            Answer::Reply(reply) if was_retried && is_refusal(&reply) => Answer::Lost,
-            Answer::Unserved(_) if was_retried => Answer::Lost,
+            ForwardResult::Reply(reply) if was_retried && is_capacity_error(&reply) => {
+                ForwardResult::Lost
+            }
+            ForwardResult::Unserved(_) if was_retried => ForwardResult::Lost,
             answer => answer,
         }
     }

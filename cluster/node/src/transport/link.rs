@@ -112,12 +112,12 @@ pub(super) struct Link {
 }
 
 /// Space in a link's send queue that is reserved for one reply until this is dropped.
-pub(crate) struct Promise {
+pub(crate) struct ReplyReservation {
     link: Rc<Link>,
     size: usize,
 }
 
-impl Drop for Promise {
+impl Drop for ReplyReservation {
     fn drop(&mut self) {
         self.link.reserved_bytes.set(self.link.reserved_bytes.get() - self.size);
         self.link.space_freed.notify_one();
@@ -303,18 +303,18 @@ impl Peers {
     }
 
     /// Reserves send queue space for a reply of `size` bytes. Returns `None` if too little is free.
-    pub(crate) fn promise(&self, to: ReplicaId, size: usize) -> Option<Promise> {
+    pub(crate) fn reserve_reply(&self, to: ReplicaId, size: usize) -> Option<ReplyReservation> {
         let link = Rc::clone(self.by_replica.borrow().get(&to)?);
         let used = link.reserved_bytes.get() + link.send_queue.borrow().reply_bytes();
         if used != 0 && REPLY_BYTES_MAX < used + size {
             return None;
         }
         link.reserved_bytes.set(link.reserved_bytes.get() + size);
-        Some(Promise { link, size })
+        Some(ReplyReservation { link, size })
     }
 
     /// Waits until more space for replies may be free.
-    pub(crate) async fn room(&self, to: ReplicaId) {
+    pub(crate) async fn reply_space_freed(&self, to: ReplicaId) {
         let link = self.by_replica.borrow().get(&to).cloned();
         match link {
             Some(link) => link.space_freed.notified().await,
@@ -326,7 +326,11 @@ impl Peers {
     ///
     /// # Errors
     /// The frame exceeds the maximum frame size.
-    pub(crate) fn answer(&self, reservation: &Promise, reply: &Frame) -> Result<(), PeerError> {
+    pub(crate) fn send_reply(
+        &self,
+        reservation: &ReplyReservation,
+        reply: &Frame,
+    ) -> Result<(), PeerError> {
         reservation.link.send_queue.borrow_mut().reply(reply)?;
         reservation.link.wakeup.notify();
         Ok(())
@@ -334,7 +338,7 @@ impl Peers {
 
     /// Queues a frame for the node that currently has this name, even if its replica id is unknown.
     /// Use it only for frames that any incarnation of the member may handle.
-    pub(crate) fn ask(&self, name: &str, frame: &Frame) {
+    pub(crate) fn send_by_name(&self, name: &str, frame: &Frame) {
         let Some(link) = self.link(name) else { return };
         if let Err(error) = link.send_queue.borrow_mut().frame(frame) {
             tracing::error!(%error, "dropped a frame that exceeds the maximum size");
@@ -388,12 +392,12 @@ impl Peers {
     }
 
     /// Returns the size of the fullest send queue in bytes, excluding replies.
-    pub(crate) fn waiting_bytes_max(&self) -> usize {
+    pub(crate) fn queued_bytes_max(&self) -> usize {
         self.links.borrow().iter().map(|link| link.send_queue.borrow().bytes()).max().unwrap_or(0)
     }
 
     /// Returns a fingerprint of the set of responsive members, which changes when the set does.
-    pub(crate) fn presence(&self) -> u32 {
+    pub(crate) fn liveness_fingerprint(&self) -> u32 {
         let links = self.links.borrow();
         links.iter().fold(0, |known, link| known.rotate_left(1) ^ u32::from(link.is_responsive()))
     }

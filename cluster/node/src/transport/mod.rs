@@ -15,9 +15,9 @@
 //! | `clock_drift` | detection of clocks that drift more than leases allow |
 
 pub(crate) use self::forward::wire::decode_request;
-pub(crate) use self::forward::{Answer, Forwarder};
+pub(crate) use self::forward::{ForwardResult, Forwarder};
 pub(crate) use self::link::resolver::AdvertisedAddresses;
-pub(crate) use self::link::{NodeIdentity, Peers, Promise, encode};
+pub(crate) use self::link::{NodeIdentity, Peers, ReplyReservation, encode};
 pub(crate) use self::listener::{
     ListenerState, PeerHandler, Phase, REFUSED_AS_KNOWN, next_frame, run_listener,
 };

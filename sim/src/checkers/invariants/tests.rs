@@ -206,10 +206,10 @@ fn acceptances_on_a_wiped_disk_do_not_count() {
 /// Its earlier acceptances no longer count towards a quorum.
 #[test]
 fn a_replica_that_drops_its_data_keeps_its_promise() {
-    let restart = |promised| vec![(1, Fact::GivenUp), (1, restarted(0, 0, promised))];
+    let restart = |promised| vec![(1, Fact::DataDiscarded), (1, restarted(0, 0, promised))];
     assert_eq!(after_one_write(restart(1)), None);
     assert_eq!(after_one_write(restart(0)), Some("promises-never-regress"));
-    let vote = vec![(1, accepts(2, 1, 8)), (2, accepts(2, 1, 8)), (1, Fact::GivenUp)];
+    let vote = vec![(1, accepts(2, 1, 8)), (2, accepts(2, 1, 8)), (1, Fact::DataDiscarded)];
     let committed = [vote, vec![(2, committed(2, 8))]].concat();
     assert_eq!(after_one_write(committed), Some("chosen-on-a-quorum-of-disks"));
 }

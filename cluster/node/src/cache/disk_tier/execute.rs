@@ -167,7 +167,7 @@ impl LocalCache {
         run: impl FnOnce(&Self, &[OwnedCommand], &FetchedValues) -> Reply + 'static,
     ) -> Execution {
         let waiting = WaitGuard::new(&self.disk_tier);
-        let kind = if intent.changes || intent.clears { Kind::Alone } else { Kind::Read };
+        let kind = if intent.changes || intent.clears { Kind::Exclusive } else { Kind::Read };
         let entry = order.enter(kind, Slots::None);
         let this = Rc::clone(self);
         Execution::Pending(Box::pin(async move {

@@ -38,7 +38,7 @@ impl LocalCache {
         read: Option<&Permit>,
     ) -> Result<FetchedValues, Reply> {
         let mut fetched = self.prepare(intents, FetchedValues::default()).await?;
-        while let Some(before) = read.and_then(Permit::reads_before) {
+        while let Some(before) = read.and_then(Permit::wait_for_earlier_reads) {
             let _gone = before.await;
             fetched = self.prepare(intents, fetched).await?;
         }
@@ -56,7 +56,7 @@ impl LocalCache {
     }
 
     /// Promotes a key from disk for `WATCH`, so that its version in memory reflects later changes.
-    pub(crate) async fn recall(&self, key: &Bytes) {
+    pub(crate) async fn promote_for_watch(&self, key: &Bytes) {
         if self.disk_tier.has(key) {
             let intent = AccessIntent { inspects: true, reads: true, ..AccessIntent::default() };
             let intents = BTreeMap::from([(key.clone(), intent)]);

@@ -7,12 +7,12 @@ fn write() -> WriteContext<'static> {
     WriteContext {
         term_of_evaluation: LeaderTerm {
             ballot: Ballot { round: 3, replica: ReplicaId(8) },
-            opening: 4,
+            start_index: 4,
         },
         time_ms: 7,
-        session: RequestId { session: 1, sequence: 2, acknowledged_below: 2 },
+        request_id: RequestId { session: 1, sequence: 2, acknowledged_below: 2 },
         reply: b"+OK\r\n",
-        conditions: Conditions::Given(&CONDITIONS),
+        conditions: Conditions::Borrowed(&CONDITIONS),
     }
 }
 

@@ -6,7 +6,7 @@ use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::command::is_refusal;
+use crate::command::is_capacity_error;
 use crate::common;
 use crate::server::Node;
 
@@ -23,16 +23,16 @@ async fn node_with_free_segments(segments: u64, left: u64) -> Rc<Node> {
     let value = "v".repeat(20 << 10);
     // Each write is awaited, because unapplied entries reduce the headroom.
     for number in 0.. {
-        if node.quota.room().to_move < (left + 1) * SEGMENT_SIZE {
+        if node.quota.headroom().to_move < (left + 1) * SEGMENT_SIZE {
             break;
         }
         let key = format!("key {number}");
         assert_eq!(common::run(&node, &["SET", &key, &value]).await, Reply::OK);
     }
     assert!(
-        left * SEGMENT_SIZE <= node.quota.room().to_move,
+        left * SEGMENT_SIZE <= node.quota.headroom().to_move,
         "{} bytes are left",
-        node.quota.room().to_move
+        node.quota.headroom().to_move
     );
     node
 }
@@ -52,7 +52,7 @@ fn accepted_count(node: &Node, mut payloads: Vec<Payload>) -> usize {
 fn a_follower_accepts_only_the_entries_that_fit() {
     runtime::block_on(async {
         let node = node_with_free_segments(20, 6).await;
-        let headroom = node.quota.room().to_move;
+        let headroom = node.quota.headroom().to_move;
         let fitting =
             ((headroom - 3 * SEGMENT_SIZE) / 4) as usize / (1_000 + 16 + RECORD_OVERHEAD_MAX);
         assert!((30..120).contains(&fitting), "{fitting} of {headroom} bytes");
@@ -168,7 +168,7 @@ fn compaction_backs_off_on_a_full_log_of_large_values() {
         common::serving(&[&node]).await;
         for key in 0_usize.. {
             let value = "v".repeat(212_000 + key * key * 7_919 % 36_000);
-            if is_refusal(&common::run(&node, &["SET", &key.to_string(), &value]).await) {
+            if is_capacity_error(&common::run(&node, &["SET", &key.to_string(), &value]).await) {
                 break;
             }
         }
@@ -205,7 +205,7 @@ fn idle_compaction_sleeps_until_there_is_demand() {
         assert!(!sleeps().await);
         node.storage.clear_checkpoint_request();
 
-        node.storage.unapplied_counter().set(node.quota.room().to_move);
+        node.storage.unapplied_counter().set(node.quota.headroom().to_move);
         let sent = async {
             loop {
                 assert_eq!(accepted_count(&node, vec![payload(10)]), 0);

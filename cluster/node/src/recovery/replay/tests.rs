@@ -48,7 +48,7 @@ fn checkpoint(voters: &Configuration) -> Vec<u8> {
         map: Vec::new(),
         bootstrap_map: Vec::new(),
         is_initial_member: true,
-        met: Vec::new(),
+        known_members: Vec::new(),
     };
     MetaRecord::Checkpoint { index: 0, count: 1, bytes: checkpoint_state.encode() }.encode()
 }
@@ -175,9 +175,9 @@ fn entries_over_the_memory_limit_are_applied_immediately() {
     let context = entry::WriteContext {
         term_of_evaluation: entry::LeaderTerm::default(),
         time_ms: 1,
-        session: RequestId::default(),
+        request_id: RequestId::default(),
         reply: b"",
-        conditions: Conditions::Given(&[]),
+        conditions: Conditions::Borrowed(&[]),
     };
     let mut batch = BatchBuilder::new(&context.encode());
     batch.put(b"x", &vec![b'x'; 1 << 20], 0);

@@ -143,7 +143,7 @@ fn skipped_deadlines_are_not_rescanned_continuously() {
             };
             let now = Moment::now();
             if is_ahead {
-                node.groups.get_mut(1).clock.hear(now.wall_ms + 3_600_000, now.monotonic_us);
+                node.groups.get_mut(1).clock.observe(now.wall_ms + 3_600_000, now.monotonic_us);
             } else {
                 node.groups.get_mut(2).role = Role::Follower { leader: None };
             }

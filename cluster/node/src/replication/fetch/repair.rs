@@ -29,10 +29,10 @@ use crate::diagnostics::observe::{Fact, observe};
 use crate::replication::fetch::ValueFetcher;
 use crate::replication::leader::Attempt;
 use crate::storage::Hold;
-use crate::transport::Answer;
+use crate::transport::ForwardResult;
 
 /// How long to wait for one replica's answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often to retry a rewrite while a checkpoint is in progress or the engine is busy.
 const REWRITE_RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -41,11 +41,11 @@ const REWRITE_RETRY_DELAY: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RepairOutcome {
     /// The value was readable after all, or the index no longer refers to it.
-    Sound,
+    Intact,
     /// The value was recovered from memory or another replica, and written to a new location.
-    Moved,
+    Repaired,
     /// No reachable replica has the value, or the log has no space for it.
-    Left,
+    Unrepaired,
 }
 
 /// The result of asking the other replicas for a value.
@@ -117,9 +117,9 @@ impl ValueFetcher {
         };
         let (location, index) = lost.home;
         let (value, outcome) = match self.storage.read_value(location, index).await {
-            Some(value) => (Some(value), RepairOutcome::Sound),
-            None if self.is_unreferenced(lost) => return RepairOutcome::Sound,
-            None if self.context.is_closing() => return RepairOutcome::Left,
+            Some(value) => (Some(value), RepairOutcome::Intact),
+            None if self.is_unreferenced(lost) => return RepairOutcome::Intact,
+            None if self.context.is_closing() => return RepairOutcome::Unrepaired,
             None => {
                 self.observe_corruption(lost.slot);
                 let value = match (resident, may_query_replicas) {
@@ -130,15 +130,15 @@ impl ValueFetcher {
                         PeerValue::AllCorrupt | PeerValue::Inconclusive => None,
                     },
                 };
-                (value, RepairOutcome::Moved)
+                (value, RepairOutcome::Repaired)
             }
         };
         match value {
             Some(value) if self.rewrite(lost, &value).await => outcome,
             // The value could not be rewritten, but it is readable where it is.
-            Some(_) if outcome == RepairOutcome::Sound => outcome,
-            Some(_) | None if self.is_unreferenced(lost) => RepairOutcome::Sound,
-            Some(_) | None => RepairOutcome::Left,
+            Some(_) if outcome == RepairOutcome::Intact => outcome,
+            Some(_) | None if self.is_unreferenced(lost) => RepairOutcome::Intact,
+            Some(_) | None => RepairOutcome::Unrepaired,
         }
     }
 
@@ -160,7 +160,7 @@ impl ValueFetcher {
                 *version,
                 sender,
             )));
-            return Some(Attempt::Part(receiver));
+            return Some(Attempt::AwaitingDisk(receiver));
         }
         let found = store.peek(slot, key);
         let has_version =
@@ -184,7 +184,7 @@ impl ValueFetcher {
             }
             let _gone = sender.send(value.map_or(Reply::Null, Reply::Bulk));
         }));
-        Some(Attempt::Part(receiver))
+        Some(Attempt::AwaitingDisk(receiver))
     }
 
     /// Whether the index no longer has this location for this key.
@@ -206,14 +206,18 @@ impl ValueFetcher {
         let (responsive, unresponsive) = self.other_replicas(group);
         let mut is_certain = unresponsive.is_empty();
         for replica in responsive {
-            let deadline = runtime::clock::monotonic_us() + ANSWER_TIMEOUT.as_micros() as u64;
+            let deadline = runtime::clock::monotonic_us() + REPLY_TIMEOUT.as_micros() as u64;
             match self.forwarder.forward(replica, &request, deadline).await {
-                Answer::Reply(Reply::Bulk(value)) if self.has_expected_size(lost, &value) => {
+                ForwardResult::Reply(Reply::Bulk(value))
+                    if self.has_expected_size(lost, &value) =>
+                {
                     return PeerValue::Value(value);
                 }
-                Answer::Reply(Reply::Null) => (),
+                ForwardResult::Reply(Reply::Null) => (),
                 // For example, the replica runs an older release.
-                Answer::Reply(_) | Answer::Unserved(_) | Answer::Lost => is_certain = false,
+                ForwardResult::Reply(_) | ForwardResult::Unserved(_) | ForwardResult::Lost => {
+                    is_certain = false
+                }
             }
         }
         if is_certain { PeerValue::AllCorrupt } else { PeerValue::Inconclusive }
@@ -244,7 +248,7 @@ impl ValueFetcher {
     }
 
     fn try_rewrite(&self, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
-        if self.is_unreferenced(lost) || planted(Bug::MendNotKept) {
+        if self.is_unreferenced(lost) || planted(Bug::RepairNotPersisted) {
             return Ok(());
         }
         let group = group_of(lost.slot, self.context.config().cluster.shard_count);
@@ -286,7 +290,7 @@ impl ValueFetcher {
         self.spill.reload_keys(&[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
         let reply = match self.attempt_value(&Task::Value { key, version })? {
             Attempt::Answered(reply) => reply,
-            Attempt::Part(receiver) => receiver.await.ok()?,
+            Attempt::AwaitingDisk(receiver) => receiver.await.ok()?,
             _ => return None,
         };
         sender.send(reply).ok()

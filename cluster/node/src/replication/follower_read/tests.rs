@@ -58,11 +58,11 @@ fn late_answer_does_not_replace_a_newer_one() {
 #[test]
 fn read_index_round_trips() {
     let ballot = Ballot { round: 3, replica: ReplicaId(u64::MAX) };
-    let read_index = ReadIndex { ballot, chosen: LogIndex(9), time_ms: 1 << 42 };
-    assert_eq!(ReadIndex::read(&read_index.encode()), Some(read_index));
-    assert_eq!(ReadIndex::read(&Reply::Array(vec![Reply::Integer(1)])), None);
+    let read_index = ReadIndex { ballot, commit: LogIndex(9), time_ms: 1 << 42 };
+    assert_eq!(ReadIndex::decode(&read_index.encode()), Some(read_index));
+    assert_eq!(ReadIndex::decode(&Reply::Array(vec![Reply::Integer(1)])), None);
     assert_eq!(
-        ReadIndex::read(&Reply::error("ERR a request for no shard")),
+        ReadIndex::decode(&Reply::error("ERR a request for no shard")),
         None,
         "the reply of an older release"
     );
@@ -104,11 +104,11 @@ fn follower_read_is_not_older_than_an_earlier_read_of_its_pipeline() {
         let reads = [get(), get()];
         set("2").await;
         let read_index =
-            ReadIndex::read(&leader.leader.progress_reply(&leader.groups.get(1))).unwrap();
+            ReadIndex::decode(&leader.leader.progress_reply(&leader.groups.get(1))).unwrap();
         follower
             .groups
-            .step(1, Input::Chosen { ballot: read_index.ballot, upto: read_index.chosen });
-        follower.follower_reads.wait_for_applied(1, read_index.chosen).await;
+            .step(1, Input::Chosen { ballot: read_index.ballot, upto: read_index.commit });
+        follower.follower_reads.wait_for_applied(1, read_index.commit).await;
         group().installing = true; // The follower now drops all messages.
         set("3").await;
 

@@ -21,7 +21,7 @@ use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
 use crate::replication::group::{Group, ProposalResult};
 use crate::replication::groups::Groups;
-use crate::state_machine::{MetaRecord, Outcome, VERSION_OF_NONE};
+use crate::state_machine::{MetaRecord, Outcome, VERSION_IMPOSSIBLE};
 use crate::storage::{Hold, to_log_record};
 
 /// Maximum number of committed entries whose keys are prefetched together. More would not stay in
@@ -66,7 +66,7 @@ impl Groups {
             }
             self.apply_next(group);
         }
-        group.clock.hear(group.machine.time_ms, now().0);
+        group.clock.observe(group.machine.time_ms, now().0);
         group.on_applied();
     }
 
@@ -137,7 +137,12 @@ impl Groups {
             .values()
             .filter_map(|lagging_follower| lagging_follower.retained_from())
             .min();
-        group.entry_locations.push(index, location, self.context.history_max(), retain_from);
+        group.entry_locations.push(
+            index,
+            location,
+            self.context.cached_locations_max(),
+            retain_from,
+        );
         group.copy_on_write(&payload, &self.storage.store());
         let outcome = group.machine.apply(index, &payload, location, &mut self.storage.store_mut());
         observe(self.context.replica(), group.number, || Fact::Chosen {
@@ -174,7 +179,7 @@ impl Groups {
                 (outcome, _) => outcome,
             };
             waiter.recipient.deliver(if is_own_entry {
-                ProposalResult::Settled(outcome)
+                ProposalResult::Applied(outcome)
             } else {
                 ProposalResult::Displaced
             });
@@ -251,7 +256,7 @@ fn prune_overlay(group: &mut Group, index: LogIndex, payload: &Bytes) {
     let batch = Batch::decode(payload).expect("entries are validated before they are appended");
     for operation in batch.operations() {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-        group.overlay.settle(key, index);
+        group.overlay.remove_upto(key, index);
     }
 }
 
@@ -264,7 +269,7 @@ fn keys_of(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
         _ => None,
     };
     let conditions =
-        conditions.into_iter().flatten().filter(|(_, version)| *version != VERSION_OF_NONE);
+        conditions.into_iter().flatten().filter(|(_, version)| *version != VERSION_IMPOSSIBLE);
     let changed = batch.operations().map(|operation| {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
         key

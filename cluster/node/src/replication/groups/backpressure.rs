@@ -49,14 +49,14 @@ impl Groups {
             return; // No limit is known.
         }
         let segment = self.storage.engine().segment_size();
-        let mut headroom = self.quota.room().to_move;
+        let mut headroom = self.quota.headroom().to_move;
         if headroom < compaction::HEADROOM_DELETE_SEGMENTS * segment {
             self.quota.count_deferred(payloads.len() as u64);
             if !self.replaces_unapplied(number, ballot, first) {
                 return payloads.clear();
             }
-            self.quota.grant_room();
-            headroom = self.quota.room().to_move;
+            self.quota.grant_checkpoint_space();
+            headroom = self.quota.headroom().to_move;
         }
         if headroom < compaction::HEADROOM_DELETE_SEGMENTS * segment {
             return payloads.clear(); // The device is full, so no space could be granted.
@@ -85,7 +85,7 @@ impl Groups {
         let new_entries = accepted.iter().filter(|entry| !group.unapplied.contains(entry.slot));
         let sizes = new_entries.map(|entry| payload_size(&entry.payload) + RECORD_OVERHEAD_MAX);
         let least = compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
-        4 * sizes.sum::<usize>() as u64 <= self.quota.room().to_move.saturating_sub(least)
+        4 * sizes.sum::<usize>() as u64 <= self.quota.headroom().to_move.saturating_sub(least)
     }
 
     /// Whether the device has space to append the group's unapplied entries again. That space is

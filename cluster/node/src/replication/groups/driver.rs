@@ -241,7 +241,7 @@ impl Groups {
                 }
             }
             Effect::Send { to, message, after } => match after {
-                Some(token) if group.persisted < token && !planted(Bug::VouchBeforeFlush) => {
+                Some(token) if group.persisted < token && !planted(Bug::AckBeforeFlush) => {
                     group.hold_message(token, to, message);
                 }
                 Some(_) | None => self.peers.consensus(to, group.number, message),
@@ -327,7 +327,7 @@ impl Groups {
         group.role = role;
         if role == Role::Leader {
             let status = group.core.status();
-            group.term = LeaderTerm { ballot: status.promised, opening: status.last.0 };
+            group.term = LeaderTerm { ballot: status.promised, start_index: status.last.0 };
             self.elected.notify_waiters();
         }
         count(&self.role_changes);

@@ -41,8 +41,8 @@ impl Groups {
                 self.step_group(&mut group, Input::Fence(fence));
             }
             Some(fence) if fence < read_index.ballot.round => {
-                group.machine.discarded_upto = read_index.chosen;
-                observe(self.context.replica(), number, || Fact::Reminded);
+                group.machine.discarded_upto = read_index.commit;
+                observe(self.context.replica(), number, || Fact::LossBounded);
                 // Until a checkpoint records this, a restart would repeat the repair.
                 self.storage.request_checkpoint();
             }

@@ -17,8 +17,8 @@ use crate::command::Task;
 use crate::context::now;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
-use crate::replication::leader::{Attempt, Known, Leader};
-use crate::state_machine::{EXPIRY_SLACK_MS, Missing, look, unordered};
+use crate::replication::leader::{Attempt, AttemptState, Leader};
+use crate::state_machine::{EXPIRY_SLACK_MS, Missing, no_ordered_index_error, read_range};
 
 /// Maximum number of keys examined for one reply. Most may belong to shards that other nodes lead.
 const SCAN_KEY_COUNT_MAX: usize = KEY_RANGE_COUNT_MAX;
@@ -30,9 +30,9 @@ impl Leader {
         &self,
         group: &mut Group,
         task: &Task,
-        state: &Known,
+        state: &AttemptState,
     ) -> Attempt<LogIndex> {
-        let Known { confirmed, ref fetched, since_ms } = *state;
+        let AttemptState { confirmed, ref fetched, since_ms } = *state;
         let Task::Range { command, groups } = task else {
             unreachable!("called only for `Task::Range`")
         };
@@ -62,10 +62,13 @@ impl Leader {
         }
         let store = self.storage.store();
         if !store.is_ordered() {
-            return Attempt::Answered(unordered(KEYSPACE_DEFAULT, &self.context.config().name));
+            return Attempt::Answered(no_ordered_index_error(
+                KEYSPACE_DEFAULT,
+                &self.context.config().name,
+            ));
         }
         let time_of = |slot| times.get(&self.context.group_of(slot)).copied();
-        match look(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
+        match read_range(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
             Err(keys) => Attempt::Fetch(Missing::Values(keys)),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {
                 Attempt::Answered(part.encode(groups.iter().copied(), &range))

@@ -107,9 +107,9 @@ impl Router {
     /// Deletes all keys of a group, in as many log entries as needed. Sets `has_deleted` once any
     /// key is deleted.
     async fn flush_group(&self, group: u32, caller: &Caller, has_deleted: &mut bool) -> Reply {
-        let read_index = self.call_shard(group, Task::Progress, caller).await;
-        let upto = match (ReadIndex::read(&read_index), read_index) {
-            (Some(read_index), _) => read_index.chosen,
+        let read_index = self.call_shard(group, Task::ReadIndex, caller).await;
+        let upto = match (ReadIndex::decode(&read_index), read_index) {
+            (Some(read_index), _) => read_index.commit,
             (None, Reply::Error(error)) if ErrorKind::of(&error) != ErrorKind::Rejected => {
                 return Reply::Error(error);
             }
@@ -118,7 +118,8 @@ impl Router {
         let mut from = Some(0);
         while from.is_some() {
             let count;
-            (count, from) = match self.call_shard(group, Task::Flush { upto, from }, caller).await {
+            (count, from) = match self.call_shard(group, Task::FlushDb { upto, from }, caller).await
+            {
                 error @ Reply::Error(_) => return error,
                 // An older release returns no cursor. Repeat until it deletes nothing.
                 Reply::Integer(count) => (count, from.filter(|_| count != 0)),

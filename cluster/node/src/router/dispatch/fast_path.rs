@@ -8,7 +8,7 @@ use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::PipelineOrder;
 use crate::router::dispatch::Router;
-use crate::state_machine::{Moment, is_over};
+use crate::state_machine::{Moment, is_expired};
 
 impl Router {
     /// Serves `GET` in `default` without building a `Reply`: passes the value, or `None` for an
@@ -31,7 +31,7 @@ impl Router {
         let has_lease = group.lease_holds(now.micros());
         let now_ms = match has_lease {
             true => group.time_ms_at(now),
-            false => self.follower_reads.time_as_replica(&group, order)?,
+            false => self.follower_reads.stale_read_time_ms(&group, order)?,
         };
         let mut store = self.storage.store_mut();
         if store.may_be_spilled(slot, key) {
@@ -39,9 +39,9 @@ impl Router {
         }
         let value = match store.get(slot, key) {
             None => None,
-            Some(found) if is_over(found.expires_at_ms, group.machine().time_ms) => None,
+            Some(found) if is_expired(found.expires_at_ms, group.machine().time_ms) => None,
             Some(found)
-                if is_over(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>
+                if is_expired(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>
             {
                 return None; // The expiry must be logged first; see `Leader::propose_time_advance`.
             }

@@ -49,7 +49,7 @@ impl Router {
             keys.iter().map(Bytes::copy_from_slice).zip(sizes).collect();
         // The batches record no read intervals, so the command cannot be ordered against concurrent
         // reads and must run exclusively.
-        let (this, entry) = (Rc::clone(self), order.enter(Kind::Alone, Slots::None));
+        let (this, entry) = (Rc::clone(self), order.enter(Kind::Exclusive, Slots::None));
         let order = order.clone();
         Some(Execution::Pending(Box::pin(async move {
             let _permit = match entry {

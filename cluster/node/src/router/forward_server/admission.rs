@@ -20,7 +20,7 @@ use evenkeel_wire::peer::messages::{Busy, ForwardOutcome, ForwardReply};
 
 use crate::command::{Request, Task};
 use crate::router::forward_server::ForwardServer;
-use crate::transport::Promise;
+use crate::transport::ReplyReservation;
 
 /// A request that has been queued for longer is rejected. Its sender will soon consider the reply
 /// lost, and the request must not be executed after that.
@@ -62,7 +62,7 @@ pub(crate) struct AdmittedRequest {
     pub(crate) id: u64,
     pub(crate) request: Request,
     /// The reserved space in the send queue to the requester.
-    pub(crate) reservation: Promise,
+    pub(crate) reservation: ReplyReservation,
     /// The read was delayed, and its keys may have changed since it arrived. See
     /// `ForwardReply::is_late`.
     pub(crate) is_late: bool,
@@ -76,7 +76,8 @@ impl ForwardServer {
         let must_queue =
             self.queues.borrow().contains_key(&from) && is_order_sensitive(&request.task);
         if !must_queue
-            && let Some(reservation) = self.peers.promise(from, self.reservation_size(&request))
+            && let Some(reservation) =
+                self.peers.reserve_reply(from, self.reservation_size(&request))
         {
             return self.serve_admitted(AdmittedRequest {
                 id,
@@ -107,7 +108,7 @@ impl ForwardServer {
                 Next::Admitted(admitted) => self.serve_admitted(admitted),
                 Next::Blocked => {
                     let _space_or_timeout =
-                        runtime::timeout(CHECK_INTERVAL, self.peers.room(from)).await;
+                        runtime::timeout(CHECK_INTERVAL, self.peers.reply_space_freed(from)).await;
                 }
                 Next::Empty => return,
             }
@@ -126,7 +127,7 @@ impl ForwardServer {
             queues.remove(&from);
             return Next::Empty;
         };
-        match self.peers.promise(from, self.reservation_size(&request)) {
+        match self.peers.reserve_reply(from, self.reservation_size(&request)) {
             Some(reservation) => {
                 queue.bytes -= request.size();
                 Next::Admitted(AdmittedRequest { id, request, reservation, is_late: false })
@@ -157,13 +158,13 @@ impl ForwardServer {
                     commands.iter().map(|owned| self.reply_sizes.reply_size_of(owned)).sum()
                 }
                 Task::Range { .. } | Task::BackupNext { .. } | Task::Value { .. } => VALUE_SIZE_MAX,
-                Task::Flush { .. }
+                Task::FlushDb { .. }
                 | Task::Versions(_)
                 | Task::OpenSession { .. }
-                | Task::Place(_)
+                | Task::ChangePlacement(_)
                 | Task::Transfer(_)
                 | Task::Describe
-                | Task::Progress
+                | Task::ReadIndex
                 | Task::BackupBegin { .. }
                 | Task::BackupEnd { .. } => 0,
             }
@@ -174,6 +175,6 @@ impl ForwardServer {
 fn is_order_sensitive(task: &Task) -> bool {
     matches!(
         task,
-        Task::Command(_) | Task::Transaction { .. } | Task::Flush { .. } | Task::Range { .. }
+        Task::Command(_) | Task::Transaction { .. } | Task::FlushDb { .. } | Task::Range { .. }
     )
 }

@@ -86,7 +86,7 @@ impl OpeningGuard {
 
 impl Drop for OpeningGuard {
     fn drop(&mut self) {
-        if self.is_finished || !planted(Bug::OpeningLeftOpen) {
+        if self.is_finished || !planted(Bug::SessionLeftHalfOpen) {
             self.client.client_sessions.borrow_mut()[self.group as usize].is_opening = false;
         }
     }

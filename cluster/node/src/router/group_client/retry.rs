@@ -16,7 +16,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{GONE, Request, Task, Unserved, is_refusal, slots_named};
+use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error, key_slots};
 use crate::config::ClusterMode;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -27,7 +27,7 @@ use crate::router::dispatch::transaction_slot;
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadSet;
-use crate::transport::Answer;
+use crate::transport::ForwardResult;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -71,7 +71,7 @@ pub(crate) struct RetryLoop {
 
 impl Drop for RetryLoop {
     fn drop(&mut self) {
-        if !planted(Bug::GoneClientAwaited) {
+        if !planted(Bug::AbandonedWriteStaysInFlight) {
             self.release_request_id();
         }
     }
@@ -83,7 +83,7 @@ impl RetryLoop {
         let mut client_sessions = client.client_sessions.borrow_mut();
         let client_session = &mut client_sessions[request.group as usize];
         if is_write {
-            request.stamp = client_session.next_request_id();
+            request.request_id = client_session.next_request_id();
         }
         let leader_hint = client_session.leader;
         let (client, interval) = (Rc::clone(client), ReadInterval::at(request.group, 0));
@@ -110,7 +110,7 @@ impl RetryLoop {
 
     /// Makes the first attempt without waiting. If that gives no reply, `run` continues from it.
     pub(crate) fn try_now(&mut self) -> Option<Reply> {
-        if self.is_write && self.request.stamp.is_none() {
+        if self.is_write && self.request.request_id.is_none() {
             return None;
         }
         match self.attempt() {
@@ -141,7 +141,7 @@ impl RetryLoop {
                 + self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
             let reply = loop {
                 let has_reply = matches!(self.pending_attempt, Some((Attempt::Answered(_), _)));
-                if has_reply && let Some(earlier) = self.reads_before() {
+                if has_reply && let Some(earlier) = self.wait_for_earlier_reads() {
                     let _woken = earlier.await;
                 }
                 let now = runtime::clock::monotonic_us();
@@ -154,7 +154,7 @@ impl RetryLoop {
                     continue;
                 }
                 if self.is_write
-                    && self.request.stamp.is_none()
+                    && self.request.request_id.is_none()
                     && !Box::pin(self.assign_request_id(deadline)).await
                 {
                     continue;
@@ -162,22 +162,28 @@ impl RetryLoop {
                 let may_be_logged = self.may_be_logged;
                 match self.try_once(deadline).await {
                     // This attempt was rejected, but an earlier one may have taken effect.
-                    Answer::Reply(reply) if may_be_logged && is_refusal(&reply) => {
+                    ForwardResult::Reply(reply) if may_be_logged && is_capacity_error(&reply) => {
                         break timed_out(true);
                     }
-                    Answer::Reply(reply) if self.has_earlier_reads() => {
+                    ForwardResult::Reply(reply) if self.has_earlier_reads() => {
                         self.buffer_reply(reply);
                         continue;
                     }
-                    Answer::Reply(reply) if self.finish_read() => break reply,
-                    Answer::Reply(_) => continue,
-                    Answer::Unserved(Unserved::Leader(leader)) => self.leader_hint = leader,
-                    Answer::Unserved(Unserved::Gone) => break Reply::error(GONE),
-                    Answer::Unserved(Unserved::Busy | Unserved::Damaged | Unserved::Unsure)
-                    | Answer::Lost => {
+                    ForwardResult::Reply(reply) if self.finish_read() => break reply,
+                    ForwardResult::Reply(_) => continue,
+                    ForwardResult::Unserved(Unserved::NotLeader(leader)) => {
+                        self.leader_hint = leader
+                    }
+                    ForwardResult::Unserved(Unserved::ValueLost) => {
+                        break Reply::error(VALUE_LOST_ERROR);
+                    }
+                    ForwardResult::Unserved(
+                        Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown,
+                    )
+                    | ForwardResult::Lost => {
                         self.leader_hint = None;
                     }
-                    Answer::Unserved(Unserved::NoSession) => {
+                    ForwardResult::Unserved(Unserved::NoSession) => {
                         if let Some(reply) = self.handle_unknown_session() {
                             break reply;
                         }
@@ -199,9 +205,9 @@ impl RetryLoop {
 
     /// Makes one full attempt: as the leader, as a follower if the client allows it, or by
     /// redirecting or forwarding to the presumed leader.
-    async fn try_once(&mut self, deadline: u64) -> Answer {
+    async fn try_once(&mut self, deadline: u64) -> ForwardResult {
         self.attempt_count += 1;
-        self.request.is_copy = self.is_write && self.may_be_logged;
+        self.request.is_retry = self.is_write && self.may_be_logged;
         let (attempt, read_set) = self.pending_attempt.take().unwrap_or_else(|| {
             let attempt = self.attempt();
             let read_set = self.client.local.read_set(&self.request, &attempt);
@@ -225,30 +231,30 @@ impl RetryLoop {
                         self.restart_interval()
                     }
                 }
-                return Answer::Reply(reply);
+                return ForwardResult::Reply(reply);
             }
-            Err(Unserved::Leader(leader)) => leader.or(self.leader_hint),
+            Err(Unserved::NotLeader(leader)) => leader.or(self.leader_hint),
             // No attempt has reached a log.
             Err(unserved @ (Unserved::NoSession | Unserved::Busy))
                 if !self.may_be_logged && !proposed =>
             {
-                return Answer::Unserved(unserved);
+                return ForwardResult::Unserved(unserved);
             }
             Err(other) => {
                 self.may_be_logged = true;
-                return Answer::Unserved(other);
+                return ForwardResult::Unserved(other);
             }
         };
         self.may_be_logged |= proposed;
         if self.has_earlier_write() {
-            return Answer::Unserved(Unserved::Leader(leader));
+            return ForwardResult::Unserved(Unserved::NotLeader(leader));
         }
         if let Some(reply) = self.follower_read(deadline).await {
-            return Answer::Reply(reply);
+            return ForwardResult::Reply(reply);
         }
         let is_guess = leader.is_none();
         let Some(leader) = self.forward_target(leader) else {
-            return Answer::Unserved(Unserved::Leader(None));
+            return ForwardResult::Unserved(Unserved::NotLeader(None));
         };
         // `MOVED` tells the client that nothing was done, so a write that may be in a log is
         // forwarded under its request id instead. Nor is the client redirected if the target is a
@@ -260,7 +266,7 @@ impl RetryLoop {
             && !may_bounce_back
             && let Some(moved) = self.moved(leader)
         {
-            return Answer::Reply(moved);
+            return ForwardResult::Reply(moved);
         }
         self.forward(leader, deadline).await
     }
@@ -268,7 +274,7 @@ impl RetryLoop {
     /// Makes one attempt on this node, without waiting.
     fn attempt(&mut self) -> Attempt {
         self.restart_interval();
-        self.request.is_behind = self.is_write && self.has_earlier_write();
+        self.request.has_earlier_write = self.is_write && self.has_earlier_write();
         self.client.local.attempt(&self.request)
     }
 
@@ -282,7 +288,7 @@ impl RetryLoop {
         let attempt_result = pin!(self.client.local.lead(&self.request, attempt));
         match runtime::timeout(Duration::from_micros(remaining_us), attempt_result).await {
             Ok(result) => result,
-            Err(_) => Err(Unserved::Unsure),
+            Err(_) => Err(Unserved::OutcomeUnknown),
         }
     }
 
@@ -301,7 +307,7 @@ impl RetryLoop {
         let last_remote_reply_us = caller.order.last_remote_reply_us();
         self.restart_interval(); // The attempt as leader may have taken a while to fail.
         let read_set = self.client.local.current_read_set(&self.request);
-        let reading = self.client.follower_reads.read_as_replica(
+        let reading = self.client.follower_reads.try_follower_read(
             &self.request,
             last_remote_reply_us,
             deadline,
@@ -310,7 +316,8 @@ impl RetryLoop {
         if self.client.local.has_changed_since(&self.request, &read_set) {
             // The reply is at least as new as all earlier replies of this replica, but may be older
             // than one that a remote leader has sent in the meantime.
-            let has_remote_reply = self.has_remote_reply() && !planted(Bug::CaughtUpTakenForNew);
+            let has_remote_reply =
+                self.has_remote_reply() && !planted(Bug::ReplicaReplyTreatedAsFresh);
             if has_remote_reply { self.extend_interval() } else { self.restart_interval() }
         }
         Some(reply)
@@ -340,7 +347,7 @@ impl RetryLoop {
             Task::Command(owned) => {
                 let arguments = owned.arguments();
                 let command = evenkeel_wire::command::parse(&arguments).ok()?;
-                *slots_named(&command).first()?
+                *key_slots(&command).first()?
             }
             Task::Transaction { commands, watches } => {
                 let slot = transaction_slot(commands, watches).ok()?;
@@ -348,13 +355,13 @@ impl RetryLoop {
             }
             Task::Versions(keys) => slots::slot(keys.first()?),
             // These tasks are always forwarded.
-            Task::Flush { .. }
+            Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::OpenSession { .. }
-            | Task::Place(_)
+            | Task::ChangePlacement(_)
             | Task::Transfer(_)
             | Task::Describe
-            | Task::Progress
+            | Task::ReadIndex
             | Task::BackupBegin { .. }
             | Task::BackupNext { .. }
             | Task::BackupEnd { .. }
@@ -366,12 +373,14 @@ impl RetryLoop {
     }
 
     /// Forwards the request to the presumed leader.
-    async fn forward(&mut self, leader: ReplicaId, deadline: u64) -> Answer {
+    async fn forward(&mut self, leader: ReplicaId, deadline: u64) -> ForwardResult {
         count(&self.client.forwarded);
         self.restart_interval(); // The local attempt may have taken a while to fail.
         let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
         let answer = match forwarded.await {
-            (Answer::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => Answer::Lost,
+            (ForwardResult::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => {
+                ForwardResult::Lost
+            }
             (answer, is_late) => {
                 let is_delayed = !self.is_write && buggify_sometimes(BuggifyPoint::AnswerLate);
                 if is_delayed {
@@ -384,14 +393,14 @@ impl RetryLoop {
                 answer
             }
         };
-        let served_by = matches!(answer, Answer::Reply(_)).then_some(leader);
+        let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
         if let (Some(caller), Some(_)) = (&self.caller, served_by) {
             caller.order.record_remote_reply();
         }
         self.client.client_sessions.borrow_mut()[self.request.group as usize].leader = served_by;
         // Only these two replies guarantee that the other node did not log the request.
         let had_no_effect =
-            matches!(answer, Answer::Unserved(Unserved::Leader(_) | Unserved::NoSession));
+            matches!(answer, ForwardResult::Unserved(Unserved::NotLeader(_) | Unserved::NoSession));
         self.may_be_logged |= !had_no_effect;
         answer
     }
@@ -400,9 +409,9 @@ impl RetryLoop {
     /// succeeded.
     async fn assign_request_id(&mut self, deadline: u64) -> bool {
         let group = self.request.group;
-        self.request.stamp =
+        self.request.request_id =
             self.client.client_sessions.borrow_mut()[group as usize].next_request_id();
-        if self.request.stamp.is_some() {
+        if self.request.request_id.is_some() {
             return true;
         }
         if self.client.client_sessions.borrow()[group as usize].is_opening {
@@ -420,14 +429,14 @@ impl RetryLoop {
             let mut client_sessions = self.client.client_sessions.borrow_mut();
             let client_session = &mut client_sessions[group as usize];
             client_session.session = Some(id as u64);
-            self.request.stamp = client_session.next_request_id();
+            self.request.request_id = client_session.next_request_id();
         }
-        self.request.stamp.is_some()
+        self.request.request_id.is_some()
     }
 
     /// Releases the request id, which will not be sent again.
     fn release_request_id(&mut self) {
-        if let Some(request_id) = self.request.stamp.take() {
+        if let Some(request_id) = self.request.request_id.take() {
             self.client.client_sessions.borrow_mut()[self.request.group as usize]
                 .complete(request_id);
         }
@@ -436,7 +445,7 @@ impl RetryLoop {
     /// Handles a session that the group no longer knows. Returns "outcome unknown" if the write may
     /// have been applied, or `None` if it can be retried in a new session.
     fn handle_unknown_session(&mut self) -> Option<Reply> {
-        let session = self.request.stamp?.session;
+        let session = self.request.request_id?.session;
         self.release_request_id();
         self.client.client_sessions.borrow_mut()[self.request.group as usize].forget(session);
         self.may_be_logged.then(|| timed_out(true))
@@ -461,9 +470,9 @@ impl RetryLoop {
         self.permit.as_ref().is_some_and(Permit::has_earlier_reads)
     }
 
-    /// See `Permit::reads_before`.
-    fn reads_before(&self) -> Option<oneshot::Receiver<()>> {
-        self.permit.as_ref().and_then(Permit::reads_before)
+    /// See `Permit::wait_for_earlier_reads`.
+    fn wait_for_earlier_reads(&self) -> Option<oneshot::Receiver<()>> {
+        self.permit.as_ref().and_then(Permit::wait_for_earlier_reads)
     }
 
     /// Buffers a reply until the earlier reads have finished.
@@ -505,7 +514,7 @@ impl RetryLoop {
     /// Extends the read interval to now: the reply may reflect any state since the interval began.
     fn extend_interval(&mut self) {
         self.interval.end = self.tick();
-        if planted(Bug::LateTakenForNew) {
+        if planted(Bug::LateReplyTreatedAsFresh) {
             self.interval.start = self.interval.end;
         }
     }

@@ -39,7 +39,7 @@ impl LocalExecutor {
     pub(crate) fn read_set(&self, request: &Request, attempt: &Attempt) -> ReadSet {
         match attempt {
             Attempt::Confirming(_) => ReadSet::Unknown,
-            Attempt::Fetch(_) | Attempt::Proposed { .. } if request.stamp.is_none() => {
+            Attempt::Fetch(_) | Attempt::Proposed { .. } if request.request_id.is_none() => {
                 match self.groups.get(request.group).lease_holds(now()) {
                     true => self.current_read_set(request),
                     false => ReadSet::Unknown,
@@ -62,7 +62,12 @@ impl LocalExecutor {
         };
         let version = |key| match is_unknown(slots::slot(key), key) {
             true => Version::AsOf(machine.applied.0),
-            false => Version::Exact(watch_token(&store, &machine.vanished, key, machine.time_ms)),
+            false => Version::Exact(watch_token(
+                &store,
+                &machine.delete_watermarks,
+                key,
+                machine.time_ms,
+            )),
         };
         let versions: Box<[Version]> = command::keys(&command).map(version).collect();
         // A command over all keys names none.

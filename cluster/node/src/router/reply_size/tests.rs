@@ -4,7 +4,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::*;
 use crate::api::Execution;
-use crate::command::{refuse_transaction, reply_too_large};
+use crate::command::{check_transaction_reply_size, reply_too_large};
 use crate::common;
 use crate::pipeline::PipelineOrder;
 use crate::server::Node;
@@ -23,7 +23,7 @@ fn a_transaction_is_refused_if_its_reply_would_be_too_large() {
     let is_refused = |first: &str, size_before: usize| {
         let first = first.replace("LARGE", &large).replace("HALF", &half);
         let lines: Vec<&str> = [&first[..]].into_iter().chain(["GET k"; 16]).collect();
-        refuse_transaction(&transaction(&lines), |_| size_before).is_some()
+        check_transaction_reply_size(&transaction(&lines), |_| size_before).is_some()
     };
     for (first, size_before, expected) in [
         ("GET other", 100, false),
@@ -43,12 +43,15 @@ fn a_transaction_is_refused_if_its_reply_would_be_too_large() {
         assert_eq!(is_refused(first, size_before), expected, "{first} after {size_before}");
     }
     // `GETRANGE` counts only the requested range.
-    let parts = |line| refuse_transaction(&transaction(&[line; 17]), |_| VALUE_SIZE_MAX).is_some();
+    let parts = |line| {
+        check_transaction_reply_size(&transaction(&[line; 17]), |_| VALUE_SIZE_MAX).is_some()
+    };
     assert!(!parts("GETRANGE k 0 99") && !parts("GETRANGE k -9 -1") && parts("GETRANGE k 0 -1"));
     let lines =
         [format!("SET a {large}"), "COPY a k".to_owned(), format!("MGET{}", " k".repeat(16))];
     assert!(
-        refuse_transaction(&transaction(&lines.each_ref().map(|line| &line[..])), |_| 0).is_some()
+        check_transaction_reply_size(&transaction(&lines.each_ref().map(|line| &line[..])), |_| 0)
+            .is_some()
     );
 }
 

@@ -17,7 +17,7 @@ impl SnapshotReceiver {
     /// other replicas has all entries up to `commit`.
     ///
     /// Does nothing if this replica has accepted a later entry, is the leader, or is in use.
-    pub(crate) async fn give_up(&self, number: u32, commit: LogIndex) {
+    pub(crate) async fn discard_replica(&self, number: u32, commit: LogIndex) {
         if self.context.is_closing() || self.is_in_use(number) {
             return;
         }
@@ -48,12 +48,12 @@ impl SnapshotReceiver {
                 commit: LogIndex(0),
             };
             // Tell the observer before the append: from here on, a restart may find no data.
-            observe(self.context.replica(), number, || Fact::GivenUp);
+            observe(self.context.replica(), number, || Fact::DataDiscarded);
             (state.append(&self.storage, number), machine, recovered)
         };
-        self.storage.flushed(sequence).await;
+        self.storage.wait_durable(sequence).await;
         // Tell it again, because earlier accepts may have been reported durable during the flush.
-        observe(self.context.replica(), number, || Fact::GivenUp);
+        observe(self.context.replica(), number, || Fact::DataDiscarded);
         if self.clear_shard(number).await.is_none() {
             return;
         }

@@ -59,7 +59,7 @@ impl SnapshotReceiver {
 
     /// Handles an abandoned snapshot. If space is low, starts to make space for the next attempt.
     pub(super) fn note_abandoned(self: &Rc<Self>, inbound: &Inbound) {
-        if !self.quota.is_low_on_space() || planted(Bug::ArrivalsCrowd) {
+        if !self.quota.is_low_on_space() || planted(Bug::SnapshotSpaceNotReserved) {
             return;
         }
         let (number, index) = (inbound.begin.shard, LogIndex(inbound.begin.slot));
@@ -85,7 +85,7 @@ impl SnapshotReceiver {
     pub(crate) fn plan_compaction(&self, corrupt_segments: &BTreeSet<u32>) -> Option<Plan> {
         let wanted = Some(self.reservation.headroom_wanted.get()).filter(|wanted| *wanted != 0)?;
         let (engine, store) = (self.storage.engine(), self.storage.store());
-        let missing = wanted.saturating_sub(self.quota.room().to_put);
+        let missing = wanted.saturating_sub(self.quota.headroom().to_put);
         if missing == 0 || FAILED_CYCLES_MAX <= self.reservation.failed_cycles.get() {
             // Retired segments become free space when their pins are released.
             self.reservation.finish(0 < missing && engine.retired_count() == 0);
@@ -99,7 +99,7 @@ impl SnapshotReceiver {
             missing,
         );
         if victims.is_empty() {
-            self.reservation.note_futile();
+            self.reservation.note_failed_cycle();
             return None; // The regular planner may still find a plan.
         }
         Some(Plan { victims, is_short: self.quota.is_low_on_space(), ..Plan::default() })
@@ -126,8 +126,8 @@ impl SnapshotReceiver {
     }
 
     /// Records a compaction cycle for a snapshot that gained no space.
-    pub(crate) fn note_futile(&self) {
-        self.reservation.note_futile();
+    pub(crate) fn note_failed_cycle(&self) {
+        self.reservation.note_failed_cycle();
     }
 
     /// Discards the shard's old keys if a snapshot at `index` covers all that this replica has
@@ -138,7 +138,7 @@ impl SnapshotReceiver {
             (group.machine().applied, group.core().status().last)
         };
         if LogIndex(0) < applied && last < index {
-            self.give_up(number, last).await;
+            self.discard_replica(number, last).await;
             self.reservation.request(headroom);
         }
     }
@@ -150,7 +150,7 @@ impl SpaceReservation {
     }
 
     /// Counts a cycle that gained no space or could not be planned.
-    fn note_futile(&self) {
+    fn note_failed_cycle(&self) {
         self.failed_cycles.set(self.failed_cycles.get() + 1);
     }
 

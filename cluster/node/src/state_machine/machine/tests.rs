@@ -7,7 +7,7 @@ use crate::encoding::entry::{Conditions, RequestId, encode};
 
 /// Returns the term of `replica` in `round`, which began at the log index `opening`.
 fn term(round: u64, replica: u64, opening: u64) -> LeaderTerm {
-    LeaderTerm { ballot: Ballot { round, replica: ReplicaId(replica) }, opening }
+    LeaderTerm { ballot: Ballot { round, replica: ReplicaId(replica) }, start_index: opening }
 }
 
 /// Returns a write of `x` on the condition that `x` has the version `relies_on`.
@@ -26,9 +26,9 @@ fn put(term_of_evaluation: LeaderTerm, conditions: Vec<(&[u8], u64)>, value: &[u
     let context = WriteContext {
         term_of_evaluation,
         time_ms: 1,
-        session: RequestId::default(),
+        request_id: RequestId::default(),
         reply: b"+OK\r\n",
-        conditions: Conditions::Given(&conditions),
+        conditions: Conditions::Borrowed(&conditions),
     };
     let mut batch = BatchBuilder::new(&context.encode());
     batch.put(b"x", value, 0);

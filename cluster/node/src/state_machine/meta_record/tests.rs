@@ -10,7 +10,7 @@ fn records_round_trip_and_truncated_ones_are_rejected() {
     machine.sessions.open(7);
     for record in [
         MetaRecord::Promised(ballot),
-        MetaRecord::Met { name: "node-2".to_string(), replica: ReplicaId(4) },
+        MetaRecord::KnownMember { name: "node-2".to_string(), replica: ReplicaId(4) },
         MetaRecord::Snapshot {
             id: 11,
             promised: ballot,

@@ -28,7 +28,7 @@ fn page(store: &Store, range: &KeyRange<'_>, examined_max: usize) -> Part {
     let mut merged = Part::default();
     for leader in 0..3 {
         let time_of = |slot| (slot % 3 == leader).then_some(1);
-        let part = look(store, range, examined_max, &Fetched::default(), time_of).unwrap();
+        let part = read_range(store, range, examined_max, &Fetched::default(), time_of).unwrap();
         let (groups, sent) = Part::decode(part.clone().encode([5, 7].into_iter(), range), range)
             .expect("an encoded part decodes");
         assert_eq!((groups, &sent), (vec![5, 7], &part));
@@ -100,15 +100,20 @@ fn large_values_make_short_pages() {
     }
     let all =
         KeyRange { min: Unbounded, max: Unbounded, reverse: false, count: 10, with_values: true };
-    let part = look(&store, &all, 10, &Fetched::default(), |_| Some(1)).unwrap();
+    let part = read_range(&store, &all, 10, &Fetched::default(), |_| Some(1)).unwrap();
     assert_eq!((part.items.len(), part.resume_key.as_deref()), (2, Some(&b"c"[..])));
     let keys = KeyRange { with_values: false, ..all };
-    assert_eq!(look(&store, &keys, 10, &Fetched::default(), |_| Some(1)).unwrap().items.len(), 4);
+    assert_eq!(
+        read_range(&store, &keys, 10, &Fetched::default(), |_| Some(1)).unwrap().items.len(),
+        4
+    );
     // Each part has two keys, and the merge keeps two of the four.
-    let one = look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 0).then_some(1));
+    let one =
+        read_range(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 0).then_some(1));
     let mut merged = one.unwrap();
     merged.merge(
-        look(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 1).then_some(1)).unwrap(),
+        read_range(&store, &all, 10, &Fetched::default(), |slot| (slot % 2 == 1).then_some(1))
+            .unwrap(),
         &all,
     );
     assert_eq!(merged, part);

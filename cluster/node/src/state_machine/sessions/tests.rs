@@ -8,10 +8,10 @@ fn request_id(session: u64, sequence: u64, acknowledged_below: u64) -> RequestId
 fn a_retried_write_gets_its_original_reply() {
     let mut sessions = Sessions::default();
     sessions.open(4);
-    assert_eq!(sessions.look(request_id(4, 1, 0)), Seen::New);
+    assert_eq!(sessions.lookup(request_id(4, 1, 0)), SessionLookup::New);
     sessions.applied(request_id(4, 1, 0), 5, b":1\r\n");
-    assert_eq!(sessions.look(request_id(4, 1, 0)), Seen::Applied(b":1\r\n".to_vec()));
-    assert_eq!(sessions.look(request_id(4, 2, 0)), Seen::New);
+    assert_eq!(sessions.lookup(request_id(4, 1, 0)), SessionLookup::Applied(b":1\r\n".to_vec()));
+    assert_eq!(sessions.lookup(request_id(4, 2, 0)), SessionLookup::New);
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn acknowledged_writes_are_forgotten_but_never_applied_again() {
     sessions.applied(request_id(4, 1, 0), 5, b"+OK\r\n");
     sessions.applied(request_id(4, 2, 2), 6, b"+OK\r\n");
     assert_eq!(sessions.sessions[&4].applied.len(), 1);
-    assert_eq!(sessions.look(request_id(4, 1, 0)), Seen::Applied(Vec::new()));
+    assert_eq!(sessions.lookup(request_id(4, 1, 0)), SessionLookup::Applied(Vec::new()));
 }
 
 #[test]
@@ -33,8 +33,8 @@ fn the_least_recently_used_session_is_evicted_and_reported_unknown() {
     sessions.applied(request_id(1, 1, 0), 5000, b"");
     sessions.open(6000);
     assert_eq!(sessions.sessions.len(), SESSION_COUNT_MAX);
-    assert_eq!(sessions.look(request_id(2, 1, 0)), Seen::NoSession);
-    assert_eq!(sessions.look(request_id(1, 1, 0)), Seen::Applied(Vec::new()));
+    assert_eq!(sessions.lookup(request_id(2, 1, 0)), SessionLookup::NoSession);
+    assert_eq!(sessions.lookup(request_id(1, 1, 0)), SessionLookup::Applied(Vec::new()));
 }
 
 /// Simulates 100 process runs that each leave about 100 replies and one write that never arrived,
@@ -51,11 +51,12 @@ fn old_sessions_keep_no_replies() {
     }
     (200_000..200_020).for_each(|index| sessions.open(index));
     assert_eq!(sessions.sessions[&1_000].applied.len(), 2, "only the writes after the gap remain");
-    let seen =
-        |session| [1, 97, 98, 99, 101].map(|number| sessions.look(request_id(session, number, 1)));
+    let seen = |session| {
+        [1, 97, 98, 99, 101].map(|number| sessions.lookup(request_id(session, number, 1)))
+    };
     let expected = |reply: &[u8]| {
-        let applied = || Seen::Applied(reply.to_vec());
-        [applied(), applied(), Seen::New, applied(), Seen::New]
+        let applied = || SessionLookup::Applied(reply.to_vec());
+        [applied(), applied(), SessionLookup::New, applied(), SessionLookup::New]
     };
     assert_eq!(seen(92_000), expected(b""));
     assert_eq!(seen(93_000), expected(b":1\r\n"));

@@ -36,7 +36,7 @@ fn write(view: &SnapshotView, store: &mut Store, version: u64, keys: &[(&str, bo
         }
     }
     let payload = batch.finish();
-    view.note(&Batch::decode(&payload).unwrap(), store);
+    view.save_pre_images(&Batch::decode(&payload).unwrap(), store);
     for (key, is_put) in keys {
         match is_put {
             true => put(store, key, version),
@@ -56,11 +56,11 @@ fn drain(view: &SnapshotView, store: &Store) -> BTreeMap<Bytes, u64> {
     let mut found = BTreeMap::new();
     loop {
         let entries = view.next(store, 100).expect("the view is valid");
-        if entries.is_empty() && view.is_over() {
+        if entries.is_empty() && view.is_finished() {
             return found;
         }
         for entry in entries {
-            assert_eq!(entry.home.0.offset, entry.version as u32 * 64, "wrong value pointer");
+            assert_eq!(entry.pointer.0.offset, entry.version as u32 * 64, "wrong value pointer");
             assert!(found.insert(entry.key, entry.version).is_none(), "duplicate key");
         }
     }
@@ -111,7 +111,7 @@ fn check_consistency(prefix: &str) {
     loop {
         let entries = view.next(&store, 200).unwrap();
         assert!(view.buffered.borrow().len() < 50);
-        if entries.is_empty() && view.is_over() {
+        if entries.is_empty() && view.is_finished() {
             break;
         }
         for entry in entries {
@@ -139,7 +139,7 @@ fn deleted_and_new_keys_are_processed_in_slices() {
     };
     let (mut store, empty) = (store(), view_at(0));
     write(&empty, &mut store, 1, &change(true));
-    assert_eq!((empty.next(&store, 100), empty.is_over()), (Some(Vec::new()), false));
+    assert_eq!((empty.next(&store, 100), empty.is_finished()), (Some(Vec::new()), false));
     assert_eq!(drain(&empty, &store).len(), 0);
     let full = view_at(1);
     write(&full, &mut store, 2, &change(false));
@@ -170,13 +170,13 @@ fn too_many_pre_images_invalidate_the_view() {
         // Keys created after the view need no pre-image.
         write(&view, &mut store, version, &[("new", true), (&format!("new-{version}"), true)]);
     }
-    assert!(!view.is_broken() && view.pre_image_bytes.get() == 0);
+    assert!(!view.is_invalidated() && view.pre_image_bytes.get() == 0);
     for (key_name, version) in all_keys.iter().zip(1_000..) {
         write(&view, &mut store, version, &[(key_name, true)]);
         // A second write to the same key needs no further pre-image.
         write(&view, &mut store, version, &[(key_name, true)]);
     }
-    assert!(view.is_broken() && view.next(&store, 100).is_none());
+    assert!(view.is_invalidated() && view.next(&store, 100).is_none());
     assert_eq!(view.pre_image_bytes.get(), 0);
 }
 

@@ -11,22 +11,24 @@ use evenkeel_wire::reply::Reply;
 use crate::command::{Request, Task, Unserved};
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
-use crate::transport::forward::Answer;
+use crate::transport::forward::ForwardResult;
 
-pub(super) fn from_outcome(outcome: ForwardOutcome) -> Answer {
+pub(super) fn from_outcome(outcome: ForwardOutcome) -> ForwardResult {
     match outcome {
-        ForwardOutcome::Reply(bytes) => Answer::Reply(reply::decode(&bytes)),
+        ForwardOutcome::Reply(bytes) => ForwardResult::Reply(reply::decode(&bytes)),
         ForwardOutcome::NotLeader(NotLeader { leader }) => {
-            Answer::Unserved(Unserved::Leader(leader.map(ReplicaId)))
+            ForwardResult::Unserved(Unserved::NotLeader(leader.map(ReplicaId)))
         }
-        ForwardOutcome::StaleEpoch(_) | ForwardOutcome::Busy(_) => Answer::Unserved(Unserved::Busy),
-        ForwardOutcome::UnknownSession(_) => Answer::Unserved(Unserved::NoSession),
-        ForwardOutcome::Failed(text) => Answer::Reply(Reply::error(text)),
+        ForwardOutcome::StaleEpoch(_) | ForwardOutcome::Busy(_) => {
+            ForwardResult::Unserved(Unserved::Busy)
+        }
+        ForwardOutcome::UnknownSession(_) => ForwardResult::Unserved(Unserved::NoSession),
+        ForwardOutcome::Failed(text) => ForwardResult::Reply(Reply::error(text)),
     }
 }
 
 pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forward {
-    let request_id = request.stamp.unwrap_or_default();
+    let request_id = request.request_id.unwrap_or_default();
     let mut forward = Forward {
         id,
         map_epoch,
@@ -47,7 +49,7 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
                 |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
             forward.watches = watches.iter().map(watch).collect();
         }
-        Task::Flush { upto, from } => {
+        Task::FlushDb { upto, from } => {
             (forward.flush_upto, forward.flush_from) = (Some(upto.0), *from);
             forward
                 .commands
@@ -59,10 +61,10 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         }
         Task::Versions(keys) => forward.versions_of.clone_from(keys),
         Task::OpenSession { nonce } => forward.open_session = Some(*nonce),
-        Task::Place(command) => forward.placement = Some(command.clone()),
+        Task::ChangePlacement(command) => forward.placement = Some(command.clone()),
         Task::Transfer(to) => forward.transfer = Some(to.map_or(0, |to| to.0)),
         Task::Describe => forward.describe = true,
-        Task::Progress => forward.progress = true,
+        Task::ReadIndex => forward.progress = true,
         Task::BackupBegin { id } => forward.backup_begin = Some(*id),
         Task::BackupNext { id, index } => {
             forward.backup_next = Some(BackupPart { id: *id, index: *index });
@@ -90,13 +92,13 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     let task = if let Some(nonce) = forward.open_session {
         Task::OpenSession { nonce }
     } else if let Some(command) = forward.placement {
-        Task::Place(command)
+        Task::ChangePlacement(command)
     } else if let Some(to) = forward.transfer {
         Task::Transfer(Some(ReplicaId(to)).filter(|to| *to != ReplicaId(0)))
     } else if forward.describe {
         Task::Describe
     } else if forward.progress {
-        Task::Progress
+        Task::ReadIndex
     } else if let Some(id) = forward.backup_begin {
         Task::BackupBegin { id }
     } else if let Some(BackupPart { id, index }) = forward.backup_next {
@@ -106,7 +108,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else if let Some(Watch { key, version }) = forward.value_of {
         Task::Value { key, version }
     } else if let Some(upto) = forward.flush_upto {
-        Task::Flush { upto: LogIndex(upto), from: forward.flush_from }
+        Task::FlushDb { upto: LogIndex(upto), from: forward.flush_from }
     } else if !forward.versions_of.is_empty() {
         Task::Versions(forward.versions_of)
     } else if forward.transaction {
@@ -120,8 +122,8 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         return None;
     };
     Some(Request {
-        stamp: request_id,
-        is_copy: forward.is_copy,
+        request_id: request_id,
+        is_retry: forward.is_copy,
         ..Request::new(forward.shard, task)
     })
 }

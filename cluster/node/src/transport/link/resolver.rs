@@ -78,7 +78,7 @@ impl Peers {
         for link in self.links.borrow().iter().filter(|link| link.connected.get()) {
             let hello = self.hello(&link.name);
             if !hello.peer_address.is_empty() {
-                self.ask(&link.name, &Frame::Hello(hello));
+                self.send_by_name(&link.name, &Frame::Hello(hello));
             }
         }
     }

@@ -62,7 +62,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
             }
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
             let answer = retry_loop.try_once(runtime::clock::monotonic_us() + 1_000_000).await;
-            assert!(matches!(answer, Answer::Reply(reply) if reply == Reply::bulk("value")));
+            assert!(matches!(answer, ForwardResult::Reply(reply) if reply == Reply::bulk("value")));
             assert_eq!(retry_loop.interval.start < meanwhile, has_remote_reply);
         }
     });
