@@ -15,7 +15,7 @@ fn reencode(mut bytes: &[u8]) -> Result<Vec<u8>, Damage> {
             (Frame::Part(shard, entries), Some(writer)) => {
                 let mut part = PartBuilder::new(shard);
                 for entry in entries.iter() {
-                    if !part.has_room(entry.key.len(), entry.value.len()) {
+                    if !part.has_space(entry.key.len(), entry.value.len()) {
                         return Ok(Vec::new()); // The part is larger than our writer produces.
                     }
                     part.push(&entry);
@@ -55,7 +55,7 @@ fn file(bytes: &[u8]) -> Vec<u8> {
     for (shard, bytes) in (0..).zip([&bytes[..bytes.len() / 2], &bytes[bytes.len() / 2..]]) {
         let mut part = PartBuilder::new(shard);
         for key in bytes.chunks(7) {
-            if part.has_room(key.len(), bytes.len().min(32)) {
+            if part.has_space(key.len(), bytes.len().min(32)) {
                 let value = &bytes[..bytes.len().min(32)];
                 part.push(&Entry { key, value, expires_at_ms: u64::from(key[0]) });
             }

@@ -16,7 +16,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((&list_size, rest)) = input.split_first() else { return };
     let Some((list, page)) = rest.split_at_checked(list_size.into()) else { return };
     let _may_be_none = store().adopt_pages(&SLOTS, list);
-    let _may_be_none = store().unshelve_page(page);
+    let _may_be_none = store().reload_page(page);
     let mut store = store();
     if store.restore_page(page).is_none() {
         return;
@@ -25,7 +25,7 @@ fuzz_target!(|input: &[u8]| {
     let mut other = self::store();
     for (key, (version, expires_at_ms, size, pointer)) in &known {
         let pointer = pointer.expect("a restored key has a value location");
-        other.put_away(slot_of(key), key, *size, *version, *expires_at_ms, pointer);
+        other.put_pointer(slot_of(key), key, *size, *version, *expires_at_ms, pointer);
     }
     let mut pages = BTreeMap::new();
     let append = &mut |page: &[u8]| {
@@ -61,7 +61,7 @@ fn store() -> Store {
 fn all_keys(store: &Store) -> BTreeMap<Vec<u8>, (u64, u64, u32, Option<(Location, u32)>)> {
     let keys = SLOTS.flat_map(|slot| store.keys_in(slot).map(move |key| (slot, key)));
     let keys = keys.map(|(slot, (key, found))| {
-        let pointer = store.home(slot, key);
+        let pointer = store.value_pointer(slot, key);
         (key.to_vec(), (found.version, found.expires_at_ms, found.size, pointer))
     });
     keys.collect()

@@ -11,7 +11,7 @@ use evenkeel_engine::disk::memory::{MemoryDisk, finish};
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 use evenkeel_engine::keys::{Encryption, RootKey, Seed};
 use evenkeel_engine::{
-    Engine, Event, Identity, Location, Options, Record, RecordKind, Replay, Vicinity,
+    ApproximateLocation, Engine, Event, Identity, Location, Options, Record, RecordKind, Replay,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -81,7 +81,8 @@ fn check_reads(disk: &MemoryDisk, encoding: usize, changes: &[Change]) {
     let mut wanted = BTreeMap::new();
     for (position, location) in found.1 {
         let Location { segment, offset, size } = location;
-        let near = Vicinity { segment, offset: offset / 16 * 16, size_max: size + size / 8 };
+        let near =
+            ApproximateLocation { segment, offset: offset / 16 * 16, size_max: size + size / 8 };
         wanted
             .extend([engine.read(location), engine.locate(near)].map(|ticket| (ticket, position)));
     }

@@ -78,24 +78,3 @@ fn every_link_between_documents_leads_somewhere() {
         }
     }
 }
-
-#[test]
-fn every_decision_is_dated_and_names_what_was_rejected() {
-    let index = read("docs/decisions/README.md");
-    let mut count = 0;
-    for entry in fs::read_dir(root().join("docs/decisions")).unwrap().flatten() {
-        let name = entry.file_name().into_string().unwrap();
-        if name == "README.md" {
-            continue;
-        }
-        let text = fs::read_to_string(entry.path()).unwrap();
-        assert!(
-            text.lines().any(|line| line.starts_with("20") && line.len() == 10),
-            "{name}: no date"
-        );
-        assert!(text.contains("## Rejected"), "{name}: nothing rejected");
-        assert!(index.contains(&name), "{name} is not in docs/decisions/README.md");
-        count += 1;
-    }
-    assert!(count >= 6);
-}

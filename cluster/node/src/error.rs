@@ -1,4 +1,4 @@
-//! Errors that prevent a node from starting.
+//! Errors that prevent a node from starting, or end it.
 
 use evenkeel_engine::EngineError;
 
@@ -67,4 +67,54 @@ pub enum NodeError {
          the data directory"
     )]
     CacheDisk(#[source] EngineError),
+
+    /// The first start ended before anything was stored. The operator must empty the directory.
+    #[error(
+        "the data directory (`node.dir`) was abandoned during initialization and holds no data: empty it"
+    )]
+    Abandoned,
+}
+
+/// The reason why a running node ends its process.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FatalError {
+    /// A record that the node must write was refused, so its promises can no longer be kept.
+    #[error("cannot append to the log: {0}")]
+    Append(EngineError),
+
+    /// A write or a flush failed.
+    #[error("the disk failed: {0}")]
+    Disk(EngineError),
+
+    /// Keys that are not in memory cannot be read back. The next start repairs the shard.
+    #[error(
+        "the disk failed: {count} spilled keys of shard {shard} cannot be read from their records \
+         or from the index pages"
+    )]
+    UnreadableKeys {
+        /// The shard.
+        shard: u32,
+        /// The number of keys.
+        count: usize,
+    },
+
+    /// Index pages that were intact at startup cannot be read again.
+    #[error("the disk failed: the index of shard {shard} cannot be read")]
+    UnreadableIndex {
+        /// The shard.
+        shard: u32,
+    },
+
+    /// The placement map no longer has this node. A restart does not help.
+    #[error(
+        "node `{name}` was removed from the cluster (placement map of epoch {epoch}); to rejoin, \
+         empty its data directory and run `evenkeel cluster join {name}`"
+    )]
+    Removed {
+        /// The node's name.
+        name: String,
+        /// The epoch of the map.
+        epoch: u64,
+    },
 }

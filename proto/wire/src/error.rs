@@ -1,11 +1,11 @@
 //! Typed errors of a request, and their form in a reply.
 //!
-//! An error reply is the fixed prefix of its [`ErrorKind`] followed by a detail for people. This
-//! module is the only place that reads the prefix. Other code decides by [`ErrorKind`] and
+//! An error reply is a detail for people between the fixed prefix and suffix of its [`ErrorKind`].
+//! This module is the only place that reads them. Other code decides by [`ErrorKind`] and
 //! [`Outcome`], so a detail can be reworded freely.
 //!
-//! **Invariant.** The prefixes are part of the protocol and never change. Nodes of different
-//! releases pass error replies to each other.
+//! **Invariant.** Prefixes and suffixes are part of the protocol and never change. Nodes of
+//! different releases pass error replies to each other.
 
 use alloc::string::String;
 use core::fmt;
@@ -19,13 +19,14 @@ pub enum ErrorKind {
     /// The request is invalid: wrong syntax, an unsupported command, or past a limit. This is also
     /// the kind of every error reply that has no other known prefix.
     Rejected,
-    /// An admin command is valid, but the cluster's current state does not allow it. A client sees
-    /// `ERR`, which decodes as `Rejected`.
+    /// An admin command is valid, but the cluster's current state does not allow it.
     FailedPrecondition,
     /// An admin command was begun and did not finish in time. It may still finish.
     Incomplete,
     /// The keys are not all in one hash slot.
     CrossSlot,
+    /// `EXEC` was refused because a queued command was invalid.
+    TransactionAborted,
     /// Another node leads the shard. The detail is the hash slot and that node's address.
     Moved,
     /// A change of the placement map was made for an older map. The detail is the current epoch.
@@ -76,8 +77,9 @@ pub struct RequestError {
 }
 
 impl ErrorKind {
-    /// The kinds that a reply can express. No prefix here begins with another one.
-    const DECODABLE: [ErrorKind; 15] = [
+    /// Every kind but `Rejected`, which is the default.
+    const DECODABLE: [ErrorKind; 18] = [
+        ErrorKind::TransactionAborted,
         ErrorKind::CrossSlot,
         ErrorKind::Moved,
         ErrorKind::StaleEpoch,
@@ -93,13 +95,15 @@ impl ErrorKind {
         ErrorKind::ReplyLost,
         ErrorKind::ReplyTooLarge,
         ErrorKind::InvalidPeerReply,
+        ErrorKind::FailedPrecondition,
+        ErrorKind::Incomplete,
     ];
 
     /// The kind of an error reply with this text.
     pub fn of(text: &str) -> ErrorKind {
-        let matching =
-            ErrorKind::DECODABLE.into_iter().find(|kind| text.starts_with(kind.prefix()));
-        matching.unwrap_or(ErrorKind::Rejected)
+        let matches =
+            |kind: &ErrorKind| text.starts_with(kind.prefix()) && text.ends_with(kind.suffix());
+        ErrorKind::DECODABLE.into_iter().find(matches).unwrap_or(ErrorKind::Rejected)
     }
 
     /// How an error reply of this kind begins.
@@ -107,6 +111,7 @@ impl ErrorKind {
         match self {
             ErrorKind::Rejected | ErrorKind::FailedPrecondition | ErrorKind::Incomplete => "ERR ",
             ErrorKind::CrossSlot => "CROSSSLOT ",
+            ErrorKind::TransactionAborted => "EXECABORT ",
             ErrorKind::Moved => "MOVED ",
             ErrorKind::StaleEpoch => "STALE ",
             ErrorKind::NoLeader => "CLUSTERDOWN ",
@@ -124,12 +129,22 @@ impl ErrorKind {
         }
     }
 
+    /// How an error reply of this kind ends. It tells apart kinds that have the same prefix.
+    pub const fn suffix(self) -> &'static str {
+        match self {
+            ErrorKind::FailedPrecondition => " (nothing was changed)",
+            ErrorKind::Incomplete => " (the outcome is unknown)",
+            _ => "",
+        }
+    }
+
     /// What a request that failed in this way did to the data.
     pub const fn outcome(self) -> Outcome {
         match self {
             ErrorKind::Rejected
             | ErrorKind::FailedPrecondition
             | ErrorKind::CrossSlot
+            | ErrorKind::TransactionAborted
             | ErrorKind::Moved
             | ErrorKind::StaleEpoch
             | ErrorKind::NoLeader
@@ -168,7 +183,10 @@ impl ErrorKind {
 
     /// An error of this kind. `detail` directly follows the prefix.
     pub fn error(self, detail: impl fmt::Display) -> RequestError {
-        RequestError { kind: self, text: alloc::format!("{}{detail}", self.prefix()) }
+        RequestError {
+            kind: self,
+            text: alloc::format!("{}{detail}{}", self.prefix(), self.suffix()),
+        }
     }
 
     /// An error reply of this kind.
@@ -194,9 +212,10 @@ impl RequestError {
         self.kind.outcome()
     }
 
-    /// The text after the prefix, or all of it if the error code is not one of ours.
+    /// The text between prefix and suffix, or all of it if the error code has no kind of its own.
     pub fn detail(&self) -> &str {
-        self.text.strip_prefix(self.kind.prefix()).unwrap_or(&self.text)
+        let rest = self.text.strip_prefix(self.kind.prefix());
+        rest.and_then(|rest| rest.strip_suffix(self.kind.suffix())).unwrap_or(&self.text)
     }
 }
 

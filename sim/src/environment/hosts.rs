@@ -13,7 +13,7 @@ use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 use evenkeel_engine::store::Eviction;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_node::config::{ClusterConfig, ClusterMode, Endpoint, Member, NodeConfig};
-use evenkeel_node::error::NodeError;
+use evenkeel_node::error::{FatalError, NodeError};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::record::{CompactDetail, record_compact};
@@ -268,7 +268,7 @@ fn handle_start_error(world: &Rc<World>, index: NodeIndex, error: &NodeError) {
             | NodeError::Foreign { .. }
     );
     // Do what the error message tells the operator: wipe the data directory and join as a new node.
-    let has_lost_bootstrap = host.has_lost_flush.get() && text.contains("was abandoned");
+    let has_lost_bootstrap = host.has_lost_flush.get() && matches!(error, NodeError::Abandoned);
     let never_bootstrapped = host.starts_on_this_disk.get() == 0 || has_lost_bootstrap;
     if never_bootstrapped || (is_damage && host.is_damaged.get()) {
         replace_disk(world, index);
@@ -345,6 +345,8 @@ async fn handle_exits(world: Rc<World>) {
         let index = world.hosts.iter().position(|host| host.id.get() == Some(&failure.node));
         let Some(index) = index else { continue };
         world.note(&format!("{} exited: {}", node_name(index), failure.reason));
+        let error = failure.error();
+        let fatal = error.as_ref().and_then(|error| error.downcast_ref::<FatalError>());
         let fills_up = |planned: &Planned| {
             let fault = &planned.fault;
             matches!(
@@ -355,7 +357,14 @@ async fn handle_exits(world: Rc<World>) {
         // Generated faults can leave a device too full even for a promise; scenario files never do.
         let has_free_space =
             world.plan.written.is_some() || !world.plan.faults.iter().any(fills_up);
-        if has_free_space && failure.reason.contains("the log is full") {
+        let is_full = matches!(
+            fatal,
+            Some(
+                FatalError::Append(EngineError::Full { .. })
+                    | FatalError::Disk(EngineError::Full { .. })
+            )
+        );
+        if has_free_space && is_full {
             // With a log size limit, client writes and replicated data are refused long before.
             let claim = format!("{} exited: {}", node_name(index), failure.reason);
             world.fail("room", claim, Vec::new());
@@ -365,7 +374,11 @@ async fn handle_exits(world: Rc<World>) {
             matches!(planned.fault, Fault::DiskErrors { .. } | Fault::DiskLies { .. })
         };
         let is_intact = !host.is_damaged.get() && !world.plan.faults.iter().any(breaks_reads);
-        if is_intact && failure.reason.contains("cannot be read") {
+        let is_unreadable = matches!(
+            fatal,
+            Some(FatalError::UnreadableKeys { .. } | FatalError::UnreadableIndex { .. })
+        );
+        if is_intact && is_unreadable {
             let claim = format!(
                 "{} exited although its disk is intact: {}",
                 node_name(index),
@@ -373,7 +386,7 @@ async fn handle_exits(world: Rc<World>) {
             );
             world.fail("names", claim, Vec::new());
         }
-        host.was_removed.set(failure.reason.contains("was removed from the cluster"));
+        host.was_removed.set(matches!(fatal, Some(FatalError::Removed { .. })));
         world.cut_power(index, Tearing::Shuffled);
         if simulated::is_running(failure.node) {
             // The supervisor has already restarted the node, and that process just lost its disk.

@@ -35,14 +35,14 @@ pub(crate) async fn inject(world: &Rc<World>, fault: Fault) {
             readdress(world, &moves, down, Kind::NewAddresses).await;
         }
         Fault::Names { node, answers, lasts } => {
-            let trouble = match answers {
+            let fault = match answers {
                 DnsFault::Stale => dns::Fault::Stale,
                 DnsFault::Unknown => dns::Fault::Unknown,
                 DnsFault::Silent => dns::Fault::Silent,
             };
-            let window = names::begin(trouble, node.map(|node| world.id(node)));
+            let window = dns::begin(fault, node.map(|node| world.id(node)));
             wait(world, lasts).await;
-            world.record_effect(answers.kind(), names::end(window));
+            world.record_effect(answers.kind(), dns::end(window));
         }
         Fault::SwapDisks { left, right, lasts } => swap_disks(world, left, right, lasts).await,
         Fault::SlowProcessor { node, turn, lasts } => {

@@ -2,6 +2,7 @@
 //! transfers, membership changes and `CLIENT KILL`. A command may succeed or be refused for an
 //! expected reason.
 
+use evenkeel_wire::error::ErrorKind;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -140,13 +141,11 @@ async fn send_command(number: u32, node: NodeIndex, words: Vec<String>, kind: Op
 /// Returns true for refusals that faults can cause: a timeout, no leader, a failed transfer, or a
 /// target that is not a voter, is still a voter or has been removed.
 fn is_expected(refusal: &str) -> bool {
-    let late = ["TIMEOUT ", "CLUSTERDOWN "].iter().any(|code| refusal.starts_with(code));
-    late || refusal.contains("has no vote")
-        || refusal.contains("is still led by")
-        || refusal.contains("still votes on")
-        || refusal.contains("can be reached from here")
-        || refusal.contains("drain it first")
-        || refusal.contains("has no leader")
-        || refusal.contains("no node is called")
-        || refusal.contains("nobody else can lead it")
+    matches!(
+        ErrorKind::of(refusal),
+        ErrorKind::Timeout
+            | ErrorKind::NoLeader
+            | ErrorKind::FailedPrecondition
+            | ErrorKind::Incomplete
+    )
 }

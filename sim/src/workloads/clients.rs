@@ -195,7 +195,7 @@ pub fn keeps_session(world: &impl ClientContext, outcome: Option<&Outcome>) -> b
 /// Returns the target of a `MOVED` reply. Such a reply means that the request had no effect.
 pub fn moved_to(world: &impl ClientContext, outcome: &Outcome) -> Option<NodeIndex> {
     let Outcome::Refused(reason) = outcome else { return None };
-    let address: SocketAddr = reason.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok()?;
+    let address = evenkeel_client::cluster::moved_to(reason)?;
     (0..world.plan().node_count).find(|node| world.client_address(*node) == address)
 }
 

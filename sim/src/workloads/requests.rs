@@ -4,6 +4,7 @@
 //! **Invariant.** Every value is unique within a run (a client number and a counter), so a value
 //! that is read identifies its write.
 
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::checkers::history::Outcome;
@@ -294,24 +295,23 @@ pub fn check_errors(replies: &[Reply]) -> Result<(), String> {
     })
 }
 
-/// Error prefixes that guarantee that the request had no effect.
-const REFUSALS: &[&str] = &["CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN", "DISKFULL", "MOVED"];
-
-/// Error prefixes after which the outcome is unknown.
-const UNKNOWN_OUTCOMES: &[&str] =
-    &["TIMEOUT", "ERR the node is stopping", "ERR the request was applied"];
-
 /// Converts an error reply into an outcome.
 ///
 /// # Errors
 /// The error is not one that clients expect.
 pub fn failure(error: &str) -> Result<Outcome, String> {
-    if REFUSALS.iter().any(|refusal| error.starts_with(refusal)) {
-        Ok(Outcome::Refused(error.to_owned()))
-    } else if UNKNOWN_OUTCOMES.iter().any(|prefix| error.starts_with(prefix)) {
-        Ok(Outcome::Unknown(error.to_owned()))
-    } else {
-        Err(format!("unexpected error `{error}`"))
+    // The checker has its own list, so that it does not depend on `ErrorKind::outcome` being right.
+    match ErrorKind::of(error) {
+        ErrorKind::NoLeader
+        | ErrorKind::Loading
+        | ErrorKind::TransactionAborted
+        | ErrorKind::TryAgain
+        | ErrorKind::DiskFull
+        | ErrorKind::Moved => Ok(Outcome::Refused(error.to_owned())),
+        ErrorKind::Timeout | ErrorKind::Stopping | ErrorKind::ReplyLost => {
+            Ok(Outcome::Unknown(error.to_owned()))
+        }
+        _ => Err(format!("no client expects the error `{error}`")),
     }
 }
 

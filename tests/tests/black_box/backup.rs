@@ -419,8 +419,8 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
     flipped[offset] ^= 1;
     for (name, bytes, expected) in [
         ("flipped", &flipped[..], "checksum does not match"),
-        ("short", &intact[..intact.len() - 1], "it was cut off"),
-        ("long", &[&intact[..], b"x"].concat()[..], "something follows the end"),
+        ("short", &intact[..intact.len() - 1], "the backup is truncated"),
+        ("long", &[&intact[..], b"x"].concat()[..], "unexpected data after the end"),
         ("empty", b"", "this is not a backup"),
         ("other", b"REDIS0011 and more", "this is not a backup"),
     ] {

@@ -135,7 +135,7 @@ fn an_abandoned_backup_releases_its_disk_space() {
     else {
         panic!("the same part was returned with different contents")
     };
-    assert!(text.starts_with("NOSNAPSHOT it is not held any more"), "{text}");
+    assert!(text.starts_with("NOSNAPSHOT the snapshot was dropped"), "{text}");
     assert!(300 < number, "snapshot dropped after only {number} writes");
     check(&mut resp, 0..50);
     stop(node);

@@ -156,7 +156,7 @@ fn lost_spilled_keys_are_recovered_from_other_replicas() {
     corrupt_blocks(&data.join("segment-00000002.log"), (1..).step_by(3));
     wait_until("the node exits", || own_values().is_err() && cluster.node_process_id(2).is_none());
     let log = fs::read_to_string(dir.join("node-2").join("log")).unwrap();
-    assert!(log.contains("the index that names them cannot be read"), "{log}");
+    assert!(log.contains("cannot be read from their records or from the index pages"), "{log}");
     assert!(log.lines().count() < 100, "{} lines", log.lines().count());
 
     let mut serve = command();

@@ -40,10 +40,7 @@ impl Connection {
                     Some(leader) => {
                         *self = Connection::open_with(leader, self.options, self.keyspace).await?;
                     }
-                    None => {
-                        let message = format!("{} answered: {text}", self.client.address());
-                        return Err(Failure::new(Exit::Failed, message));
-                    }
+                    None => return Err(Failure::from_reply(self.client.address(), &text)),
                 },
                 reply => return Ok(reply),
             }
@@ -76,9 +73,7 @@ pub(crate) fn failure(error: ClientError) -> Failure {
                 .because(source)
                 .hint("Start a cluster with `evenkeel up`, or specify a node with --address.")
         }
-        ClientError::Server(text) => {
-            Failure::new(Exit::Failed, format!("the node answered: {text}"))
-        }
+        ClientError::Server(text) => Failure::from_reply("the node", text),
         _ => Failure::new(Exit::Unavailable, "no response").because(&error),
     }
 }

@@ -1,11 +1,13 @@
 //! The error type of all commands: an exit code and one line with the error, its cause and a hint.
 //!
 //! Scripts and service managers depend on the exit codes, so their meanings must not change.
-//! `docs/operations.md` lists them.
+//! `docs/reference/errors.md` lists them.
 
 use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
+
+use evenkeel_wire::error::ErrorKind;
 
 /// Exit code of a failed command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,12 +30,14 @@ pub(crate) struct Failure {
     message: String,
     reason: Option<String>,
     hint: Option<String>,
+    /// Set if the failure is an error reply of a node.
+    pub kind: Option<ErrorKind>,
 }
 
 impl Failure {
     /// Creates a failure without a cause or a hint.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Failure {
-        Failure { exit, message: message.into(), reason: None, hint: None }
+        Failure { exit, message: message.into(), reason: None, hint: None, kind: None }
     }
 
     /// Adds `error` and its chain of sources as the cause. No other code walks the chain.
@@ -50,6 +54,12 @@ impl Failure {
             cause = error.source();
         }
         Failure { reason: Some(reason), ..self }
+    }
+
+    /// Creates the failure for an error reply. `node` says who sent it.
+    pub(crate) fn from_reply(node: impl fmt::Display, text: &str) -> Failure {
+        let failure = Failure::new(Exit::Failed, format!("{node} answered: {text}"));
+        Failure { kind: Some(ErrorKind::of(text)), ..failure }
     }
 
     /// Adds a hint that tells the user what to do.

@@ -425,7 +425,7 @@ fn gateway_config(config: &Config) -> GatewayConfig {
 
 fn start_failure(config: &Config, error: &NodeError) -> Failure {
     let exit = match error {
-        NodeError::Config { .. } | NodeError::Identity { .. } => Exit::Usage,
+        NodeError::Config { .. } | NodeError::Identity { .. } | NodeError::Abandoned => Exit::Usage,
         NodeError::Listen { .. } => Exit::Unavailable,
         NodeError::Engine(error) => return disk_failure(config, error),
         _ => Exit::Internal,

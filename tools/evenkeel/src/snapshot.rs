@@ -6,7 +6,7 @@
 //! restore   FILE ── verify ──▶ ordinary writes ──▶ cluster
 //! ```
 //!
-//! `evenkeel_wire::backup` defines the file format. `docs/operations.md` states the consistency
+//! `evenkeel_wire::backup` defines the file format. `docs/operations/backup.md` states the consistency
 //! guarantees.
 
 use serde::Serialize;

@@ -10,6 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use evenkeel_runtime::{Either, block_on, clock, either, process, random_u64, sleep};
+use evenkeel_wire::error::ErrorKind;
 
 use self::child::NodeProcess;
 use self::cluster_dir::ClusterDir;
@@ -260,9 +261,7 @@ async fn probe(plan: &NodePlan) -> Result<(), Failure> {
     let set = connection.call(&[b"SET", key.as_bytes(), value.as_bytes(), b"EX", b"10"]).await;
     if let Err(failure) = set {
         // A full cluster counts as ready, so that the user can delete data from it.
-        let text = failure.to_string();
-        let is_full =
-            ["answered: OOM ", "answered: DISKFULL "].iter().any(|full| text.contains(full));
+        let is_full = failure.kind.is_some_and(ErrorKind::is_out_of_capacity);
         return if is_full { Ok(()) } else { Err(failure) };
     }
     connection.call(&[b"GET", key.as_bytes()]).await?;

@@ -161,7 +161,7 @@ impl Admin {
             // meanwhile.
             let node = self.placement.replica_named(name)?;
             plan::drain(map, node, is_connected_replica)
-                .map_err(|refusal| ErrorKind::FailedPrecondition.error(refusal))
+                .map_err(|refusal| ErrorKind::Rejected.error(refusal))
         });
         let decided = decided.await?;
         for state in self.shard_states().await {

@@ -8,6 +8,7 @@
 //! **Invariant.** A node cannot become a member on its own request alone. Its name must be a
 //! pending member, or an earlier incarnation with that name must be in the map.
 
+use crate::error::FatalError;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -126,12 +127,10 @@ impl Membership {
             Some(since)
                 if since + REMOVED_GRACE_US < now && !planted(Bug::RemovedNodeKeepsRunning) =>
             {
-                runtime::process::give_up(format!(
-                    "node `{}` was removed from the cluster (placement map of epoch {epoch}); to \
-                     rejoin, empty its data directory and run `evenkeel cluster join {}`",
-                    self.context.config().name,
-                    self.context.config().name
-                ));
+                runtime::process::give_up_with(FatalError::Removed {
+                    name: self.context.config().name.clone(),
+                    epoch,
+                });
             }
             Some(_) => (),
         }

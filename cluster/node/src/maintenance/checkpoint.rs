@@ -7,6 +7,7 @@
 //! That step blocks all other tasks, and a shard may have millions of keys. Most index pages are
 //! therefore written incrementally beforehand (`write_ahead`), and the step writes only the rest.
 
+use crate::error::FatalError;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -325,9 +326,7 @@ impl Checkpointer {
                 self.quota.grant_checkpoint_space();
                 None
             }
-            Err(error) => {
-                runtime::process::fail_now(format!("cannot append an index page: {error}"))
-            }
+            Err(error) => runtime::process::fail_with(FatalError::Append(error)),
         }
     }
 }

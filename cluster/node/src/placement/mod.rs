@@ -70,7 +70,10 @@ impl Placement {
                 Reply::Integer(map.epoch() as i64)
             }
             Err(MapError::StaleEpoch { now, .. }) => stale_epoch_reply(now),
-            Err(refusal) => ErrorKind::FailedPrecondition.reply(refusal),
+            Err(refusal @ MapError::HasVotes { .. }) => {
+                ErrorKind::FailedPrecondition.reply(refusal)
+            }
+            Err(refusal) => ErrorKind::Rejected.reply(refusal),
         }
     }
 

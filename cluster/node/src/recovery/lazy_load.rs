@@ -9,6 +9,7 @@
 //! shard is unloaded, the index does not show which parts of the log are live, so no segment is
 //! released, compacted or scrubbed.
 
+use crate::error::FatalError;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -169,9 +170,7 @@ impl Loader {
             runtime::sleep(RETRY_PAUSE).await;
         }
         let shard = number - 1;
-        runtime::process::fail_now(format!(
-            "the disk failed: the index of shard {shard} cannot be read"
-        ));
+        runtime::process::fail_with(FatalError::UnreadableIndex { shard });
     }
 
     /// Replaces the placeholder of a fully loaded group.
@@ -232,7 +231,7 @@ impl PendingShards {
             .load_step(store, cached_locations_max)
             .unwrap_or_else(|location| {
                 let (segment, offset) = (location.segment, location.offset);
-                runtime::process::give_up(NodeError::Foreign { segment, offset }.to_string())
+                runtime::process::give_up_with(NodeError::Foreign { segment, offset })
             });
         if has_more {
             return None;

@@ -214,7 +214,7 @@ async fn recover(
     // The bootstrap record is among the first records of every log. If it is missing from an intact
     // log, the node crashed during initialization.
     let missing_bootstrap =
-        || if damaged.is_empty() { abandoned_error() } else { NodeError::MapLost };
+        || if damaged.is_empty() { NodeError::Abandoned } else { NodeError::MapLost };
     let (is_initial_member, bootstrap_map) = bootstrap_map.ok_or_else(missing_bootstrap)?;
     let map = map.unwrap_or_else(|| bootstrap_map.clone());
     Ok(StartupState {
@@ -230,19 +230,12 @@ async fn recover(
     })
 }
 
-/// Returns the error for a data directory whose initialization was interrupted.
-fn abandoned_error() -> NodeError {
-    let problem = "the data directory (`node.dir`) was abandoned during initialization and holds \
-                   no data: empty it";
-    NodeError::Config { problem: problem.to_owned() }
-}
-
 /// Converts an error from opening the engine. An ownership error names both the actual and the
 /// configured owner.
 fn open_error(config: &NodeConfig, error: EngineError) -> NodeError {
     let found = match error {
         EngineError::Strange { found } => found,
-        EngineError::Empty => return abandoned_error(),
+        EngineError::Empty => return NodeError::Abandoned,
         error => return NodeError::Engine(error),
     };
     let describe = |name: &str, cluster: u64| format!("node `{name}` of cluster {cluster}");

@@ -13,6 +13,7 @@
 //! key is spilled from a held slot. All requested keys are therefore in memory when the task
 //! resumes.
 
+use crate::error::FatalError;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -223,10 +224,7 @@ impl KeySpill {
             }
         }
         let (count, shard) = (remaining(), self.context.group_of(slot) - 1);
-        runtime::process::fail_now(format!(
-            "the disk failed: {count} spilled keys of shard {shard} cannot be read from their \
-             records or from the index pages"
-        ))
+        runtime::process::fail_with(FatalError::UnreadableKeys { shard, count })
     }
 
     /// Registers a callback that receives the number of a group whose spilled keys are unreadable.

@@ -12,6 +12,7 @@
 //! The engine reports completed I/O as events. `Storage::complete` passes each event to the task
 //! that waits for it.
 
+use crate::error::FatalError;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -104,7 +105,7 @@ impl Storage {
     pub(crate) fn append(&self, record: &Record<'_>) -> (Sequence, evenkeel_engine::Location) {
         match self.engine_mut().append(record) {
             Ok(appended) => appended,
-            Err(error) => runtime::process::fail_now(format!("cannot append to the log: {error}")),
+            Err(error) => runtime::process::fail_with(FatalError::Append(error)),
         }
     }
 

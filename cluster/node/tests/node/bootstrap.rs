@@ -118,8 +118,8 @@ impl PeerConnection {
                 peer_address: String::new(),
                 age_us: 0,
                 hears_nothing: false,
-                birthmarks: Vec::new(),
                 durable: 0,
+                ..Hello::default()
             }))
             .await;
         connection

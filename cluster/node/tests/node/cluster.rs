@@ -347,7 +347,7 @@ fn nodes_with_different_initial_members_do_not_start() {
         for starting in [small, large] {
             let error = runtime::timeout(Duration::from_secs(20), starting).await.unwrap().unwrap();
             let text = error.expect("the node must not start").to_string();
-            assert!(text.contains("begins with other nodes"), "{text}");
+            assert!(text.contains("has a different `cluster.nodes`"), "{text}");
         }
     });
 }

@@ -136,8 +136,8 @@ impl Sender {
             peer_address: String::new(),
             age_us: 0,
             hears_nothing: false,
-            birthmarks: Vec::new(),
             durable: 0,
+            ..Hello::default()
         };
         sender.send(&Frame::Hello(hello)).await;
         let log_index = 1_000_000;

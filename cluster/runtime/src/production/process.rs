@@ -1,6 +1,7 @@
 //! Process termination, on a signal or after a fatal error such as a disk failure.
 
 use std::convert::Infallible;
+use std::error::Error;
 
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -29,6 +30,16 @@ pub fn fail_now(reason: String) -> ! {
 pub fn give_up(reason: String) -> ! {
     tracing::error!(%reason, "fatal error, exiting; a restart will not fix it");
     std::process::exit(EXIT_CODE_USAGE)
+}
+
+/// Like `fail_now`, with a typed error, which a simulation's supervisor can inspect.
+pub fn fail_with(error: impl Error + 'static) -> ! {
+    fail_now(error.to_string())
+}
+
+/// Like `give_up`, with a typed error, which a simulation's supervisor can inspect.
+pub fn give_up_with(error: impl Error + 'static) -> ! {
+    give_up(error.to_string())
 }
 
 /// Waits for SIGTERM or SIGINT.

@@ -6,6 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::error::Error;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
@@ -42,6 +43,16 @@ pub struct Failure {
     pub at_ns: u64,
     /// The reason that the node gave.
     pub reason: String,
+}
+
+impl Failure {
+    /// The error, if the node failed through `process::fail_with`.
+    pub fn error(&self) -> Option<Rc<dyn Error>> {
+        let failures = world().failures.borrow();
+        let found =
+            failures.errors.iter().find(|(process, _)| *process == (self.node, self.incarnation));
+        found.map(|(_, error)| Rc::clone(error))
+    }
 }
 
 /// Creates a node at `address` and starts its first process, which runs `main`. The process exits
@@ -318,6 +329,14 @@ pub(crate) struct Failures {
     all: Vec<Failure>,
     unseen: VecDeque<Failure>,
     wakers: Vec<Waker>,
+    /// The errors passed to `process::fail_with`, by node and incarnation.
+    errors: Vec<((NodeId, u64), Rc<dyn Error>)>,
+}
+
+/// Stores the error with which the current process is about to fail.
+pub(crate) fn set_fatal_error(error: Rc<dyn Error>) {
+    let node = world().this_node();
+    world().failures.borrow_mut().errors.push(((node.id, node.incarnation.get()), error));
 }
 
 /// The panic payload that `process::fail_now` unwinds with.

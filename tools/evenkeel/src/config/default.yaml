@@ -92,7 +92,7 @@ limits:
 
 storage:
   # Start even if acknowledged data on this disk is corrupt, and serve the remaining data. Enable it
-  # for one start only, and only if no other copy exists: see "Losing a node" in docs/operations.md.
+  # for one start only, and only if no other copy exists: see docs/operations/scrubbing.md.
   serve_with_holes: false
   # Maximum disk space for the log, at least 64 MiB. 0 means no limit. Near the limit, the node
   # rejects writes but still serves reads, until deletes and compaction free space.

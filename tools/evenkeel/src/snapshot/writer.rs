@@ -13,6 +13,7 @@ use evenkeel_client::{Client, ClientError, Options};
 use evenkeel_node::api::slots;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::backup::{self, Entry};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::connection::failure;
@@ -198,7 +199,7 @@ impl RestoreClient {
                     return None;
                 }
                 reason.clone_from(&text);
-                let is_full = text.starts_with("DISKFULL "); // Compaction may free space.
+                let is_full = ErrorKind::of(&text) == ErrorKind::DiskFull; // Compaction may free space.
                 let error = ClientError::Server(text);
                 if is_full || is_retryable(&error) {
                     return None;

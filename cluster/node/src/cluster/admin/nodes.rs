@@ -30,7 +30,7 @@ impl Admin {
             }
             let count = map.nodes().len() + map.expected().len() + 1;
             if NODE_COUNT_MAX < count {
-                return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                return Err(ErrorKind::Rejected.error(format_args!(
                     "adding `{name}` would make {count} nodes, but the maximum is \
                      {NODE_COUNT_MAX}"
                 )));
@@ -164,8 +164,9 @@ impl Admin {
         });
         let (count, reachable) = (others.count(), reachable.count());
         if count == 0 {
-            return Err(ErrorKind::FailedPrecondition
-                .error(format_args!("`{name}` is the cluster's last node")));
+            return Err(
+                ErrorKind::Rejected.error(format_args!("`{name}` is the cluster's last node"))
+            );
         }
         if reachable <= count / 2 {
             return Err(ErrorKind::FailedPrecondition.error(format_args!(

@@ -3,6 +3,7 @@
 //! **Invariant.** A message with an `after` token is sent only when the engine has reported the
 //! records of that token durable. The driver enforces this without knowing what the message means.
 
+use crate::error::FatalError;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Groups {
                 self.storage.engine_mut().poll(context, &mut events)
             });
             if let Err(error) = polled.await {
-                runtime::process::fail_now(format!("the disk failed: {error}"));
+                runtime::process::fail_with(FatalError::Disk(error));
             }
             for event in events.drain(..) {
                 let on_durable = |sequence: Sequence| {

@@ -107,7 +107,7 @@ fn values_that_a_transaction_replaces_are_not_written() {
         assert_eq!(common::run(&node, &["GETRANGE", "k", "899999", "-1"]).await, Reply::bulk("xy"));
         let oversized = transaction(&node, vec!["APPEND k z".to_owned(); 100]).await;
         assert!(
-            matches!(&oversized, Reply::Error(text) if text.contains("one out of the other")),
+            matches!(&oversized, Reply::Error(text) if text.contains("including overwritten values")),
             "{oversized:?}"
         );
         assert_eq!(common::run(&node, &["STRLEN", "k"]).await, Reply::Integer(900_001));

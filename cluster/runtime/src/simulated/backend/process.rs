@@ -1,7 +1,9 @@
 //! Termination of a simulated process, on request or after a fatal error such as a disk failure.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::future::{pending, poll_fn};
+use std::rc::Rc;
 
 use crate::simulated::nodes::{self, ProcessFailed};
 use crate::simulated::world::world;
@@ -22,6 +24,18 @@ pub fn fail_now(reason: String) -> ! {
 /// The same as `fail_now`. The supervisor is not told that a restart cannot help.
 pub fn give_up(reason: String) -> ! {
     fail_now(reason)
+}
+
+/// Like `fail_now`. The supervisor gets the error from `Failure::error`.
+pub fn fail_with(error: impl Error + 'static) -> ! {
+    let reason = error.to_string();
+    nodes::set_fatal_error(Rc::new(error));
+    fail_now(reason)
+}
+
+/// The same as `fail_with`.
+pub fn give_up_with(error: impl Error + 'static) -> ! {
+    fail_with(error)
 }
 
 /// Waits until the supervisor calls `simulated::terminate` for this node.
