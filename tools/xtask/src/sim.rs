@@ -53,6 +53,7 @@ options:
   --out FILE       output file (default: under target/sim, or sim/testdata/shrunk for shrink;
                    bugs and coverage write their table to a file only with this option)
   --jobs N         number of parallel runs (default: one per core)
+  --optimized      use a build of the simulator that takes longer to compile and runs twice as fast
   --tuned          use a profile-guided build of the simulator (two more builds; needs llvm-profdata)
   --keep-going     continue after a failure
 
@@ -83,6 +84,7 @@ struct Options {
     jobs: usize,
     keep_going: bool,
     is_tuned: bool,
+    is_optimized: bool,
     is_real: bool,
     older: Option<PathBuf>,
 }
@@ -103,7 +105,13 @@ pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
     let result = if options.is_real {
         real::real(&options)
     } else {
-        let built = if options.is_tuned { tuned::build() } else { Simulator::build() };
+        let built = if options.is_tuned {
+            tuned::build()
+        } else if options.is_optimized {
+            Simulator::build_optimized()
+        } else {
+            Simulator::build()
+        };
         built.and_then(|simulator| dispatch(&simulator, &options))
     };
     match result {
@@ -263,6 +271,7 @@ impl Options {
             || self.shrinks
             || self.keep_going
             || self.is_tuned
+            || self.is_optimized
     }
 
     /// Returns whether all fault kinds can occur. A restricted run is not required to cover them
@@ -300,6 +309,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
         keep_going: false,
         is_tuned: false,
+        is_optimized: false,
         is_real: false,
         older: None,
     };
@@ -322,6 +332,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
             "--hours" => options.hours = at_least_one("--hours", &value()?)?,
             "--out" => options.out = Some(value()?),
             "--shrink" => options.shrinks = true,
+            "--optimized" => options.is_optimized = true,
             "--tuned" => options.is_tuned = true,
             "--real" => options.is_real = true,
             "--older" => options.older = Some(binary(&value()?)?),

@@ -115,23 +115,35 @@ const ALLOCATOR: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PU
 /// A simulation that takes longer than this in real time is considered hung.
 const REAL_TIME_MAX: Duration = Duration::from_secs(180);
 
+/// The Cargo profile for long campaigns.
+pub(crate) const CAMPAIGN_PROFILE: &str = "sim-campaign";
+
 /// The simulator's exit code for invalid arguments.
 const EXIT_USAGE: i32 = 2;
 
 impl Simulator {
-    /// Builds the simulator under `sim` in the target directory. It shares no artifacts with normal
+    /// Builds the simulator with the profile that compiles quickly. It shares no artifacts with normal
     /// builds.
     pub(crate) fn build() -> Result<Simulator, Error> {
-        Simulator::build_with(&target(&root()), &[])
+        Simulator::build_with("sim", &target(&root()), &[])
     }
 
-    /// Builds the simulator in another target directory, with extra compiler flags.
-    pub(crate) fn build_with(dir: &Path, flags: &[&str]) -> Result<Simulator, Error> {
+    /// Builds the simulator with the profile that runs quickly.
+    pub(crate) fn build_optimized() -> Result<Simulator, Error> {
+        Simulator::build_with(CAMPAIGN_PROFILE, &target(&root()), &[])
+    }
+
+    /// Builds the simulator with a Cargo profile, in a target directory, with extra compiler flags.
+    pub(crate) fn build_with(
+        profile: &str,
+        dir: &Path,
+        flags: &[&str],
+    ) -> Result<Simulator, Error> {
         let root = root();
         let target = target(&root).join("sim");
         let status = Command::new(cargo_path())
             .args(["build", "--quiet", "--package", "evenkeel-sim", "--bin", "evenkeel-sim"])
-            .args(["--profile", "sim"])
+            .args(["--profile", profile])
             .current_dir(&root)
             .env("CARGO_TARGET_DIR", dir)
             .env("CARGO_ENCODED_RUSTFLAGS", [&["--cfg", "madsim"], flags].concat().join("\x1f"))
@@ -141,7 +153,7 @@ impl Simulator {
         if !status.success() {
             return Err(Error("the simulator failed to build; see above".to_owned()));
         }
-        let binary = dir.join("sim/evenkeel-sim");
+        let binary = dir.join(profile).join("evenkeel-sim");
         Ok(Simulator { binary, root, target })
     }
 

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::simulator::{self, Error, Run, Simulator};
+use super::simulator::{self, CAMPAIGN_PROFILE, Error, Run, Simulator};
 
 /// Training workload: scenarios and the number of seeds for each.
 const TRAINING_RUNS: [(&str, u64); 2] = [("swarm", 48), ("standard", 12)];
@@ -24,7 +24,7 @@ pub(super) fn build() -> Result<Simulator, Error> {
     }
     eprintln!("using profile {}; remove it to collect a new one", profile.display());
     let flag = format!("-Cprofile-use={}", profile.display());
-    Simulator::build_with(&dir, &[&flag, "-Cllvm-args=-no-pgo-warn-mismatch"])
+    Simulator::build_with(CAMPAIGN_PROFILE, &dir, &[&flag, "-Cllvm-args=-no-pgo-warn-mismatch"])
 }
 
 fn collect_profile(dir: &Path, profile: &Path) -> Result<(), Error> {
@@ -32,7 +32,7 @@ fn collect_profile(dir: &Path, profile: &Path) -> Result<(), Error> {
     eprintln!("building an instrumented simulator, then an optimized one; each takes minutes");
     let raw_profiles = dir.join("counts");
     let flag = format!("-Cprofile-generate={}", raw_profiles.display());
-    let instrumented = Simulator::build_with(dir, &[&flag])?;
+    let instrumented = Simulator::build_with(CAMPAIGN_PROFILE, dir, &[&flag])?;
     let _none_yet = fs::remove_dir_all(&raw_profiles); // Discard the profiles of build scripts.
     for (scenario, count) in TRAINING_RUNS {
         for seed in SEED_FIRST..SEED_FIRST + count {
