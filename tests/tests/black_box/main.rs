@@ -21,6 +21,7 @@ mod lifecycle;
 mod membership;
 mod memory;
 mod ranges;
+mod reference;
 mod refusals;
 mod replicas;
 mod resp;
