@@ -1,13 +1,14 @@
-//! What the repository promises about itself, where no compiler checks it.
+//! Checks of the repository's files: dependency justifications, and links to and within the docs.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on says so by ending")]
+#![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 fn root() -> &'static Path {
-    // Cargo runs a test in its package's folder; where it was built may be another checkout.
+    // Cargo runs tests in the package directory. A path fixed at compile time could point to
+    // another checkout that shares the target directory.
     Path::new("..")
 }
 
@@ -15,7 +16,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The names before `=` in `[workspace.dependencies]`, our own crates apart.
+/// Returns the third-party crates in `[workspace.dependencies]`.
 fn direct_dependencies() -> BTreeSet<String> {
     let manifest = read("Cargo.toml");
     let (_, section) = manifest.split_once("[workspace.dependencies]").unwrap();
@@ -27,7 +28,7 @@ fn direct_dependencies() -> BTreeSet<String> {
         .collect()
 }
 
-/// The names in lines such as `# bytes: because`.
+/// Returns the crates that have a comment of the form `# name: Reason.` in `deny.toml`.
 fn dependencies_with_a_reason() -> BTreeSet<String> {
     read("deny.toml")
         .lines()
@@ -43,38 +44,127 @@ fn every_direct_dependency_has_a_reason_and_every_reason_a_dependency() {
     let unexplained: Vec<_> = direct.difference(&explained).collect();
     assert!(unexplained.is_empty(), "no reason in deny.toml for {unexplained:?}");
     let stale: Vec<_> = explained.difference(&direct).collect();
-    assert!(stale.is_empty(), "deny.toml explains what nobody uses: {stale:?}");
+    assert!(stale.is_empty(), "deny.toml has reasons for unused crates: {stale:?}");
 }
 
-fn documents() -> Vec<PathBuf> {
-    let mut documents = Vec::new();
-    let mut folders = vec![root().to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap().flatten() {
+/// Returns the repository's files, without build output and hidden directories other than CI's.
+fn files() -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let mut directories = vec![root().to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).unwrap().flatten() {
             let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
-            let foreign = name.starts_with('.') || name == "target" || name == "node_modules";
-            if path.is_dir() && !foreign {
-                folders.push(path);
-            } else if name.ends_with(".md") {
-                documents.push(path);
+            let is_hidden = name.starts_with('.') && name != ".ci" && name != ".github";
+            if !path.is_dir() {
+                files.push(path);
+            } else if !is_hidden && name != "target" && name != "node_modules" {
+                directories.push(path);
             }
         }
     }
-    documents
+    files
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|found| extensions.iter().any(|wanted| found == *wanted))
+}
+
+/// Returns the lines of a Markdown text that are outside fenced code blocks.
+fn prose_lines(markdown: &str) -> impl Iterator<Item = &str> {
+    let mut is_code = false;
+    markdown.lines().filter(move |line| {
+        let is_fence = line.trim_start().starts_with("```");
+        is_code ^= is_fence;
+        !is_code && !is_fence
+    })
+}
+
+/// Returns the anchors of a text's headings, as GitHub derives them: lower case, hyphens for
+/// spaces, no punctuation, and a numeric suffix for a repeated heading.
+fn anchors(markdown: &str) -> BTreeSet<String> {
+    let mut anchors = BTreeSet::new();
+    for line in prose_lines(markdown).filter(|line| line.starts_with('#')) {
+        let mut base = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        base.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
+        let (mut anchor, mut repeats) = (base.clone(), 0);
+        while !anchors.insert(anchor) {
+            repeats += 1;
+            anchor = format!("{base}-{repeats}");
+        }
+    }
+    anchors
+}
+
+/// Returns whether the file exists and has the anchor. An empty anchor stands for the whole file.
+fn target_exists(file: &Path, anchor: &str) -> bool {
+    match anchor {
+        "" => file.exists(),
+        _ => fs::read_to_string(file).is_ok_and(|text| anchors(&text).contains(anchor)),
+    }
+}
+
+/// Returns the paths of Markdown files in the `docs` directory that a text names, each with its
+/// anchor or an empty string.
+fn named_pages(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split(|letter: char| !letter.is_alphanumeric() && !"/.-_#".contains(letter))
+        .map(|word| word.trim_start_matches(['.', '/']).trim_end_matches('.'))
+        .map(|word| word.split_once('#').unwrap_or((word, "")))
+        .filter(|(path, _)| path.starts_with("docs/") && path.ends_with(".md"))
 }
 
 #[test]
-fn every_link_between_documents_leads_somewhere() {
-    let documents = documents();
-    assert!(documents.len() >= 10, "the documents were not found");
-    for document in documents {
-        let text = fs::read_to_string(&document).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let path = link.split('#').next().unwrap();
-            if !path.is_empty() && !path.contains("://") {
-                let target = document.parent().unwrap().join(path);
-                assert!(target.exists(), "{}: {link} does not exist", document.display());
+fn every_relative_link_has_an_existing_file_and_anchor() {
+    let pages: Vec<_> = files().into_iter().filter(|path| has_extension(path, &["md"])).collect();
+    assert!(pages.len() >= 10, "the Markdown files were not found");
+    let mut broken = Vec::new();
+    for page in pages {
+        let text = fs::read_to_string(&page).unwrap();
+        let starts = prose_lines(&text).flat_map(|line| line.split("](").skip(1));
+        for link in starts.filter_map(|rest| rest.split(')').next()) {
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let file = if path.is_empty() { page.clone() } else { page.with_file_name(path) };
+            if !path.contains("://") && !target_exists(&file, anchor) {
+                broken.push(format!("{}: {link}", page.display()));
             }
         }
     }
+    assert!(broken.is_empty(), "broken links: {broken:#?}");
+}
+
+#[test]
+fn every_page_named_in_a_source_file_exists() {
+    let (mut count, mut missing) = (0, Vec::new());
+    for file in files() {
+        let is_source = has_extension(&file, &["rs", "yaml", "yml", "sh", "toml", "service"]);
+        if !is_source && file.extension().is_some() {
+            continue;
+        }
+        // A file without an extension is checked only if it is a script.
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        if !is_source && !text.starts_with("#!") {
+            continue;
+        }
+        for (path, anchor) in named_pages(&text) {
+            count += 1;
+            if !target_exists(&root().join(path), anchor) {
+                missing.push(format!("{}: {path} {anchor}", file.display()));
+            }
+        }
+    }
+    assert!(count > 0, "the source files were not found");
+    assert!(missing.is_empty(), "missing pages or anchors: {missing:#?}");
+}
+
+#[test]
+fn anchors_come_from_headings_outside_code_blocks() {
+    let markdown = "# When `a_b` fails, retry\n```sh\n# comment\n```\n## 1. Stop\n## 1. Stop\n";
+    let expected = ["when-a_b-fails-retry", "1-stop", "1-stop-1"].map(str::to_owned);
+    assert_eq!(anchors(markdown), BTreeSet::from(expected));
+}
+
+#[test]
+fn pages_are_recognized_next_to_punctuation() {
+    let text = "See docs/scaling.md#memory. Read (`../docs/glossary.md`), not docs/*.md or docs/.";
+    let found: Vec<_> = named_pages(text).collect();
+    assert_eq!(found, [("docs/scaling.md", "memory"), ("docs/glossary.md", "")]);
 }
