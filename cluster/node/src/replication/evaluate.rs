@@ -163,7 +163,7 @@ impl Evaluator {
         let context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
-            request_id: request_id,
+            request_id,
             reply: if is_short { &encoded } else { &[] },
             conditions: Conditions::Borrowed(&evaluated.conditions),
         };

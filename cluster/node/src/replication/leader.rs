@@ -280,7 +280,7 @@ impl Leader {
                 }
                 if group.machine.applied < index && group.is_leader() {
                     for write in writes {
-                        let pending = PendingWrite { index: index, value: write.value() };
+                        let pending = PendingWrite { index, value: write.value() };
                         group.overlay.push(write.key().clone(), pending);
                     }
                     let (has_writes, recipient) = (!writes.is_empty(), Recipient::None);

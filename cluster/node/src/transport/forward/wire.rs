@@ -122,7 +122,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         return None;
     };
     Some(Request {
-        request_id: request_id,
+        request_id,
         is_retry: forward.is_copy,
         ..Request::new(forward.shard, task)
     })
