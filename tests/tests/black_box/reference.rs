@@ -14,8 +14,7 @@ use crate::resp::{Reply, Resp};
 use crate::serve::wait_until_serving;
 
 const MARKER: &str = "<!-- The rest of this page is generated. Do not edit it. -->\n";
-const REWRITE_COMMAND: &str =
-    "REWRITE=1 cargo test -p evenkeel-tests --test black_box reference::";
+const REWRITE_COMMAND: &str = "REWRITE=1 cargo test -p evenkeel-tests --test black_box reference::";
 
 /// Families of `INFO` fields: their common prefix, and the name under which they are documented.
 const FIELD_FAMILIES: [(&str, &str); 2] =
