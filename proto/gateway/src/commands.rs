@@ -168,6 +168,12 @@ pub(crate) fn execute_unparsed<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     error: String,
 ) -> Outcome {
+    // `WATCH` without a key is harmless, as in Redis.
+    if 1 < ctx.arguments.count()
+        && ctx.arguments.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"WATCH"))
+    {
+        ctx.session.watches.was_rejected = true;
+    }
     extras::execute(ctx).unwrap_or_else(|| Outcome::error(error))
 }
 

@@ -47,9 +47,18 @@ pub(crate) struct Watches {
     pub(crate) count: usize,
     /// Total size of those keys, in bytes.
     pub(crate) size: usize,
-    /// Number of keys whose `WATCH` failed. They are not watched, and later commands do not wait
-    /// for them.
+    /// Number of keys whose versions could not be read. Later commands do not wait for them.
     pub(crate) failed_count: Rc<Cell<usize>>,
+    /// A `WATCH` was rejected before any version was read.
+    pub(crate) was_rejected: bool,
+}
+
+impl Watches {
+    /// Whether a `WATCH` got an error. `EXEC` must then abort, because some clients send the
+    /// transaction without reading that reply.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.was_rejected || self.failed_count.get() != 0
+    }
 }
 
 /// The commands queued since `MULTI`.

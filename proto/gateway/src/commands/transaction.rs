@@ -57,6 +57,7 @@ pub(super) fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes
     let limits = ctx.shared.limits();
     let count_max = limits.transaction_count_max;
     if count_max < session.watches.count + keys.len() {
+        session.watches.was_rejected = true;
         return Outcome::error(format!(
             "ERR more than {count_max} keys watched (`transaction_count_max`)"
         ));
@@ -65,6 +66,7 @@ pub(super) fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes
     let total = ctx.shared.metrics.query_bytes.get() as usize;
     let own = session.watches.size;
     if let Err(text) = check_total(own + size, own.max(total) + size, &limits) {
+        session.watches.was_rejected = true;
         return Outcome::error(text);
     }
     session.watches.count += count;
@@ -200,6 +202,9 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let watches = std::mem::take(&mut ctx.session.watches);
     if transaction.aborted {
         return Outcome::error("EXECABORT Transaction discarded because of previous errors.");
+    }
+    if watches.has_failed() {
+        return Outcome::error("EXECABORT Transaction discarded because WATCH failed.");
     }
     let (mut data, mut local) = (Vec::new(), Vec::new());
     let reply_size = transaction.reply_size;

@@ -72,6 +72,26 @@ fn failed_watch_does_not_serialize_later_commands() {
     });
 }
 
+/// Some clients send the transaction without reading the reply to `WATCH`.
+#[test]
+fn failed_watch_aborts_the_next_transaction() {
+    let limits = Limits { transaction_count_max: 2, ..Limits::default() };
+    with_gateway(limits, async |server| {
+        let mut client = server.connect().await;
+        let long_key = format!("WATCH {}", "k".repeat(64 * 1024 + 1));
+        for watch in ["WATCH lost:a", "WATCH a b c", &long_key] {
+            client.send(&[watch, "MULTI", "SET a 1", "EXEC"].map(encode).concat()).await;
+            client.expect_reply("-").await;
+            client.skip_past("|+OK|+QUEUED|").await;
+            client.expect_reply("-EXECABORT Transaction discarded because WATCH failed.|").await;
+            client.check("GET a", "$-1|").await;
+        }
+        client.check("WATCH lost:a", "-UNAVAILABLE the shard has no leader|").await;
+        client.send(&["UNWATCH", "MULTI", "SET a 1", "EXEC"].map(encode).concat()).await;
+        client.expect_reply("+OK|+OK|+QUEUED|*1|+OK|").await;
+    });
+}
+
 #[test]
 fn transaction_can_be_pipelined() {
     with_gateway(Limits::default(), async |server| {
