@@ -115,7 +115,7 @@ impl LocalCache {
     /// Returns the token that `WATCH` stores for a key. For an existing key it is the version of
     /// the latest write to the keyspace. For an absent key it is the removal counter of its hash
     /// slot, so that a key which is created and deleted in between counts as changed.
-    pub(crate) fn watch_token(&self, key: &[u8]) -> u64 {
+    fn watch_token(&self, key: &[u8]) -> u64 {
         let now_ms = runtime::clock::wall_ms();
         let (store, slot) = (self.store(), slots::slot(key));
         match store.peek(slot, key) {
@@ -123,6 +123,17 @@ impl LocalCache {
             Some(_) => self.last_version.get(),
             None => ABSENT | store.removal_counter(slot),
         }
+    }
+
+    /// Returns the token for a new `WATCH`. Removes the key first if it has expired, because its later
+    /// removal would count as a change.
+    pub(crate) fn watch(&self, key: &[u8]) -> u64 {
+        let (slot, now_ms) = (slots::slot(key), runtime::clock::wall_ms());
+        let deadline = self.store().peek(slot, key).map(|found| found.expires_at_ms);
+        if deadline.is_some_and(|deadline| is_expired(deadline, now_ms)) {
+            self.store_mut().remove_expired(slot, key, now_ms);
+        }
+        self.watch_token(key)
     }
 
     /// Removes a batch of expired keys. Returns whether more may remain.

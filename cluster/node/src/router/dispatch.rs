@@ -62,6 +62,8 @@ enum Job {
     Many(Vec<Request>, Plan),
     /// `KEYRANGE`, across all shards.
     Range(OwnedCommand),
+    /// `SCAN` from a hash slot whose shard this node may have to skip.
+    Scan(OwnedCommand, u16),
     /// `KEYS`, with its pattern.
     Keys(Bytes),
     /// A command that visits the shards one after the other.
@@ -192,7 +194,7 @@ impl Router {
         for key in keys {
             let version = if keyspace == KEYSPACE_CACHE {
                 self.cache.promote_for_watch(&key).await;
-                self.cache.watch_token(&key)
+                self.cache.watch(&key)
             } else {
                 let group = self.context.group_of(slots::slot(&key));
                 let task = Task::Versions(vec![key.clone()]);
@@ -232,10 +234,8 @@ impl Router {
             Command::Scan { cursor, .. } => {
                 let place = scan::Place::of(*cursor);
                 let place = place.ok_or_else(key_scan::invalid_cursor)?;
-                match self.scanned_group(place.slot) {
-                    Some(group) => Ok(one(group)),
-                    None => Err(scan::reply(0, Vec::new())),
-                }
+                let group = self.context.group_of(place.slot);
+                Ok(if self.is_covered(group) { one(group) } else { Job::Scan(owned(), place.slot) })
             }
             Command::KeyRange(_) if self.context.config().default_ordered => {
                 Ok(Job::Range(owned()))
@@ -338,6 +338,7 @@ impl Router {
     async fn run_parts(self: Rc<Self>, job: Job, caller: Caller) -> Reply {
         match job {
             Job::One(_) => unreachable!("`run_job` handles single requests"),
+            Job::Scan(command, slot) => self.scan(command, slot, &caller).await,
             Job::Many(requests, plan) => {
                 let writes = requests.first().is_some_and(Request::needs_session);
                 let parts: Vec<_> = requests

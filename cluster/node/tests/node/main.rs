@@ -17,6 +17,7 @@ mod expiry;
 mod follower_reads;
 mod key_range;
 mod recovery;
+mod redirect;
 mod replies;
 mod scrub;
 mod snapshot_receive;

@@ -94,7 +94,7 @@ impl RestoreClient {
     }
 
     /// Returns any key in the cluster, or `None` if every shard's leader reports an empty shard.
-    /// `DBSIZE` is not sufficient: in redirect mode it omits shards that currently have no leader.
+    /// `DBSIZE` is not sufficient: in redirect mode it covers only the shards that one node leads.
     pub(super) async fn any_key(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         let (mut shard, mut shard_count) = (0, 1);
         while u32::from(shard) < shard_count {

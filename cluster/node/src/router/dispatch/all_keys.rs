@@ -1,8 +1,12 @@
 //! Commands that visit every shard of `default` in turn: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`,
-//! `FLUSHALL` and `KEYS`.
+//! `FLUSHALL`, `KEYS` and `SCAN`.
 //!
 //! They are not atomic across shards. `state_machine::key_scan` and `state_machine::flushdb`
 //! evaluate them within one shard.
+//!
+//! In redirect mode a client sends them to every node, so the reads cover only the shards that this
+//! node leads. They skip another shard only after its leader has answered: no node would report the
+//! keys of a shard without a leader. `FLUSHDB` and `FLUSHALL` always cover all shards.
 
 use std::rc::Rc;
 
@@ -40,14 +44,20 @@ impl Router {
         sweep: Sweep,
         caller: Caller,
     ) -> Reply {
-        let mut groups = self.groups_to_visit();
-        let start = runtime::random_u64() as usize % groups.len().max(1);
+        let mut groups: Vec<u32> = (1..=self.context.config().cluster.shard_count).collect();
+        let start = runtime::random_u64() as usize % groups.len();
         groups.rotate_left(start);
         let (mut sum, mut has_deleted) = (0, false);
         for group in groups {
             let reply = match sweep {
                 Sweep::FlushDb => self.flush_group(group, &caller, &mut has_deleted).await,
-                _ => self.call_shard(group, Task::Command(command.clone()), &caller).await,
+                _ => match self.must_read(group, &caller).await {
+                    Ok(true) => {
+                        self.call_shard(group, Task::Command(command.clone()), &caller).await
+                    }
+                    Ok(false) => continue,
+                    Err(error) => error,
+                },
             };
             match (sweep, reply) {
                 (_, error @ Reply::Error(_)) => return combine_outcome(error, has_deleted),
@@ -72,12 +82,11 @@ impl Router {
         let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
         loop {
             let Some(place) = Place::of(cursor) else { return invalid_cursor() };
-            let Some(group) = self.scanned_group(place.slot) else { break };
+
             let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
             let arguments =
                 [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-            let task = Task::Command(OwnedCommand::of(&arguments));
-            let reply = self.call_shard(group, task, caller).await;
+            let reply = self.scan(OwnedCommand::of(&arguments), place.slot, caller).await;
             if let Reply::Error(_) = reply {
                 return reply;
             }
@@ -98,22 +107,47 @@ impl Router {
         Reply::Array(keys)
     }
 
-    /// Returns the group in which a scan continues from `slot`, or `None` if no group remains.
-    pub(super) fn scanned_group(&self, slot: u16) -> Option<u32> {
-        (self.context.group_of(slot)..=self.context.config().cluster.shard_count)
-            .find(|group| self.covers_group(*group))
+    /// Runs one `SCAN` call in the first shard, from that of `slot` on, that this node must read.
+    pub(super) async fn scan(&self, command: OwnedCommand, slot: u16, caller: &Caller) -> Reply {
+        for group in self.context.group_of(slot)..=self.context.config().cluster.shard_count {
+            match self.must_read(group, caller).await {
+                Ok(true) => return self.call_shard(group, Task::Command(command), caller).await,
+                Ok(false) => (),
+                Err(error) => return error,
+            }
+        }
+        scan::reply(0, Vec::new())
+    }
+
+    /// Returns whether this node is currently the one that reads a group's keys.
+    pub(super) fn is_covered(&self, group: u32) -> bool {
+        self.context.config().mode == ClusterMode::Proxy || self.groups.get(group).is_leader()
+    }
+
+    /// Like `is_covered`, but waits until the group has a leader. Fails if it gets none in time.
+    async fn must_read(&self, group: u32, caller: &Caller) -> Result<bool, Reply> {
+        if !self.is_covered(group) {
+            self.read_index(group, caller).await?;
+        }
+        Ok(self.is_covered(group))
+    }
+
+    /// Returns the commit index of a group's leader, or `None` if its release rejects the request.
+    async fn read_index(&self, group: u32, caller: &Caller) -> Result<Option<LogIndex>, Reply> {
+        match self.call_shard(group, Task::ReadIndex, caller).await {
+            Reply::Error(error) if ErrorKind::of(&error) != ErrorKind::Rejected => {
+                Err(Reply::Error(error))
+            }
+            reply => Ok(ReadIndex::decode(&reply).map(|read_index| read_index.commit)),
+        }
     }
 
     /// Deletes all keys of a group, in as many log entries as needed. Sets `has_deleted` once any
     /// key is deleted.
     async fn flush_group(&self, group: u32, caller: &Caller, has_deleted: &mut bool) -> Reply {
-        let read_index = self.call_shard(group, Task::ReadIndex, caller).await;
-        let upto = match (ReadIndex::decode(&read_index), read_index) {
-            (Some(read_index), _) => read_index.commit,
-            (None, Reply::Error(error)) if ErrorKind::of(&error) != ErrorKind::Rejected => {
-                return Reply::Error(error);
-            }
-            (None, _) => LogIndex(u64::MAX), // An older release rejects the task.
+        let upto = match self.read_index(group, caller).await {
+            Ok(commit) => commit.unwrap_or(LogIndex(u64::MAX)),
+            Err(error) => return error,
         };
         let mut from = Some(0);
         while from.is_some() {
@@ -145,19 +179,6 @@ impl Router {
     fn is_flushall(&self, command: &OwnedCommand) -> bool {
         let arguments = command.arguments();
         matches!(evenkeel_wire::command::parse(&arguments), Ok(Command::FlushAll))
-    }
-
-    /// Returns the groups that a command over all keys covers. In proxy mode these are all shards.
-    /// In redirect mode they are the shards that this node leads, because the client asks every
-    /// leader itself.
-    fn groups_to_visit(&self) -> Vec<u32> {
-        (1..=self.context.config().cluster.shard_count)
-            .filter(|group| self.covers_group(*group))
-            .collect()
-    }
-
-    fn covers_group(&self, group: u32) -> bool {
-        self.context.config().mode == ClusterMode::Proxy || self.groups.get(group).is_leader()
     }
 }
 
