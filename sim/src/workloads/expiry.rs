@@ -33,6 +33,9 @@ const ROUNDING: Duration = Duration::from_millis(2);
 /// How long a replica may have been out of contact before it becomes leader, while clients were
 /// still served.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
+
+/// How far a node may follow its own clock away from the majority's, including a round trip.
+const OUTVOTED_SKEW_MAX: Duration = Duration::from_millis(600);
 /// Maximum duration of the check phase.
 const CHECK_PHASE_MAX: Duration = Duration::from_secs(120);
 /// Maximum pause between two requests of a reader.
@@ -359,15 +362,29 @@ fn span(from_ns: u64, to_ns: u64) -> Duration {
     Duration::from_nanos(to_ns - from_ns)
 }
 
-/// Returns the maximum skew between any two clock readings in this run, in nanoseconds.
+/// Returns whether the only faults are jumps of one node's clock, which the other nodes outvote.
+fn has_one_wrong_clock(plan: &Plan) -> bool {
+    let jumping = |fault: &Fault| match *fault {
+        Fault::ClockJump { node, .. } => Some(node),
+        _ => None,
+    };
+    let mut nodes = plan.faults.iter().map(|planned| jumping(&planned.fault));
+    let first = nodes.next().flatten();
+    3 <= plan.node_count && first.is_some() && nodes.all(|node| node == first)
+}
+
+/// Returns the maximum skew between any two times that nodes use in this run, in nanoseconds.
 fn skew_ns(plan: &Plan) -> u64 {
     let offsets = plan.clocks.iter().map(|(offset_ms, _)| *offset_ms);
     let (least, most) = (offsets.clone().min(), offsets.max());
     let mut skew = Duration::from_millis(most.unwrap_or(0).abs_diff(least.unwrap_or(0)));
     let mut drift_ppm = plan.clocks.iter().map(|(_, ppm)| ppm.unsigned_abs()).max().unwrap_or(0);
+    let jump_max = if has_one_wrong_clock(plan) { OUTVOTED_SKEW_MAX } else { Duration::MAX };
     for planned in &plan.faults {
         match planned.fault {
-            Fault::ClockJump { by_ms, .. } => skew += Duration::from_millis(by_ms.unsigned_abs()),
+            Fault::ClockJump { by_ms, .. } => {
+                skew += Duration::from_millis(by_ms.unsigned_abs()).min(jump_max)
+            }
             Fault::ClockFreeze { lasts, .. } => skew += lasts,
             Fault::ClockDrift { ppm, .. } => drift_ppm = drift_ppm.max(ppm.unsigned_abs()),
             _ => (),

@@ -257,10 +257,13 @@ pub(crate) fn put_voters(target: &mut Vec<u8>, configuration: &Configuration) {
     }
 }
 
-/// Reads a voter list. Returns `None` unless it has 1 to 64 voters in strictly ascending order.
+/// Maximum number of voters in a stored configuration.
+pub(crate) const VOTER_COUNT_MAX: usize = 64;
+
+/// Reads a voter list. Returns `None` if it is empty, too long or not strictly ascending.
 pub(crate) fn voters(reader: &mut Reader<'_>) -> Option<Configuration> {
     let count = reader.u32()? as usize;
-    if count == 0 || 64 < count {
+    if count == 0 || VOTER_COUNT_MAX < count as usize {
         return None;
     }
     let mut voters = Vec::with_capacity(count);

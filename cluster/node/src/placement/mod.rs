@@ -89,10 +89,22 @@ impl Placement {
     }
 
     pub(crate) fn on_map_reply(&self, reply: &MapReply) {
-        match PlacementMap::decode(&reply.placement) {
-            Ok(map) => self.adopt_map(map),
-            Err(error) => tracing::warn!(%error, "a peer sent an invalid placement map"),
+        if let Some(map) = self.decode_peer_map(&reply.placement) {
+            self.adopt_map(map);
         }
+    }
+
+    /// Decodes a map that a peer sent. Logs why and returns `None` if this node cannot use it.
+    pub(crate) fn decode_peer_map(&self, bytes: &[u8]) -> Option<PlacementMap> {
+        let map = PlacementMap::decode(bytes)
+            .inspect_err(|error| tracing::warn!(%error, "a peer sent an invalid placement map"))
+            .ok()?;
+        let (theirs, ours) = (map.shards().len(), self.map().shards().len());
+        if theirs != ours {
+            tracing::warn!(theirs, ours, "a peer sent a placement map with another shard count");
+            return None;
+        }
+        Some(map)
     }
 
     /// Handles the map epoch that a peer reported: requests its map if that is newer, and sends

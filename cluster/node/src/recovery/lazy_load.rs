@@ -185,7 +185,7 @@ impl Loader {
             Some(loaded),
             unapplied_bytes,
         );
-        *self.groups.get_mut(number) = group;
+        self.groups.replace(group);
         // A single voter becomes leader on this tick and appends to the log. If disk space is
         // limited, there may be none until all shards are loaded, and no request is served before
         // then anyway.

@@ -3,6 +3,7 @@
 //! Evaluation changes no state. A request with a request id sees the leader's pending writes, and
 //! any other request sees only applied state.
 
+use crate::state_machine::TimeMapping;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -65,6 +66,8 @@ struct Draft<'a> {
     /// The group's hash slots.
     slots: Range<u16>,
     now_ms: u64,
+    /// Commands are evaluated in wall time.
+    time_mapping: TimeMapping,
     writes: Vec<Write>,
     conditions: Vec<(Bytes, u64)>,
 }
@@ -112,7 +115,16 @@ impl Evaluator {
         let view = view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent);
         let mut view = view.at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
-        let mut draft = Draft { store, fetched, slots, now_ms, writes: vec![], conditions: vec![] };
+        let time_mapping = group.time_mapping(now_ms);
+        let mut draft = Draft {
+            store,
+            fetched,
+            slots,
+            now_ms,
+            time_mapping,
+            writes: vec![],
+            conditions: vec![],
+        };
         let reply = draft.run_task(group, &request.task, &mut view);
         view.check()?;
         let (reply, Draft { writes, mut conditions, .. }) = (reply?, draft);
@@ -318,11 +330,17 @@ impl Draft<'_> {
             self.writes.extend(scan_writes);
             return Ok(reply);
         }
-        match command::evaluate(&command, view, self.now_ms) {
+        let mapping = self.time_mapping;
+        match command::evaluate(&command, &mapping.view(view), mapping.wall_ms()) {
             Evaluation::NeedValues { keys } => {
                 Err(Missing::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
             }
-            Evaluation::Done { reply, writes, reads } => {
+            Evaluation::Done { reply, mut writes, reads } => {
+                for write in &mut writes {
+                    if let command::Write::Put { expires_at_ms, .. } = write {
+                        *expires_at_ms = mapping.to_group(*expires_at_ms);
+                    }
+                }
                 let read_set = reads.into_iter().map(|(key, version)| (owned.share(key), version));
                 self.conditions.extend(read_set);
                 self.writes

@@ -20,17 +20,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_engine::batch::BatchBuilder;
+
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Due;
 
 use crate::context::{NodeContext, group_of};
-use crate::encoding::entry::{
-    CONDITION_COUNT_MAX, Conditions, LeaderTerm, RequestId, WriteContext,
-};
+use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
-use crate::replication::leader::{Attempt, Leader, Proposal};
+use crate::replication::leader::Leader;
 use crate::state_machine::Moment;
 use crate::storage::{Quota, Storage};
 
@@ -140,7 +138,7 @@ impl Expiry {
         let now = Moment::now();
         let time_ms = |group: Ref<'_, Group>| {
             // No lease is needed, because a deposed leader's proposal has no effect.
-            group.is_leader().then(|| group.clock.time_ms(now))
+            group.is_leader().then(|| group.time_ms_at(now))
         };
         self.groups.iter().map(time_ms).collect()
     }
@@ -173,14 +171,7 @@ impl Expiry {
         if keys.is_empty() {
             return is_deleting(&group);
         }
-        let proposal = Proposal::from_payload(expiry_payload(group.term, keys, time_ms));
-        if let Attempt::Proposed { result, .. } =
-            self.leader.propose_at(&mut group, time_ms, proposal)
-            && group.machine.applied < result
-        {
-            group.expiry_index = result;
-            keys.iter().for_each(|key| group.overlay.note_pending_delete(key, result));
-        }
+        self.leader.propose_expiry(&mut group, keys, time_ms);
         true
     }
 }
@@ -197,25 +188,6 @@ impl KeyBatch {
 
 fn is_deleting(group: &Group) -> bool {
     group.machine.applied < group.expiry_index
-}
-
-/// Encodes an entry that deletes `keys`, on the condition that all are expired or absent at
-/// `now_ms`. Both states have version 0, so the entry has no effect if a key was written again in
-/// between.
-fn expiry_payload(term_of_evaluation: LeaderTerm, keys: &[Bytes], now_ms: u64) -> Bytes {
-    let absent: Vec<_> = keys.iter().map(|key| (key.clone(), 0)).collect();
-    let conditions = Conditions::Borrowed(&absent);
-    let session = RequestId::default();
-    let context = WriteContext {
-        term_of_evaluation,
-        time_ms: now_ms,
-        request_id: session,
-        reply: b"+OK\r\n",
-        conditions,
-    };
-    let mut batch = BatchBuilder::new(&context.encode());
-    keys.iter().for_each(|key| batch.delete(key));
-    batch.finish()
 }
 
 #[cfg(test)]

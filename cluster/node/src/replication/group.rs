@@ -3,6 +3,8 @@
 //!
 //! A `Group` does no I/O. `Groups` steps the core and executes its effects.
 
+use crate::state_machine::TimeMapping;
+use crate::transport::MajorityClock;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
@@ -35,6 +37,8 @@ pub(crate) struct Group {
     pub(super) core: Paxos,
     pub(super) machine: StateMachine,
     pub(super) clock: Clock,
+    /// The node's corrected wall clock. `Groups` sets it when it takes the group.
+    pub(super) majority_clock: Rc<MajorityClock>,
     pub(super) overlay: Overlay,
     pub(super) role: Role,
     /// This replica's current or latest term as leader.
@@ -162,6 +166,7 @@ impl Group {
             core,
             machine,
             clock,
+            majority_clock: Rc::default(),
             overlay: Overlay::default(),
             role,
             term: LeaderTerm::default(),
@@ -303,7 +308,18 @@ impl Group {
 
     /// Like `time_ms`, for a caller that has already read the clocks.
     pub(crate) fn time_ms_at(&self, now: Moment) -> u64 {
-        self.clock.time_ms(now)
+        self.clock.time_ms(self.majority_clock.correct(now))
+    }
+
+    /// Returns how far the group's time is ahead of the wall time, in milliseconds.
+    pub(crate) fn time_lead_ms(&self) -> u64 {
+        let now = self.majority_clock.correct(Moment::now());
+        self.clock.time_ms(now) - now.wall_ms
+    }
+
+    /// Returns the mapping to wall time for a request that is evaluated at `time_ms`.
+    pub(crate) fn time_mapping(&self, time_ms: u64) -> TimeMapping {
+        TimeMapping::new(time_ms, self.time_lead_ms())
     }
 
     /// Returns the time at which to evaluate a read that was first attempted at `since_ms`.

@@ -78,6 +78,9 @@ impl Groups {
         placement: &Rc<Placement>,
         groups: Vec<Group>,
     ) -> Rc<Groups> {
+        let adopt = |group| {
+            RefCell::new(Group { majority_clock: Rc::clone(peers.majority_clock()), ..group })
+        };
         Rc::new(Groups {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
@@ -86,7 +89,7 @@ impl Groups {
             peers: Rc::clone(peers),
             forwarder: Rc::clone(forwarder),
             placement: Rc::clone(placement),
-            groups: groups.into_iter().map(RefCell::new).collect(),
+            groups: groups.into_iter().map(adopt).collect(),
             scratch: Cell::default(),
             unflushed: RefCell::default(),
             unflushed_facts: RefCell::default(),
@@ -105,6 +108,18 @@ impl Groups {
 
     pub(crate) fn get_mut(&self, number: u32) -> RefMut<'_, Group> {
         self.groups[number as usize].borrow_mut()
+    }
+
+    /// Replaces the placeholder of a group.
+    pub(crate) fn replace(&self, group: Group) {
+        let (number, majority_clock) = (group.number, Rc::clone(self.peers.majority_clock()));
+        *self.get_mut(number) = Group { majority_clock, ..group };
+    }
+
+    /// Returns the largest lead of a group's time over the wall time, in milliseconds. A large lead
+    /// means that most clocks were once ahead. It needs no action, because deadlines are converted.
+    pub(crate) fn time_ahead_ms(&self) -> u64 {
+        self.iter().map(|group| group.time_lead_ms()).max().unwrap_or(0)
     }
 
     /// Iterates over the groups by number. Each is borrowed only while it is visited.

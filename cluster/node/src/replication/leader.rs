@@ -34,6 +34,7 @@ use crate::state_machine::{
 };
 use crate::storage::{Quota, Storage, WriteRefusal};
 
+mod expired_keys;
 mod range;
 
 /// Serves requests in the groups that this node leads.
@@ -148,6 +149,11 @@ impl Leader {
             Ok(evaluated) => evaluated,
             Err(missing) => return Attempt::Fetch(missing),
         };
+        if let Task::Versions(keys) = &request.task
+            && self.expire_watched(group, keys, now_ms)
+        {
+            return self.propose_time_advance(group, now_ms);
+        }
         if evaluated.writes.is_empty() && !self.needs_log(request, &evaluated) {
             if !self.evaluator.is_valid_after_failover(request, &evaluated) {
                 return self.propose_time_advance(group, now_ms);

@@ -6,7 +6,7 @@ use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
 
 use crate::server::Node;
-use crate::transport::{PeerHandler, Peers, codec};
+use crate::transport::{PeerHandler, Peers, codec, is_clock_probe};
 
 impl PeerHandler for Node {
     fn peers(&self) -> &Peers {
@@ -32,8 +32,15 @@ impl PeerHandler for Node {
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {
         match frame {
             Frame::Consensus(batch) => self.receive_batch(from, name, batch),
+            Frame::Forward(probe) if is_clock_probe(&probe) => {
+                self.peers.on_clock_probe(name, probe.id);
+            }
             Frame::Forward(forward) => self.forward_server.serve_forward(from, *forward),
-            Frame::ForwardReply(answer) => self.forwarder.handle_reply(answer),
+            Frame::ForwardReply(answer) => {
+                if let Some(unclaimed) = self.forwarder.handle_reply(answer) {
+                    self.peers.on_clock_reply(name, &unclaimed);
+                }
+            }
             Frame::SnapshotBegin(begin) => self.snapshot_receiver.on_begin(from, begin),
             Frame::SnapshotChunk(chunk) => self.snapshot_receiver.on_chunk(from, chunk),
             Frame::SnapshotEnd(end) => self.snapshot_receiver.on_end(from, end),
@@ -76,3 +83,6 @@ impl Node {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,6 +16,7 @@
 //! and no write after its log index. If the client is idle, the pin holds space that the log needs,
 //! or too many keys change, the whole snapshot is dropped and the client gets `NOSNAPSHOT`.
 
+use crate::state_machine::TimeMapping;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -74,6 +75,8 @@ struct Backup {
     log_index: LogIndex,
     /// The group's time when it was taken. Keys that had expired by then are left out.
     taken_ms: u64,
+    /// A backup holds wall times, so that it can be restored into any cluster.
+    time_mapping: TimeMapping,
     last_request_us: Cell<u64>,
     parts: RefCell<PartState>,
 }
@@ -148,12 +151,14 @@ impl Backups {
             false => Some(self.storage.engine_mut().pin()),
         };
         let view = group.open_view(self.context.slots_of(number), COPY_ON_WRITE_BYTES_MAX);
+        let taken_ms = group.time_ms();
         let backup = Rc::new(Backup {
             group: group.number(),
             view,
             pin: Cell::new(pin),
             log_index: group.machine().applied,
-            taken_ms: group.time_ms(),
+            taken_ms,
+            time_mapping: group.time_mapping(taken_ms),
             last_request_us: Cell::new(runtime::clock::monotonic_us()),
             parts: RefCell::default(),
         });
@@ -185,7 +190,7 @@ impl Backups {
 
     /// Builds the reply to `Task::BackupBegin`: the holder, the log index and the time.
     fn begin_reply(&self, backup: &Backup) -> Reply {
-        let numbers = [self.context.replica().0, backup.log_index.0, backup.taken_ms];
+        let numbers = [self.context.replica().0, backup.log_index.0, backup.time_mapping.wall_ms()];
         Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).to_vec())
     }
 
@@ -236,7 +241,7 @@ impl Backups {
         })?;
         backup.last_request_us.set(runtime::clock::monotonic_us());
         let mut parts = backup.parts.borrow_mut();
-        if index + 1 == parts.built_count
+        if parts.built_count.checked_sub(1) == Some(index)
             && let Some(last) = &parts.last
         {
             return Ok(Attempt::Answered(last.clone()));
@@ -287,8 +292,8 @@ impl Backups {
             }
             let take = |entry: &ViewEntry, value: &[u8]| {
                 if !is_expired(entry.expires_at_ms, backup.taken_ms) {
-                    let ViewEntry { key, expires_at_ms, .. } = entry;
-                    part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
+                    let expires_at_ms = backup.time_mapping.to_wall(entry.expires_at_ms);
+                    part.push(&Entry { key: &entry.key, value, expires_at_ms });
                 }
             };
             if let Err(key) = self.fetcher.read_view_values(entries, take).await {

@@ -11,6 +11,7 @@
 //! **Invariant.** Between a snapshot's first item and its final record, the log has no item of
 //! another snapshot of the same group, because replay keeps only the items of the latest one.
 
+use evenkeel_engine::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -167,6 +168,13 @@ impl SnapshotReceiver {
         if inbound.from != from || inbound.chunks != chunk.index || STATE_SIZE_MAX < state_size {
             return; // The sender will time out and restart the transfer.
         }
+        if chunk
+            .items
+            .iter()
+            .any(|item| KEY_SIZE_MAX < item.key.len() || VALUE_SIZE_MAX < item.value.len())
+        {
+            return self.refuse_snapshot(from, chunk.id, "a key or value exceeds its size limit");
+        }
         inbound.last_frame_us = runtime::clock::monotonic_us();
         self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
@@ -286,7 +294,7 @@ impl SnapshotReceiver {
         };
         let map = Some(reader.sized()?.to_vec()).filter(|map| !map.is_empty());
         let decoded = match &map {
-            Some(bytes) => Some(PlacementMap::decode(bytes).ok()?),
+            Some(bytes) => Some(self.placement.decode_peer_map(bytes)?),
             None => None,
         };
         let configuration = codec::voters_from_wire(begin.configuration?)?;

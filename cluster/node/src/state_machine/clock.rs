@@ -19,9 +19,9 @@ use evenkeel_runtime as runtime;
 
 use crate::diagnostics::bugs::{Bug, planted};
 
-/// While the group's time is ahead of the wall clock, it runs slower by one part in this many, and
-/// TTLs last that much longer. A lead of one hour is gone after about four days.
-const SLEW_DIVISOR: u64 = 100;
+/// While the group's time is ahead of the wall clock, it runs slower by one part in this many. A
+/// lead of one hour is gone after about four days.
+pub(super) const SLEW_DIVISOR: u64 = 100;
 
 /// A reading of this node's monotonic clock and wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

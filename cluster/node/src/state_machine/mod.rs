@@ -23,6 +23,7 @@ pub(crate) use self::overlay::{Overlay, PendingWrite};
 pub(crate) use self::range::{PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range};
 pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, SessionLookup};
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
+pub(crate) use self::time_mapping::TimeMapping;
 pub(crate) use self::view::{
     EXPIRY_SLACK_MS, Fetched, GroupView, Missing, Write, is_expired, touch_keys,
 };
@@ -37,4 +38,5 @@ mod overlay;
 mod range;
 mod sessions;
 mod snapshot_view;
+mod time_mapping;
 mod view;

@@ -3,6 +3,7 @@
 //! Decoding returns `None` if a message lacks a field that every release sets, or is otherwise
 //! invalid. The caller drops such a message, which consensus treats like packet loss.
 
+use crate::encoding::entry::VOTER_COUNT_MAX;
 use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, LogIndex, Message, Payload, ReplicaId,
 };
@@ -118,11 +119,11 @@ pub(crate) fn voters_to_wire(configuration: &Configuration) -> wire::Configurati
     wire::Configuration { voters: configuration.voters.iter().map(|voter| voter.0).collect() }
 }
 
-/// Returns `None` if the voters are empty or not strictly ascending.
+/// Returns `None` if the voters are empty, too many for a log entry, or not strictly ascending.
 pub(crate) fn voters_from_wire(configuration: wire::Configuration) -> Option<Configuration> {
     let voters: Vec<ReplicaId> = configuration.voters.into_iter().map(ReplicaId).collect();
     let sorted = voters.windows(2).all(|pair| pair[0] < pair[1]);
-    (sorted && !voters.is_empty()).then_some(Configuration { voters })
+    (sorted && (1..=VOTER_COUNT_MAX).contains(&voters.len())).then_some(Configuration { voters })
 }
 
 fn ballot_to_wire(ballot: Ballot) -> wire::Ballot {

@@ -129,21 +129,22 @@ impl Forwarder {
         }
     }
 
-    /// Passes a reply to the task that waits for it.
-    pub(crate) fn handle_reply(&self, answer: ForwardReply) {
+    /// Passes a reply to the task that waits for it. Returns the reply if there is no such task.
+    pub(crate) fn handle_reply(&self, answer: ForwardReply) -> Option<ForwardReply> {
         let mut in_flight = self.in_flight.borrow_mut();
         let was_retried = |pending: &PendingForward| pending.was_retried;
         if answer.may_still_come
             && in_flight.get(&answer.id).is_some_and(was_retried)
             && !planted(Bug::FirstAnswerCounts)
         {
-            return; // A retry is in flight, and its reply is the final one.
+            return None; // A retry is in flight, and its reply is the final one.
         }
-        let waiting = in_flight.remove(&answer.id);
+        let Some(pending) = in_flight.remove(&answer.id) else { return Some(answer) };
         drop(in_flight);
-        if let (Some(pending), Some(outcome)) = (waiting, answer.outcome) {
+        if let Some(outcome) = answer.outcome {
             let _gone = pending.sender.send((outcome, answer.is_late));
         }
+        None
     }
 
     /// Fails the requests that wait for a former leader of `group`, which may never reply. Their

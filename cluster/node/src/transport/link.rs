@@ -9,6 +9,8 @@
 //! new member that their configuration does not list. Updating the map may need the vote of a node
 //! that has moved, so that node advertises its new address to all peers until the map has it.
 
+use crate::transport::clock_probe::ClockProbe;
+use crate::transport::majority_clock::MajorityClock;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,6 +41,7 @@ use crate::transport::send_queue::{Outgoing, SendQueue};
 mod addresses;
 pub(super) mod resolver;
 mod wakeup;
+mod wall_clocks;
 
 /// Timeout for a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -109,6 +112,7 @@ pub(super) struct Link {
     /// The peer's clock drift, and when this node last sent its own clock reading.
     clock_drift: RefCell<ClockDrift>,
     clock_reported_us: Cell<u64>,
+    clock_probe: RefCell<ClockProbe>,
 }
 
 /// Space in a link's send queue that is reserved for one reply until this is dropped.
@@ -134,6 +138,8 @@ pub(crate) struct Peers {
     /// Links are never removed, because a removed member must be told of its removal.
     links: RefCell<Vec<Rc<Link>>>,
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
+    /// The links to the members of the current placement map.
+    member_links: RefCell<Vec<Rc<Link>>>,
     map_epoch: Cell<u64>,
     /// The bootstrap tokens that this node knows, sent in the first `Hello` of each connection.
     bootstrap_tokens: RefCell<Vec<KnownMember>>,
@@ -148,6 +154,7 @@ pub(crate) struct Peers {
     stopped: Cell<bool>,
     /// Number of times that a peer's clock was found to drift more than leases allow.
     clock_alarms: Cell<u64>,
+    majority_clock: Rc<MajorityClock>,
 }
 
 impl Link {
@@ -173,6 +180,7 @@ impl Link {
             last_received_us: Cell::new(0),
             clock_drift: RefCell::default(),
             clock_reported_us: Cell::new(0),
+            clock_probe: RefCell::default(),
         })
     }
 
@@ -239,6 +247,7 @@ impl Peers {
             map_address: Cell::new(None),
             links: RefCell::new(links.collect()),
             by_replica: RefCell::default(),
+            member_links: RefCell::default(),
             map_epoch: Cell::new(0),
             bootstrap_tokens: RefCell::default(),
             durable: Cell::new(0),
@@ -247,6 +256,7 @@ impl Peers {
             started: Cell::new(false),
             stopped: Cell::new(false),
             clock_alarms: Cell::new(0),
+            majority_clock: Rc::default(),
         }
     }
 
@@ -257,13 +267,16 @@ impl Peers {
         let mut by_replica = self.by_replica.take();
         by_replica.retain(|_, link| map.node_named(&link.name).is_none());
         let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
+        let mut member_links = Vec::new();
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
             if link.addresses.borrow_mut().set_mapped(node.peer_address) && !link.connected.get() {
                 link.redial.notify_one();
             }
+            member_links.push(Rc::clone(&link));
             by_replica.insert(node.replica, link);
         }
+        self.member_links.replace(member_links);
         *self.by_replica.borrow_mut() = by_replica;
         self.map_address.set(map.node(self.me.replica).map(|own| own.peer_address));
         *self.map.borrow_mut() = map.encode().into();
@@ -499,6 +512,7 @@ impl Peers {
 async fn run_keepalive(peers: Rc<Peers>) {
     while !peers.stopped.get() {
         runtime::next_tick(Duration::from_micros(SILENCE_US_MAX / 2 / IDLE_TICKS_MAX)).await;
+        peers.probe_clocks();
         for link in &*peers.links.borrow() {
             link.idle_ticks.update(|ticks| ticks + 1);
             if IDLE_TICKS_MAX <= link.idle_ticks.get() {
@@ -566,14 +580,21 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
         &mut bytes,
     );
     encode(&peers.map_reply(), &mut bytes);
+    link.clock_probe.borrow_mut().on_connected();
+    fill_probes(peers, link, &mut bytes);
     let since = link.connected_at_us.get();
+    let mut has_traffic = true; // Whether `bytes` holds more than clock probes.
     loop {
         while !bytes.is_empty() {
             write_with_stall_timeout(writer, &bytes).await?;
             bytes.clear();
-            link.idle_ticks.set(0);
+            if has_traffic {
+                link.idle_ticks.set(0);
+            }
             link.check_connected()?;
             fill(peers, link, &mut bytes);
+            has_traffic = !bytes.is_empty();
+            fill_probes(peers, link, &mut bytes);
         }
         if peers.stopped.get() {
             return Ok(());
@@ -590,6 +611,8 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
             // appear alive.
             encode(&Frame::Hello(peers.hello(&link.name)), &mut bytes);
         }
+        has_traffic = !bytes.is_empty();
+        fill_probes(peers, link, &mut bytes);
     }
 }
 
@@ -632,6 +655,10 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
         link.space_freed.notify_one();
     }
     send_queue.take_batch(bytes);
+}
+
+fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
+    link.clock_probe.borrow_mut().encode_due(peers.map_epoch.get(), bytes);
 }
 
 fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mut BytesMut) {

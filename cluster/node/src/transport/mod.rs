@@ -13,7 +13,10 @@
 //! | `codec` | consensus messages to and from their wire form |
 //! | `rollback_guard` | detection of peers that lost durable records |
 //! | `clock_drift` | detection of clocks that drift more than leases allow |
+//! | `clock_probe` | readings of a peer's wall clock |
+//! | `majority_clock` | the wall time on which most nodes agree |
 
+pub(crate) use self::clock_probe::is_clock_probe;
 pub(crate) use self::forward::wire::decode_request;
 pub(crate) use self::forward::{ForwardResult, Forwarder};
 pub(crate) use self::link::resolver::AdvertisedAddresses;
@@ -21,12 +24,15 @@ pub(crate) use self::link::{NodeIdentity, Peers, ReplyReservation, encode};
 pub(crate) use self::listener::{
     ListenerState, PeerHandler, Phase, REFUSED_AS_KNOWN, next_frame, run_listener,
 };
+pub(crate) use self::majority_clock::MajorityClock;
 pub(crate) use self::send_queue::{SendQueue, payload_size};
 
 mod clock_drift;
+mod clock_probe;
 pub(crate) mod codec;
 mod forward;
 mod link;
 mod listener;
+mod majority_clock;
 mod rollback_guard;
 mod send_queue;

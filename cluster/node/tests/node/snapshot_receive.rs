@@ -50,6 +50,23 @@ fn chunks_are_acknowledged_only_after_they_are_written() {
     });
 }
 
+#[test]
+fn an_oversized_key_ends_the_transfer() {
+    runtime::block_on(async {
+        let mut sender = Sender::start(Box::new(MemoryDisk::new())).await;
+        let item = SnapshotItem { key: vec![0; 64 * 1024 + 1].into(), ..SnapshotItem::default() };
+        let chunk = SnapshotChunk { id: SNAPSHOT_ID, items: vec![item], ..Default::default() };
+        sender.send(&Frame::SnapshotChunk(chunk)).await;
+        loop {
+            if let Frame::SnapshotAck(ack) = sender.inbound.next().await
+                && !ack.refused.is_empty()
+            {
+                break assert_eq!(ack.refused, "a key or value exceeds its size limit");
+            }
+        }
+    });
+}
+
 /// A shard may be larger than the node's memory: receiving 64 MiB must grow the process by less
 /// than half of that. Without `/proc/self/statm` the check passes trivially.
 #[test]

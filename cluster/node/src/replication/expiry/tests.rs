@@ -5,9 +5,11 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::Location;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
+use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, PipelineOrder};
 use crate::common;
 use crate::server::Node;
 use crate::state_machine::Clock;
@@ -192,5 +194,55 @@ fn time_does_not_go_back_after_a_proposed_deletion() {
         let group = node.groups.get(1);
         assert!(is_deleting(&group));
         assert!(before.wall_ms <= group.clock.time_ms(Moment { wall_ms: 0, ..Moment::now() }));
+    });
+}
+
+/// The deletion of a key that had already expired at `WATCH` is not a change.
+#[test]
+fn watching_an_expired_key_does_not_abort_the_transaction() {
+    for keyspace in [KEYSPACE_DEFAULT, KEYSPACE_CACHE] {
+        runtime::block_on(async {
+            // Nothing yields between storing the key and `WATCH`, so it is not deleted before.
+            let node = node_with_overdue(1, 1).await;
+            let key = Bytes::from_static(b"{tag}0");
+            node.cache.store_mut().put(slots::slot(&key), &key, b"", 1, 1, None);
+            let order = PipelineOrder::new();
+            let watches = Rc::clone(&node).watch(keyspace, vec![key.clone()], order.clone()).await;
+            while !node.storage.store().is_empty() || !node.cache.store().is_empty() {
+                runtime::sleep(Duration::from_millis(5)).await;
+            }
+            let commands = vec![OwnedCommand::of(&[b"SET", &key, b"v"])];
+            let execution = node.transaction(keyspace, commands, &watches.unwrap(), &order);
+            assert_eq!(common::reply(execution).await, Reply::Array(vec![Reply::OK]));
+        });
+    }
+}
+
+/// After all clocks were a day ahead, clients still set and read deadlines in wall time.
+#[test]
+fn deadlines_are_in_wall_time_while_the_shard_is_ahead() {
+    runtime::block_on(async {
+        let node = node_with_overdue(0, 0).await;
+        let now = Moment::now();
+        node.groups.get_mut(1).clock.observe(now.wall_ms + 86_400_000, now.monotonic_us);
+        let deadline_ms = now.wall_ms + 3_600_000;
+        let set = ["SET", "key", "1", "PXAT", &deadline_ms.to_string()];
+        assert_eq!(common::run(&node, &set).await, Reply::OK);
+        for count in 2..200 {
+            assert_eq!(common::run(&node, &["INCR", "key"]).await, Reply::Integer(count));
+        }
+        let Reply::Integer(read_ms) = common::run(&node, &["PEXPIRETIME", "key"]).await else {
+            panic!("not an integer")
+        };
+        assert!(deadline_ms.abs_diff(read_ms as u64) < 1_000, "{deadline_ms} became {read_ms}");
+
+        let set = ["SET", "key", "1", "PXAT", &(Moment::now().wall_ms + 50).to_string()];
+        assert_eq!(common::run(&node, &set).await, Reply::OK);
+        let deleted = async {
+            while !node.storage.store().is_empty() {
+                runtime::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(10), deleted).await.expect("the key expires");
     });
 }

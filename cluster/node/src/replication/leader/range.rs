@@ -51,7 +51,8 @@ impl Leader {
         };
         let mut times = BTreeMap::from([(group.number, time_ms)]);
         for number in groups.iter().filter(|number| **number != group.number) {
-            let other = (*number < self.context.group_count()).then(|| self.groups.get(*number));
+            let other =
+                (1..self.context.group_count()).contains(number).then(|| self.groups.get(*number));
             // Skip a group that needs a time-advance entry. It is requested separately.
             if let Some(other) = other.filter(|other| other.lease_holds(now()))
                 && let Some(time_ms) = self.time_for_range(&other, u64::MAX)

@@ -121,9 +121,5 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else {
         return None;
     };
-    Some(Request {
-        request_id,
-        is_retry: forward.is_copy,
-        ..Request::new(forward.shard, task)
-    })
+    Some(Request { request_id, is_retry: forward.is_copy, ..Request::new(forward.shard, task) })
 }

@@ -1,0 +1,16 @@
+about: One node's clock is a day ahead, later a day behind; no key expires early.
+nodes: 3
+lasts: 16s
+clients: 2
+think: 40ms
+objects: [register, counter]
+knobs: { shard_count: 6, timed_keys: 8 }
+faults:
+  - at: 3s..4s
+    fault: { clock-jump: { node: node-1, by_ms: 86400000 } }
+  - at: 6s..7s
+    fault: { clock-jump: { node: node-1, by_ms: -86400000 } }
+  - at: 9s..10s
+    fault: { clock-jump: { node: node-1, by_ms: -86400000 } }
+  - at: 12s..13s
+    fault: { clock-jump: { node: node-1, by_ms: 86400000 } }
