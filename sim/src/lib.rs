@@ -24,4 +24,4 @@ pub mod simulation;
 pub mod workloads;
 
 #[allow(deprecated, reason = "keeps the released module paths working")]
-pub use self::compat::*;
+pub use self::compat::modules::*;

@@ -15,13 +15,6 @@ pub(crate) mod api {
     pub type ShelvingStatus = crate::diagnostics::status::KeySpillStatus;
 }
 
-/// Aliases in `observe`.
-pub(crate) mod observe {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `KeysAtRank`")]
-    pub type Alike = crate::diagnostics::observe::KeysAtRank;
-}
-
 /// Aliases in the crate root.
 pub(crate) mod root {
     #[doc(hidden)]

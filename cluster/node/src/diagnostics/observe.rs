@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 
-pub use crate::compat::observe::*;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `KeysAtRank`")]
+pub type Alike = KeysAtRank;
 
 /// An event at one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
