@@ -5,7 +5,7 @@
 //! receives fewer requests. With `--rate`, the load is an open loop: requests are due on a fixed
 //! schedule, and latency is measured from the due time.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -75,11 +75,17 @@ pub(crate) struct PaceArguments {
     pub(crate) warm_up: f64,
 }
 
+/// Resolves `host:port`. Prefers IPv4, because `localhost` often has both kinds of address.
+fn resolve(text: &str) -> std::io::Result<SocketAddr> {
+    let address = text.trim().to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
+    address.ok_or_else(|| std::io::Error::other("the host name has no address"))
+}
+
 /// Arguments of `load`.
 #[derive(Debug, Args)]
 pub struct LoadArguments {
-    /// Server addresses. Connections are assigned to them round-robin.
-    #[arg(long, default_value = "127.0.0.1:7001", value_delimiter = ',')]
+    /// Server addresses or host names, with ports. Connections are assigned to them round-robin.
+    #[arg(long, default_value = "127.0.0.1:7001", value_delimiter = ',', value_parser = resolve)]
     pub(crate) address: Vec<SocketAddr>,
     /// Database number that every connection selects with SELECT.
     #[arg(long, default_value_t = 0)]

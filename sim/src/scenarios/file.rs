@@ -167,7 +167,7 @@ impl ScenarioFile {
     /// # Errors
     /// The text is not a valid scenario.
     pub fn parse(name: &str, text: &str) -> Result<ScenarioFile, String> {
-        let content = serde_yaml_ng::from_str(text).map_err(|error| error.to_string())?;
+        let content = yaml_serde::from_str(text).map_err(|error| error.to_string())?;
         let file = ScenarioFile { name: name.to_owned(), content };
         file.plan(1)?;
         Ok(file)

@@ -19,6 +19,11 @@ static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 const PEER_PORT_OFFSET: u16 = 10_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A variable that raises the request timeout, so that requests succeed on a loaded machine. A
+/// test's own `--set` takes precedence.
+pub(crate) const LONG_REQUEST_TIMEOUT: (&str, &str) =
+    ("EVENKEEL_CLUSTER_REQUEST_TIMEOUT_MS", "5000");
+
 /// A running cluster. `stop` shuts it down cleanly; dropping it kills it.
 pub(crate) struct Cluster {
     pub dir: PathBuf,
@@ -44,10 +49,13 @@ impl Cluster {
 
     /// Like `start_with`, with `port` as the first client port.
     pub(crate) fn start_on(port: u16, dir: &Path, nodes: u16, arguments: &[&str]) -> Cluster {
-        Cluster::start_by(command(), port, dir, nodes, arguments)
+        let mut command = command();
+        command.envs([LONG_REQUEST_TIMEOUT]);
+        Cluster::start_by(command, port, dir, nodes, arguments)
     }
 
     /// Like `start_on`, with a caller-supplied command, for example to set environment variables.
+    /// The nodes have the default request timeout unless the command sets another.
     pub(crate) fn start_by(
         mut command: Command,
         port: u16,

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::binary::{TempDir, command, evenkeel, run, signal};
-use crate::cluster::{free_ports, wait_until};
+use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 
 /// Starts a single node configured by flags, with stderr appended to a file.
@@ -28,6 +28,7 @@ fn serve_by(
         .args(["--set", &format!("listen.resp=127.0.0.1:{port}")])
         .args(["--set", &format!("listen.peer=127.0.0.1:{}", port + 10_000)])
         .args(["--set", &format!("node.dir={}", data.display())])
+        .envs([LONG_REQUEST_TIMEOUT])
         .envs(environment.iter().copied())
         .stdin(Stdio::null())
         .stderr(log)

@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use evenkeel_bench::Experiment;
 
 use crate::config::Mode;
+use crate::input::{self, ByteSize, MILLISECONDS, SECONDS, TimeUnit};
 
 /// Upper bound for timeouts (one year), so that deadline arithmetic cannot overflow.
 const TIMEOUT_S_MAX: u64 = 365 * 24 * 3_600;
@@ -29,8 +31,9 @@ pub(crate) enum Command {
     /// Run a local cluster, one process per node, until Ctrl-C or SIGTERM.
     Up(UpArguments),
     /// Run one node until Ctrl-C or SIGTERM. The node transfers leadership before it stops.
+    /// SIGHUP reloads the log level and the client limits.
     Serve(ServeArguments),
-    /// Validate a configuration file, or print the default configuration.
+    /// Validate a configuration file, or print the effective or the default configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Write a key's value to stdout unchanged. Exits 1 if the key does not exist.
@@ -72,14 +75,14 @@ pub(crate) struct UpArguments {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: u16,
     /// Directory for the data, configuration and log files of all nodes. Created if missing.
-    #[arg(long, default_value = "./evenkeel-data")]
+    #[arg(long, default_value = "./evenkeel-data", value_parser = path())]
     pub dir: PathBuf,
     /// Client port of the first node; further nodes use consecutive ports. Each node's peer port is
     /// its client port plus 10000.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_528))]
     pub port: u16,
     /// How a node handles a key whose shard is led by another node.
-    #[arg(long, value_enum, default_value_t = Mode::Proxy)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Proxy)]
     pub mode: Mode,
     /// Set a configuration key on every node, e.g. `--set keyspaces.default.memory_max=1GiB`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
@@ -88,8 +91,9 @@ pub(crate) struct UpArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
-    /// YAML configuration file (see `evenkeel config default`). If omitted, the defaults apply.
-    #[arg(long, value_name = "FILE")]
+    /// YAML configuration file (see `evenkeel config default`), or - for stdin. If omitted, the
+    /// defaults apply.
+    #[arg(long, value_name = "FILE", value_parser = path())]
     pub config: Option<PathBuf>,
     /// Override one configuration key; may be repeated.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
@@ -101,10 +105,25 @@ pub(crate) struct ServeArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Validate a configuration file as `serve` would load it, including environment overrides.
+    /// Validate a configuration file as `serve` would on this machine, including environment
+    /// overrides, the key file and the data directory. Changes nothing.
     Check {
-        /// Configuration file to validate.
+        /// Configuration file to validate, or - for stdin.
+        #[arg(value_parser = path())]
         file: PathBuf,
+        /// Override one configuration key; may be repeated.
+        #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+        settings: Vec<String>,
+    },
+    /// Print the effective configuration: the defaults with the file, the environment and --set
+    /// applied.
+    Show {
+        /// Configuration file, or - for stdin.
+        #[arg(value_parser = path())]
+        file: Option<PathBuf>,
+        /// Override one configuration key; may be repeated.
+        #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+        settings: Vec<String>,
     },
     /// Print a commented configuration file with every key and its default value.
     Default,
@@ -114,10 +133,10 @@ pub(crate) enum ConfigCommand {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
     /// Client address of a node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
     pub address: SocketAddr,
-    /// Request timeout in milliseconds.
-    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX * 1_000), value_name = "MILLISECONDS")]
+    /// Request timeout in milliseconds, or with a unit such as 5s.
+    #[arg(long, default_value_t = 5000, value_parser = duration(MILLISECONDS, TIMEOUT_S_MAX * 1_000), value_name = "MILLISECONDS")]
     pub timeout_ms: u64,
 }
 
@@ -133,7 +152,7 @@ pub(crate) struct KeyspaceTarget {
     #[command(flatten)]
     pub target: Target,
     /// Keyspace to use.
-    #[arg(long, value_enum, default_value_t = KeyspaceName::Default)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = KeyspaceName::Default)]
     pub keyspace: KeyspaceName,
 }
 
@@ -169,8 +188,8 @@ pub(crate) struct SetArguments {
     pub key: OsString,
     /// Value (arbitrary bytes). Read from stdin if omitted.
     pub value: Option<OsString>,
-    /// Expire the key after this many seconds.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Expire the key after this many seconds, or after a duration such as 12h.
+    #[arg(long, value_name = "SECONDS", value_parser = duration(SECONDS, u64::MAX))]
     pub ttl: Option<u64>,
     /// Set the key only if it does not exist. Exits 1 if it exists.
     #[arg(long)]
@@ -228,7 +247,7 @@ pub(crate) struct StatusArguments {
     #[command(flatten)]
     pub target: Target,
     /// Output format.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
 }
 
@@ -236,13 +255,13 @@ pub(crate) struct StatusArguments {
 #[derive(Debug, Args)]
 pub(crate) struct ClusterTarget {
     /// Client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
     pub address: SocketAddr,
     /// How long to wait for the operation to complete, in seconds.
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX), value_name = "SECONDS")]
+    #[arg(long, default_value_t = 300, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
     /// Output format.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
 }
 
@@ -324,13 +343,13 @@ pub(crate) enum ClusterCommand {
 #[derive(Debug, Args)]
 pub(crate) struct ScrubArguments {
     /// Client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
     pub address: SocketAddr,
     /// Scrub only this node.
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
     /// Output format.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
 }
 
@@ -349,10 +368,10 @@ pub(crate) enum SnapshotCommand {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SnapshotTarget {
     /// Client address of any node. If that node stops responding, the other nodes are tried.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "ADDRESS:PORT")]
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
     pub address: SocketAddr,
     /// Fail after this many seconds without progress.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_S_MAX), value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
 }
 
@@ -364,34 +383,37 @@ impl SnapshotTarget {
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArguments {
-    /// Output file. Defaults to a timestamped file in the current directory.
-    #[arg(long, value_name = "FILE")]
+    /// Output file, or - for stdout. Defaults to a timestamped file in the current directory.
+    #[arg(long, value_name = "FILE", value_parser = path())]
     pub to: Option<PathBuf>,
     /// Overwrite the output file if it exists.
     #[arg(long)]
     pub force: bool,
-    /// Limit the transfer rate, in MiB per second, to reduce the impact on clients.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
-    pub rate: Option<u64>,
+    /// Limit the transfer rate, to reduce the impact on clients: MiB per second, or a size such as
+    /// 500KiB.
+    #[arg(long, value_name = "MIB", value_parser = rate)]
+    pub rate: Option<ByteSize>,
     #[command(flatten)]
     pub target: SnapshotTarget,
     /// Output format.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArguments {
-    /// Backup file to verify.
+    /// Backup file to verify, or - for stdin.
+    #[arg(value_parser = path())]
     pub file: PathBuf,
     /// Output format.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArguments {
-    /// Backup file to restore.
+    /// Backup file to restore, or - for stdin.
+    #[arg(value_parser = path())]
     pub file: PathBuf,
     /// Allow a non-empty cluster. Existing keys keep their values.
     #[arg(long, conflicts_with = "replace")]
@@ -402,7 +424,7 @@ pub(crate) struct RestoreArguments {
     #[command(flatten)]
     pub target: SnapshotTarget,
     /// Output format.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
 }
 
@@ -411,24 +433,27 @@ pub(crate) enum KeyCommand {
     /// Generate a random root key in a new file that only its owner can read.
     New {
         /// Key file to create. Must not exist.
+        #[arg(value_parser = path())]
         file: PathBuf,
     },
     /// Print the ID of the root key in a key file, or of the key that a data directory is encrypted
     /// with. Never prints the key itself.
     Show {
         /// Key file or data directory.
+        #[arg(value_parser = path())]
         path: PathBuf,
     },
     /// Change the root key of a data directory. The node must be stopped. The data is not
     /// rewritten.
     Rotate {
         /// Data directory. With `evenkeel up`, this is DIR/node-N/data.
+        #[arg(value_parser = path())]
         dir: PathBuf,
         /// File with the current root key.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", value_parser = path())]
         old: PathBuf,
         /// File with the new root key.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", value_parser = path())]
         new: PathBuf,
     },
 }
@@ -444,8 +469,31 @@ pub(crate) enum Output {
 #[derive(Debug, Args)]
 pub(crate) struct InspectArguments {
     /// A node's data directory. With `evenkeel up`, this is DIR/node-N/data.
+    #[arg(value_parser = path())]
     pub dir: PathBuf,
     /// Also list every chunk and every record.
     #[arg(long)]
     pub records: bool,
+}
+
+fn path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(input::path)
+}
+
+/// Returns a parser for a duration of 1 to `max` times `unit`.
+fn duration(unit: TimeUnit, max: u64) -> impl TypedValueParser<Value = u64> {
+    move |text: &str| match input::duration(text, unit)? {
+        count if (1..=max).contains(&count) => Ok(count),
+        count => Err(format!("{count} is not in 1..={max}")),
+    }
+}
+
+/// Parses a rate into bytes per second. A plain number is in MiB.
+fn rate(text: &str) -> Result<ByteSize, &'static str> {
+    let size = text.strip_suffix("/s").unwrap_or(text);
+    let rate = match input::integer(size) {
+        Some(mib) => Some(ByteSize(mib.saturating_mul(1 << 20))),
+        None => ByteSize::parse(size),
+    };
+    rate.filter(|rate| 0 < rate.0).ok_or("expected 1 or more MiB, or a size such as 500KiB")
 }

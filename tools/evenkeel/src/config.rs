@@ -11,14 +11,18 @@ use evenkeel_engine::store;
 use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN};
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, SHARD_COUNT_MAX};
-use serde::Deserialize;
-use serde_yaml_ng::Value;
+use serde::{Deserialize, Serialize};
+use yaml_serde::Value;
 
-pub(crate) use self::keys::Override;
-pub(crate) use self::size::ByteSize;
+pub(crate) use self::keys::{Environment, Override};
+pub(crate) use self::sources::Sources;
+use self::value::Lenient;
+pub(crate) use crate::input::ByteSize;
 
+mod file;
 mod keys;
-mod size;
+mod sources;
+mod value;
 
 /// The commented file that `evenkeel config default` prints.
 pub(crate) const DEFAULT_TEXT: &str = include_str!("config/default.yaml");
@@ -59,7 +63,7 @@ pub(crate) enum ConfigError {
     Invalid(String),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
     pub node: Node,
@@ -71,47 +75,48 @@ pub(crate) struct Config {
     pub log: Log,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Node {
     pub name: String,
+    #[serde(deserialize_with = "value::path")]
     pub dir: PathBuf,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Listen {
+    #[serde(deserialize_with = "value::address")]
     pub resp: SocketAddr,
+    #[serde(deserialize_with = "value::address")]
     pub peer: SocketAddr,
     pub exposed: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Cluster {
     pub id: u64,
     pub shards: u32,
     pub mode: Mode,
     pub nodes: Vec<Member>,
+    #[serde(deserialize_with = "value::milliseconds")]
     pub request_timeout_ms: u64,
+    #[serde(deserialize_with = "value::milliseconds")]
     pub replica_staleness_ms_max: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Member {
     pub name: String,
-    #[serde(deserialize_with = "endpoint")]
+    #[serde(deserialize_with = "value::endpoint", serialize_with = "value::write_endpoint")]
     pub peer: Endpoint,
-    #[serde(deserialize_with = "endpoint")]
+    #[serde(deserialize_with = "value::endpoint", serialize_with = "value::write_endpoint")]
     pub client: Endpoint,
 }
 
-fn endpoint<'de, D: serde::Deserializer<'de>>(text: D) -> Result<Endpoint, D::Error> {
-    String::deserialize(text)?.parse().map_err(serde::de::Error::custom)
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mode {
     /// Forward the request to the shard's leader.
@@ -120,44 +125,51 @@ pub(crate) enum Mode {
     Redirect,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keyspaces {
     pub default: Keyspace,
     pub cache: CacheKeyspace,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keyspace {
     pub memory_max: ByteSize,
     pub eviction: Eviction,
+    #[serde(deserialize_with = "value::percent")]
     pub ttl_jitter_percent: u8,
     pub ordered: bool,
 }
 
 /// A `Keyspace` with an optional disk tier.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CacheKeyspace {
     pub memory_max: ByteSize,
     pub eviction: Eviction,
+    #[serde(deserialize_with = "value::percent")]
     pub ttl_jitter_percent: u8,
     pub ordered: bool,
     pub disk_max: ByteSize,
     pub disk_write_rate_max: ByteSize,
 }
 
-/// See `evenkeel_engine::store::Eviction`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+/// See `evenkeel_engine::store::Eviction`. The aliases are the values of `maxmemory-policy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Eviction {
+    #[serde(alias = "allkeys-fifo")]
     Fifo,
+    #[serde(alias = "allkeys-lru")]
     Lru,
+    #[serde(alias = "allkeys-lfu")]
     Lfu,
-    #[serde(rename = "s3-fifo")]
+    #[serde(rename = "s3-fifo", alias = "allkeys-s3-fifo")]
     S3Fifo,
+    #[serde(alias = "noeviction")]
     None,
+    #[serde(alias = "allkeys-auto")]
     Auto,
 }
 
@@ -174,7 +186,7 @@ impl From<Eviction> for store::Eviction {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientLimits {
     pub connection_count_max: usize,
@@ -182,32 +194,37 @@ pub(crate) struct ClientLimits {
     pub bulk_max: ByteSize,
     pub query_max: ByteSize,
     pub output_max: ByteSize,
+    #[serde(deserialize_with = "value::milliseconds")]
     pub idle_ms_max: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Storage {
     pub serve_with_holes: bool,
     pub disk_bytes_max: ByteSize,
+    #[serde(deserialize_with = "value::hours")]
     pub scrub_interval_hours: u64,
     pub compression: Compression,
     pub io: DiskIo,
-    /// `None` or an empty path disables encryption.
+    /// `None` disables encryption.
+    #[serde(deserialize_with = "value::optional_path")]
     encryption_key_file: Option<PathBuf>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Compression {
     /// Store payloads uncompressed.
+    #[serde(alias = "off", alias = "no", alias = "false")]
     None,
     /// Compress a payload if that saves at least one eighth of its size.
+    #[serde(alias = "on", alias = "yes", alias = "true")]
     Lz4,
 }
 
 /// See `evenkeel_engine::disk::Backend`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DiskIo {
     Auto,
@@ -225,33 +242,34 @@ impl From<DiskIo> for Backend {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Log {
     pub level: String,
     pub format: LogFormat,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormat {
     Text,
     Json,
 }
 
-/// Renders a complete configuration file: the defaults with `settings` applied in order.
-pub(crate) fn render(settings: &[Override]) -> Result<String, ConfigError> {
-    let mut merged = keys::defaults();
-    for setting in settings {
-        keys::set(&mut merged, setting)?;
-    }
-    Ok(serde_yaml_ng::to_string(&merged).expect("parsed YAML can be serialized"))
+/// Validates the configuration as `Config::load` does, and renders it as a complete file.
+pub(crate) fn render(
+    file: Option<(&str, &str)>,
+    overrides: &[Override],
+) -> Result<String, ConfigError> {
+    let config = Config::merge(file, overrides)?;
+    config.clone().complete()?;
+    yaml_serde::to_string(&config).map_err(|error| ConfigError::Invalid(error.to_string()))
 }
 
 impl Storage {
     /// Returns the path of the root key file, if encryption is enabled.
     pub(crate) fn key_file(&self) -> Option<&Path> {
-        self.encryption_key_file.as_deref().filter(|file| !file.as_os_str().is_empty())
+        self.encryption_key_file.as_deref()
     }
 }
 
@@ -262,28 +280,49 @@ impl Config {
         file: Option<(&str, &str)>,
         overrides: &[Override],
     ) -> Result<Config, ConfigError> {
+        Config::merge(file, overrides)?.complete()
+    }
+
+    /// Returns the keys whose values differ between two configurations.
+    pub(crate) fn keys_differing_from(&self, other: &Config) -> Vec<String> {
+        let [own, other] =
+            [self, other].map(|config| yaml_serde::to_value(config).unwrap_or_default());
+        let mut paths = keys::paths();
+        paths.retain(|path| keys::get(&own, path) != keys::get(&other, path));
+        paths
+    }
+
+    fn merge(file: Option<(&str, &str)>, overrides: &[Override]) -> Result<Config, ConfigError> {
         let mut settings = Vec::new();
         if let Some((name, text)) = file {
             keys::read_file(name, text, &mut settings)?;
         }
         settings.extend_from_slice(overrides);
 
-        let mut merged = keys::defaults();
+        let defaults = keys::defaults();
+        let mut merged = defaults.clone();
         for setting in &settings {
+            // Deserialize each setting on its own, so that an error can name the offending key.
+            let mut single = defaults.clone();
+            keys::set(&mut single, setting)?;
+            Config::deserialize(Lenient(single)).map_err(|error| setting.bad_value(&error))?;
             keys::set(&mut merged, setting)?;
-            // Deserialize after each setting, so that an error can name the offending key.
-            serde_yaml_ng::from_value::<Config>(merged.clone())
-                .map_err(|error| setting.bad_value(&error))?;
         }
-        let mut config: Config =
-            serde_yaml_ng::from_value(merged).expect("validated after each setting");
-        if config.cluster.nodes.is_empty() {
-            config.cluster.nodes.push(config.single_member());
+        // This fails only if a host name has stopped resolving in the meantime.
+        Config::deserialize(Lenient(merged))
+            .map_err(|error| ConfigError::Invalid(error.to_string()))
+    }
+
+    /// Fills in the values that depend on others, and validates the result.
+    fn complete(mut self) -> Result<Config, ConfigError> {
+        if self.cluster.nodes.is_empty() {
+            self.cluster.nodes.push(self.single_member());
         } else {
-            config.check_advertised_addresses()?;
+            self.check_advertised_addresses()?;
         }
-        config.check()?;
-        Ok(config)
+        self.log.level = self.log.level.split(',').map(str::trim).collect::<Vec<_>>().join(",");
+        self.check()?;
+        Ok(self)
     }
 
     fn single_member(&self) -> Member {
@@ -292,6 +331,9 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
+        ensure(!self.node.dir.as_os_str().is_empty(), || {
+            "`node.dir` is empty, must be the path of the data directory".to_owned()
+        })?;
         self.check_numbers()?;
         self.check_log_level()?;
         self.check_nodes()?;

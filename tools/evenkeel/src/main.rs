@@ -10,6 +10,7 @@ use clap::Parser;
 use evenkeel_bench::{BenchError, Experiment};
 
 use crate::arguments::{Arguments, Command, ConfigCommand};
+use crate::config::Sources;
 use crate::failure::{Exit, Failure};
 
 mod arguments;
@@ -19,8 +20,10 @@ mod connection;
 mod data;
 mod descriptors;
 mod failure;
+mod input;
 mod inspect;
 mod key;
+mod memory;
 mod progress;
 mod scrub;
 mod serve;
@@ -57,7 +60,10 @@ fn run(command: &Command) -> Result<(), Failure> {
     match command {
         Command::Up(arguments) => up::run(arguments),
         Command::Serve(arguments) => serve::run(arguments),
-        Command::Config(ConfigCommand::Check { file }) => serve::check(file),
+        Command::Config(ConfigCommand::Check { file, settings }) => serve::check(file, settings),
+        Command::Config(ConfigCommand::Show { file, settings }) => {
+            show_config(Sources { file: file.clone(), settings: settings.clone() })
+        }
         Command::Config(ConfigCommand::Default) => write_out(config::DEFAULT_TEXT.as_bytes()),
         Command::Get(arguments) => data::get(arguments),
         Command::Set(arguments) => data::set(arguments),
@@ -73,6 +79,14 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Bench(experiment) => bench(experiment),
         Command::Sim => write_out(format!("{SIM_HELP}\n").as_bytes()),
     }
+}
+
+fn show_config(sources: Sources) -> Result<(), Failure> {
+    let text = sources.render()?;
+    if let Some(warning) = config::Environment::warning() {
+        print_notice(&warning);
+    }
+    write_out(text.as_bytes())
 }
 
 fn bench(experiment: &Experiment) -> Result<(), Failure> {

@@ -1,22 +1,16 @@
 //! `evenkeel serve`: configures, starts and shuts down one node.
 
 use std::fs;
-use std::future::poll_fn;
-use std::io::IsTerminal;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_engine::EngineError;
-use evenkeel_engine::disk::{
-    DirectoryState, directory_state, holds_log, open_disk, open_disk_with,
-};
+use evenkeel_engine::disk::{open_disk, open_disk_with};
 use evenkeel_engine::flash::{self, discard};
 use evenkeel_engine::keys::Encryption;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
@@ -28,14 +22,20 @@ use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
 use evenkeel_runtime::{Either, block_on, either, process, random_u64};
 use tracing::{info, warn};
-use tracing_subscriber::EnvFilter;
 
+use self::blocking::on_thread;
+use self::logging::Logger;
+pub(crate) use self::preflight::check;
+use self::reload::Reloader;
 use crate::arguments::ServeArguments;
-use crate::config::{
-    self, ByteSize, Compression, Config, ConfigError, DiskIo, LogFormat, Mode, Override,
-};
+use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, Sources};
+use crate::descriptors;
 use crate::failure::{Exit, Failure};
-use crate::{descriptors, key, print_notice, write_out};
+
+mod blocking;
+mod logging;
+mod preflight;
+mod reload;
 
 /// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -53,84 +53,25 @@ const SEGMENT_SIZE_MIN: u64 = 4 << 20;
 
 /// Runs a node until it receives a termination signal.
 pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
-    let config = load(arguments.config.as_deref(), &arguments.settings)?;
-    start_logging(&config.log)?;
-    descriptors::raise();
-    if let Some(shortage) = descriptors::shortage(&config) {
-        warn!("{shortage}");
-    }
-    if descriptors::connection_count_max(&config) == 0 {
-        return Err(Failure::new(
-            Exit::Usage,
-            "the open file limit is too low to accept any client connection",
-        )
-        .hint("Raise the hard limit (`ulimit -Hn`, LimitNOFILE)."));
-    }
-    let until_stdin_ends = arguments.until_stdin_ends;
-    block_on(serve(&config, until_stdin_ends))
-}
-
-/// Implements `evenkeel config check`: loads and validates a file as `run` does.
-pub(crate) fn check(file: &Path) -> Result<(), Failure> {
-    let config = load(Some(file), &[])?;
-    EnvFilter::try_new(&config.log.level).map_err(|error| bad_level(&config.log, &error))?;
-    if let Some(shortage) = descriptors::shortage(&config) {
-        print_notice(&format!("with this process's limits: {shortage}"));
-    }
-    write_out(format!("{}: ok\n", file.display()).as_bytes())
-}
-
-fn load(file: Option<&Path>, settings: &[String]) -> Result<Config, Failure> {
-    let text = match file {
-        Some(path) => Some(fs::read_to_string(path).map_err(|error| {
-            Failure::new(Exit::Usage, format!("cannot read `{}`", path.display()))
-                .because(&error)
-                .hint("`evenkeel config default` prints a template.")
-        })?),
-        None => None,
-    };
-    let name = file.map(|path| path.display().to_string()).unwrap_or_default();
-    let file = text.as_deref().map(|text| (name.as_str(), text));
-    load_text(file, settings).map_err(|error| {
-        let message = format!("invalid configuration: {error}");
-        Failure::new(Exit::Usage, message)
+    let sources = Sources { file: arguments.config.clone(), settings: arguments.settings.clone() };
+    block_on(async {
+        // Install the handler first, because SIGHUP ends a process that has none.
+        let hangups = process::Hangups::listen();
+        let config = sources.load()?;
+        let logger = Logger::start(&config.log)?;
+        descriptors::raise();
+        let reloader = Reloader::new(sources, logger, hangups, &config);
+        serve(&config, reloader, arguments.until_stdin_ends).await
     })
 }
 
-fn load_text(file: Option<(&str, &str)>, settings: &[String]) -> Result<Config, ConfigError> {
-    let mut overrides = Override::from_process_environment()?;
-    for text in settings {
-        overrides.push(Override::from_flag(text)?);
-    }
-    Config::load(file, &overrides)
-}
-
-fn start_logging(log: &config::Log) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(&log.level).map_err(|error| bad_level(log, &error))?;
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        // A failed write would be reported on the same stderr, and that would panic.
-        .log_internal_errors(false);
-    match log.format {
-        LogFormat::Text => builder.init(),
-        LogFormat::Json => builder.json().init(),
-    }
-    Ok(())
-}
-
-fn bad_level(log: &config::Log, error: &dyn std::error::Error) -> Failure {
-    Failure::new(Exit::Usage, format!("`log.level` cannot be `{}`", log.level))
-        .because(error)
-        .hint("Use error, warn, info, debug or trace.")
-}
-
-async fn serve(config: &Config, until_stdin_ends: bool) -> Result<(), Failure> {
+async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> Result<(), Failure> {
     // Run these checks first. An already closed stdin would otherwise stop the node before they
     // report anything.
-    let encryption = encryption(config)?;
-    check_data_dir(config)?;
+    let encryption = preflight::prepare(config)?;
+    for warning in preflight::warnings(config) {
+        warn!("{warning}");
+    }
     let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
     let running = match either(stop_requested.as_mut(), start(config, encryption)).await {
         // No request was served yet, so there is nothing to transfer or flush.
@@ -144,7 +85,7 @@ async fn serve(config: &Config, until_stdin_ends: bool) -> Result<(), Failure> {
     );
     notify("READY=1");
 
-    let stop = stop_requested.await;
+    let Either::Left(stop) = either(stop_requested, reloader.run(&running.gateway)).await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;
     match ended {
@@ -201,26 +142,6 @@ async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Runnin
     Ok(Running { node, gateway })
 }
 
-/// Rejects a `node.dir` that is probably the parent of the real data directory. The node would
-/// otherwise start empty, as if it had lost its data.
-fn check_data_dir(config: &Config) -> Result<(), Failure> {
-    let dir = &config.node.dir;
-    // If the directory cannot be listed, opening it reports the error later.
-    let is_foreign =
-        directory_state(dir, &[CACHE_DIR]).is_ok_and(|state| state == DirectoryState::Foreign);
-    let message = if holds_log(&dir.join(CACHE_DIR)) {
-        format!(
-            "contains a node's data in `{CACHE_DIR}`, which this node would use as its disk tier"
-        )
-    } else if is_foreign {
-        "is not empty and is not a data directory".to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(Failure::new(Exit::Usage, format!("the directory `{}` {message}", dir.display()))
-        .hint("Set `node.dir` to this node's data directory, or to an empty directory."))
-}
-
 impl Running {
     /// Stops the node. Returns whether the log was closed.
     async fn shut_down(self, stop: Stop) -> bool {
@@ -240,27 +161,9 @@ async fn wait_for_stdin_eof(stdin_ends: bool) {
     if !stdin_ends {
         return std::future::pending().await;
     }
-    let ended: Arc<Mutex<(bool, Option<Waker>)>> = Arc::default();
-    let shared = Arc::clone(&ended);
     // Polling a pipe would need its own reactor. A thread blocked in `read` is cheap and shares no
     // state with the node.
-    std::thread::spawn(move || {
-        std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink()).ok();
-        let mut state = shared.lock().expect("the lock is never poisoned");
-        state.0 = true;
-        if let Some(waker) = state.1.take() {
-            waker.wake();
-        }
-    });
-    poll_fn(|context| {
-        let mut state = ended.lock().expect("the lock is never poisoned");
-        if state.0 {
-            return Poll::Ready(());
-        }
-        state.1 = Some(context.waker().clone());
-        Poll::Pending
-    })
-    .await;
+    on_thread(|| std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink()).ok()).await;
 }
 
 /// Sends a state notification to systemd (`Type=notify`) if `NOTIFY_SOCKET` is set. See
@@ -279,22 +182,6 @@ fn notify(state: &str) {
     if let Err(error) = sent {
         warn!(%error, "cannot notify the service manager: {state}");
     }
-}
-
-/// Loads the root key, if one is configured. Fails if the key file is inside the data directory.
-fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
-    let dir = &config.node.dir;
-    let Some(file) = config.storage.key_file() else { return Ok(None) };
-    let encryption = key::encryption(file)?;
-    if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
-        && file.starts_with(&dir)
-    {
-        let (file, dir) = (file.display(), dir.display());
-        let message = format!("the key file `{file}` is inside the data directory `{dir}`");
-        return Err(Failure::new(Exit::Usage, message)
-            .hint("Move it elsewhere, so that a copy of the directory does not include the key."));
-    }
-    Ok(Some(encryption))
 }
 
 /// Deletes the disk tier of the `cache` keyspace from a data directory.

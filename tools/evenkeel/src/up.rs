@@ -9,22 +9,26 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use evenkeel_runtime::{Either, block_on, clock, either, process, random_u64, sleep};
+use evenkeel_runtime::process::{self, Hangups};
+use evenkeel_runtime::{Either, block_on, clock, either, random_u64, sleep};
 use evenkeel_wire::error::ErrorKind;
 
 use self::child::NodeProcess;
 use self::cluster_dir::ClusterDir;
 use crate::arguments::UpArguments;
-use crate::config::{self, Config, Mode, Override};
+use crate::config::{self, Config, ConfigError, Environment, Mode, Override};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::{print_line, print_notice};
+use crate::{memory, print_line, print_notice};
 
 mod child;
 mod cluster_dir;
 
 /// A node's peer port is its client port plus this offset.
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
+
+const CONFIG_HEADER: &str =
+    "# Overwritten by `evenkeel up` at every start. Use `evenkeel up --set` instead of editing.\n";
 
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const READY_US_MAX: u64 = 60_000_000;
@@ -38,14 +42,17 @@ pub(crate) fn run(arguments: &UpArguments) -> Result<(), Failure> {
 }
 
 async fn up(arguments: &UpArguments) -> Result<(), Failure> {
+    let hangups = Hangups::listen();
     let mut cluster_dir =
         ClusterDir::examine(&arguments.dir, arguments.nodes, arguments.port, new_cluster_id())?;
     let plans = plan(arguments, &cluster_dir)?;
     check_ports(&plans)?;
     cluster_dir.claim()?;
+    let shortage = memory::shortage(&plans[0].config, arguments.nodes.into());
+    Environment::warning().iter().chain(&shortage).for_each(|warning| print_notice(warning));
     let mut nodes = start(&plans, &cluster_dir)?;
 
-    let work = serve(&plans, &cluster_dir, &mut nodes);
+    let work = serve(&plans, &cluster_dir, &mut nodes, hangups);
     let outcome = either(process::terminated(), work).await;
     // A second signal kills the nodes immediately.
     if let Either::Left(()) = either(process::terminated(), stop(&mut nodes)).await {
@@ -63,6 +70,7 @@ struct NodePlan {
     name: String,
     peer: SocketAddr,
     client: SocketAddr,
+    config: Config,
     /// Contents of the node's configuration file.
     text: String,
 }
@@ -73,75 +81,58 @@ fn new_cluster_id() -> u64 {
 }
 
 fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePlan>, Failure> {
-    let mut plans: Vec<NodePlan> = (0..arguments.nodes)
-        .map(|index| {
-            let client = arguments.port + index;
-            NodePlan {
-                name: format!("node-{}", index + 1),
-                peer: SocketAddr::from((Ipv4Addr::LOCALHOST, client + PEER_PORT_OFFSET)),
-                client: SocketAddr::from((Ipv4Addr::LOCALHOST, client)),
-                text: String::new(),
-            }
-        })
-        .collect();
-    let nodes: Vec<String> = plans
-        .iter()
-        .map(|NodePlan { name, peer, client, .. }| {
+    let members = (0..arguments.nodes).map(|index| {
+        let client = arguments.port + index;
+        let [peer, client] = [client + PEER_PORT_OFFSET, client]
+            .map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        (format!("node-{}", index + 1), peer, client)
+    });
+    let nodes: Vec<String> = members
+        .clone()
+        .map(|(name, peer, client)| {
             format!("{{ name: {name}, peer: \"{peer}\", client: \"{client}\" }}")
         })
         .collect();
-    let nodes = format!("[{}]", nodes.join(", "));
-    for plan in &mut plans {
-        plan.text = configuration(plan, &nodes, arguments, cluster_dir).map_err(|error| {
-            Failure::new(Exit::Usage, "cannot configure the nodes").because(&error)
-        })?;
-    }
-    Ok(plans)
-}
-
-/// Renders a node's complete configuration file. Fails if `--set` names a key that `up` controls.
-fn configuration(
-    plan: &NodePlan,
-    nodes: &str,
-    arguments: &UpArguments,
-    cluster_dir: &ClusterDir,
-) -> Result<String, config::ConfigError> {
     let mode = match arguments.mode {
         Mode::Proxy => "proxy",
         Mode::Redirect => "redirect",
     };
-    let data = cluster_dir.node_dir(&plan.name).join("data");
-    let data = data.to_str().expect("`ClusterDir::examine` rejects paths that are not UTF-8");
-    let own = [
-        format!("node.name={}", plan.name),
-        // A JSON string is always a valid YAML string, so this quotes any path safely.
-        format!("node.dir={}", serde_json::Value::from(data)),
-        format!("listen.resp={}", plan.client),
-        format!("listen.peer={}", plan.peer),
-        format!("cluster.id={}", cluster_dir.cluster()),
-        format!("cluster.mode={mode}"),
-        format!("cluster.nodes={nodes}"),
-    ];
-    let key = |text: &str| text.split_once('=').map(|(key, _)| key.trim().to_owned());
-    let is_own = |text: &&String| own.iter().any(|own| key(own) == key(text));
-    if let Some(text) = arguments.settings.iter().find(is_own) {
-        let (key, value) = text.split_once('=').unwrap_or((text, ""));
-        return Err(config::ConfigError::BadValue {
-            origin: "--set".to_owned(),
-            key: key.trim().to_owned(),
-            value: value.to_owned(),
-            reason: "this key is set by `evenkeel up`; see `evenkeel up --help`".to_owned(),
-        });
-    }
+    let plans = members.map(|(name, peer, client)| {
+        let own = [
+            format!("node.name={name}"),
+            format!("node.dir={}", cluster_dir.node_dir(&name).join("data").display()),
+            format!("listen.resp={client}"),
+            format!("listen.peer={peer}"),
+            format!("cluster.id={}", cluster_dir.cluster()),
+            format!("cluster.mode={mode}"),
+            format!("cluster.nodes=[{}]", nodes.join(", ")),
+        ];
+        let settings = settings(&arguments.settings, &own)?;
+        let text = format!("{CONFIG_HEADER}{}", config::render(None, &settings)?);
+        Ok(NodePlan { name, peer, client, config: Config::load(None, &settings)?, text })
+    });
+    plans
+        .collect::<Result<_, ConfigError>>()
+        .map_err(|error| Failure::new(Exit::Usage, "cannot configure the nodes").because(&error))
+}
+
+/// Returns a node's settings in order of precedence. Fails if one of `flags` names a key in `own`,
+/// which `up` controls.
+fn settings(flags: &[String], own: &[String]) -> Result<Vec<Override>, ConfigError> {
+    let own = own.iter().map(|text| Override::from_flag(text)).collect::<Result<Vec<_>, _>>()?;
     // Merge the environment into the file here, because the nodes do not inherit these variables.
-    let mut settings = Override::from_process_environment()?;
-    for text in arguments.settings.iter().chain(&own) {
-        settings.push(Override::from_flag(text)?);
+    let mut settings = Environment::of_process()?.overrides;
+    for text in flags {
+        let flag = Override::from_flag(text)?;
+        if own.iter().any(|own| own.key() == flag.key()) {
+            return Err(
+                flag.bad_value("this key is set by `evenkeel up`; see `evenkeel up --help`")
+            );
+        }
+        settings.push(flag);
     }
-    Config::load(None, &settings)?;
-    let text = config::render(&settings)?;
-    let header = "# Overwritten by `evenkeel up` at every start. Use `evenkeel up --set` instead of editing.\n";
-    Ok(format!("{header}{text}"))
+    settings.extend(own);
+    Ok(settings)
 }
 
 /// Checks that all ports are free. Another process can still bind one before the node does, in
@@ -176,9 +167,14 @@ fn start(plans: &[NodePlan], cluster_dir: &ClusterDir) -> Result<Vec<NodeProcess
     Ok(nodes)
 }
 
-/// Waits until the cluster is ready, prints the `ready:` line, and reports nodes that exit. Returns
-/// when startup fails or all nodes have exited.
-async fn serve(plans: &[NodePlan], cluster_dir: &ClusterDir, nodes: &mut [NodeProcess]) -> Failure {
+/// Waits until the cluster is ready, prints the `ready:` line, reports nodes that exit, and passes
+/// SIGHUP on to the nodes. Returns when startup fails or all nodes have exited.
+async fn serve(
+    plans: &[NodePlan],
+    cluster_dir: &ClusterDir,
+    nodes: &mut [NodeProcess],
+    mut hangups: Hangups,
+) -> Failure {
     if let Err(failure) = until_ready(plans, nodes).await {
         return failure;
     }
@@ -193,7 +189,9 @@ async fn serve(plans: &[NodePlan], cluster_dir: &ClusterDir, nodes: &mut [NodePr
                 ));
             }
         }
-        sleep(WATCH_INTERVAL).await;
+        if let Either::Left(()) = either(hangups.next(), sleep(WATCH_INTERVAL)).await {
+            nodes.iter().for_each(NodeProcess::request_reload);
+        }
     }
     Failure::new(Exit::Internal, "all nodes have exited")
         .hint(format!("Their logs are in `{}`.", cluster_dir.dir().display()))

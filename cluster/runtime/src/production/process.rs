@@ -1,9 +1,9 @@
-//! Process termination, on a signal or after a fatal error such as a disk failure.
+//! Signals, and process termination after a fatal error such as a disk failure.
 
 use std::convert::Infallible;
 use std::error::Error;
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::combinators::either;
 
@@ -52,4 +52,23 @@ pub async fn terminated() {
     let mut terminate =
         signal(SignalKind::terminate()).expect("failed to install the SIGTERM handler");
     either(terminate.recv(), interrupt.recv()).await;
+}
+
+/// The SIGHUP signals that the process receives. Simulated nodes have no equivalent.
+#[derive(Debug)]
+pub struct Hangups(Signal);
+
+impl Hangups {
+    /// Installs the handler. From then on, SIGHUP does not end the process.
+    ///
+    /// # Panics
+    /// If the handler cannot be installed.
+    pub fn listen() -> Hangups {
+        Hangups(signal(SignalKind::hangup()).expect("failed to install the SIGHUP handler"))
+    }
+
+    /// Waits for a signal. Signals that arrived since the previous call count as one.
+    pub async fn next(&mut self) {
+        self.0.recv().await;
+    }
 }

@@ -5,6 +5,7 @@
 #                                          level: debug
 #   in the environment                   EVENKEEL_LOG_LEVEL=debug
 #   on the command line                  evenkeel serve --set log.level=debug
+# A size can have a unit (512 MiB, 1.5Gi, 512mb), and so can a duration (500ms, 5s, 24h).
 
 node:
   # Name of this node, at most 64 bytes. Must appear in cluster.nodes unless that list is empty.
@@ -36,8 +37,10 @@ cluster:
   #   - { name: node-1, peer: "10.0.0.1:17001", client: "10.0.0.1:7001" }
   #   - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
   nodes: []
-  # Request timeout. When it expires, the client gets an error and the outcome is unknown.
-  request_timeout_ms: 5000
+  # Request timeout. When it expires, the client gets an error and the outcome is unknown. Keep it
+  # below the clients' own timeout: common clients resend a command after 2 s, which can apply a
+  # write twice, so the node's error must arrive first.
+  request_timeout_ms: 1800
   # Maximum staleness of reads that a follower serves to clients that sent READONLY. With 0, these
   # reads are linearizable and each one waits for a round trip to the leader.
   replica_staleness_ms_max: 0

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_yaml_ng::Value;
+use yaml_serde::Value;
 
-use super::{ConfigError, DEFAULT_TEXT, one_line};
+use super::{ConfigError, DEFAULT_TEXT, file, one_line};
 
 /// Prefix of all configuration environment variables.
 const ENVIRONMENT_PREFIX: &str = "EVENKEEL_";
@@ -20,12 +20,71 @@ pub(crate) struct Override {
     value: Value,
 }
 
+/// The `EVENKEEL_` variables of an environment.
+#[derive(Debug, Default)]
+pub(crate) struct Environment {
+    /// The variables that name a configuration key.
+    pub overrides: Vec<Override>,
+    /// The names of the other variables.
+    pub ignored: Vec<String>,
+}
+
+impl Environment {
+    /// Reads this process's environment.
+    pub(crate) fn of_process() -> Result<Environment, ConfigError> {
+        // A value that is not UTF-8 is rejected when it is converted to its key's type.
+        Environment::new(std::env::vars_os().map(|(name, value)| {
+            (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
+        }))
+    }
+
+    /// Returns a warning that lists the ignored variables of this process, if it has any.
+    pub(crate) fn warning() -> Option<String> {
+        let Environment { mut ignored, .. } = Environment::of_process().ok()?;
+        ignored.sort_unstable();
+        (!ignored.is_empty()).then(|| {
+            format!("ignoring variables that name no configuration key: {}", ignored.join(", "))
+        })
+    }
+
+    /// Sorts variables into overrides and ignored ones.
+    ///
+    /// A name close to a known key is rejected as a typo. Other `EVENKEEL_` variables are ignored,
+    /// because container platforms inject variables named after a service
+    /// (`EVENKEEL_SERVICE_HOST`).
+    pub(crate) fn new(
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<Environment, ConfigError> {
+        let keys: BTreeMap<String, String> =
+            paths().into_iter().map(|path| (environment_name(&path), path)).collect();
+        let mut environment = Environment::default();
+        for (name, value) in variables {
+            let is_service = ["tcp://", "udp://"].iter().any(|scheme| value.starts_with(scheme));
+            if let Some(path) = keys.get(&name) {
+                let origin = format!("the variable {name}");
+                environment.overrides.push(Override::new(origin, path, &value));
+            } else if name.starts_with(ENVIRONMENT_PREFIX)
+                && !is_service
+                && let Some(near) = nearest(&name, keys.keys())
+            {
+                return Err(ConfigError::UnknownKey {
+                    origin: "the environment".to_owned(),
+                    suggestion: format!("; did you mean `{near}`?"),
+                    key: name,
+                });
+            } else if name.to_ascii_uppercase().starts_with(ENVIRONMENT_PREFIX) {
+                environment.ignored.push(name);
+            }
+        }
+        Ok(environment)
+    }
+}
+
 impl Override {
-    /// Parses `section.key=value`, where the value is YAML.
+    /// Parses `section.key=value`.
     pub(crate) fn from_flag(text: &str) -> Result<Override, ConfigError> {
-        let origin = "--set".to_owned();
         match text.split_once('=') {
-            Some((key, value)) => Override::new(origin, key.trim(), value),
+            Some((key, value)) => Ok(Override::new("--set".to_owned(), key, value)),
             None => Err(ConfigError::Syntax {
                 origin: format!("`--set {text}`"),
                 reason: "expected section.key=value".to_owned(),
@@ -33,71 +92,48 @@ impl Override {
         }
     }
 
-    /// Returns the overrides in this process's environment.
-    pub(crate) fn from_process_environment() -> Result<Vec<Override>, ConfigError> {
-        // Variables that are not UTF-8 cannot hold a valid setting and are skipped.
-        let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        Override::from_environment(variables)
-    }
-
     /// Returns the names of all configuration environment variables.
     pub(crate) fn variables() -> impl Iterator<Item = String> {
         paths().into_iter().map(|path| environment_name(&path))
     }
 
-    /// Returns an override for each variable that names a configuration key.
-    ///
-    /// A name close to a known key is rejected as a typo. Other `EVENKEEL_` variables are ignored,
-    /// because container platforms inject variables named after a service
-    /// (`EVENKEEL_SERVICE_HOST`).
-    pub(crate) fn from_environment(
-        variables: impl Iterator<Item = (String, String)>,
-    ) -> Result<Vec<Override>, ConfigError> {
-        let keys: BTreeMap<String, String> =
-            paths().into_iter().map(|path| (environment_name(&path), path)).collect();
-        let mut overrides = Vec::new();
-        for (name, value) in variables.filter(|(name, _)| name.starts_with(ENVIRONMENT_PREFIX)) {
-            if let Some(path) = keys.get(&name) {
-                overrides.push(Override::new(format!("the variable {name}"), path, &value)?);
-            } else if ["tcp://", "udp://"].iter().any(|scheme| value.starts_with(scheme)) {
-                continue; // A service address injected by a container platform.
-            } else if let Some(near) = nearest(&name, keys.keys()) {
-                return Err(ConfigError::UnknownKey {
-                    origin: "the environment".to_owned(),
-                    suggestion: format!("; did you mean `{near}`?"),
-                    key: name,
-                });
-            }
-        }
-        Ok(overrides)
+    /// Returns the key as `section.key`.
+    pub(crate) fn key(&self) -> &str {
+        &self.key
     }
 
     /// Returns the error that reports this setting's value as invalid.
-    pub(crate) fn bad_value(&self, error: &serde_yaml_ng::Error) -> ConfigError {
+    pub(crate) fn bad_value(&self, reason: impl ToString) -> ConfigError {
         ConfigError::BadValue {
             origin: self.origin.clone(),
             key: self.key.clone(),
             value: one_line(&self.value),
-            reason: error.to_string(),
+            reason: reason.to_string(),
         }
     }
 
-    fn new(origin: String, key: &str, text: &str) -> Result<Override, ConfigError> {
-        let value = serde_yaml_ng::from_str(text).map_err(|error| ConfigError::BadValue {
-            origin: origin.clone(),
-            key: key.to_owned(),
-            value: text.to_owned(),
-            reason: error.to_string(),
-        })?;
-        Ok(Override { origin, key: key.to_owned(), value })
+    /// Takes `text` literally, except for surrounding whitespace and one pair of YAML quotes.
+    fn new(origin: String, key: &str, text: &str) -> Override {
+        let text = text.trim();
+        let unquoted = text.starts_with(['"', '\'']).then(|| yaml_serde::from_str(text).ok());
+        let value = Value::String(unquoted.flatten().unwrap_or_else(|| text.to_owned()));
+        Override { origin, key: canonical(key), value }
     }
+}
+
+/// Returns a key's name in lower case, with underscores for hyphens.
+pub(super) fn canonical(name: &str) -> String {
+    name.trim().to_lowercase().replace('-', "_")
+}
+
+/// Returns the value of a key or section.
+pub(super) fn get<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(root, |entry, part| entry.get(part))
 }
 
 /// Returns the defaults as one YAML mapping.
 pub(crate) fn defaults() -> Value {
-    serde_yaml_ng::from_str(DEFAULT_TEXT).expect("default.yaml is valid YAML")
+    yaml_serde::from_str(DEFAULT_TEXT).expect("default.yaml is valid YAML")
 }
 
 /// Returns every key as `section.key`, in the order of the default file.
@@ -118,15 +154,9 @@ pub(crate) fn read_file(
     text: &str,
     settings: &mut Vec<Override>,
 ) -> Result<(), ConfigError> {
-    let syntax = |reason: String| ConfigError::Syntax { origin: name.to_owned(), reason };
-    match serde_yaml_ng::from_str(text).map_err(|error| syntax(error.to_string()))? {
-        Value::Null => Ok(()), // The file is empty or has only comments.
-        value @ Value::Mapping(_) => {
-            flatten(name, "", &value, settings);
-            Ok(())
-        }
-        other => Err(syntax(format!("found `{}`", one_line(&other)))),
-    }
+    let Some(mapping) = file::parse(name, text)? else { return Ok(()) };
+    flatten(name, "", &mapping, settings);
+    Ok(())
 }
 
 /// Applies one setting to `target`. Fails if the key is unknown or names a section.
@@ -139,12 +169,7 @@ pub(crate) fn set(target: &mut Value, setting: &Override) -> Result<(), ConfigEr
         };
     }
     if entry.is_mapping() {
-        return Err(ConfigError::BadValue {
-            origin: setting.origin.clone(),
-            key: setting.key.clone(),
-            value: one_line(&setting.value),
-            reason: "it is a section, not a key".to_owned(),
-        });
+        return Err(setting.bad_value("it is a section, not a key"));
     }
     *entry = setting.value.clone();
     Ok(())
@@ -157,7 +182,7 @@ fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Overrid
         return settings.push(Override { origin, key, value: value.clone() });
     };
     for (name, value) in mapping {
-        let name = one_line(name);
+        let name = canonical(&one_line(name));
         let path = if prefix.is_empty() { name } else { format!("{prefix}.{name}") };
         // An empty section sets nothing.
         if !matches!(value, Value::Null) || !is_section(&path) {
@@ -167,9 +192,7 @@ fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Overrid
 }
 
 fn is_section(path: &str) -> bool {
-    let defaults = defaults();
-    let entry = path.split('.').try_fold(&defaults, |entry, part| entry.get(part));
-    entry.is_some_and(|entry| entry.is_mapping())
+    get(&defaults(), path).is_some_and(Value::is_mapping)
 }
 
 fn unknown(setting: &Override) -> ConfigError {

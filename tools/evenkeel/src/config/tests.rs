@@ -5,7 +5,7 @@ use std::path::Path;
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::config::SHARD_COUNT_DEFAULT;
 
-use super::{ByteSize, Config, DEFAULT_TEXT, Mode, Override, keys};
+use super::{ByteSize, Config, DEFAULT_TEXT, Environment, Mode, Override, keys};
 
 fn load(text: &str, flags: &[&str]) -> Result<Config, String> {
     let flags: Result<Vec<_>, _> = flags.iter().map(|flag| Override::from_flag(flag)).collect();
@@ -15,7 +15,8 @@ fn load(text: &str, flags: &[&str]) -> Result<Config, String> {
 
 fn from_environment(name: &str, value: &str) -> Result<Config, String> {
     let variables = [(name.to_owned(), value.to_owned())];
-    let overrides = Override::from_environment(variables.into_iter());
+    let overrides =
+        Environment::new(variables.into_iter()).map(|environment| environment.overrides);
     let loaded = overrides.and_then(|overrides| Config::load(None, &overrides));
     loaded.map_err(|error| error.to_string())
 }
@@ -73,7 +74,7 @@ fn precedence_is_flags_then_environment_then_file() {
     let text = "log: { level: error }\ncluster: { shards: 8 }\nnode: { name: a }";
     let variables = [("EVENKEEL_LOG_LEVEL", "warn"), ("EVENKEEL_CLUSTER_SHARDS", "16")];
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let mut overrides = Override::from_environment(variables.into_iter()).unwrap();
+    let mut overrides = Environment::new(variables.into_iter()).unwrap().overrides;
     overrides.push(Override::from_flag("log.level=debug").unwrap());
     let config = Config::load(Some(("node.yaml", text)), &overrides).unwrap();
     assert_eq!(config.log.level, "debug");
@@ -125,6 +126,9 @@ fn variables_injected_by_a_container_platform_are_ignored() {
     ];
     for (name, value) in injected {
         assert_eq!(from_environment(name, value).unwrap(), load("", &[]).unwrap());
+        let variables =
+            [(name, value), ("PATH", "/bin")].map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(Environment::new(variables.into_iter()).unwrap().ignored, [name]);
     }
 }
 
@@ -270,13 +274,75 @@ fn limits_that_would_block_all_clients_are_refused() {
 }
 
 #[test]
-fn sizes_are_parsed_with_and_without_units() {
-    let sizes =
-        ["7", "64MiB", "64 mib", "2 GiB", " 5 B ", "", "MiB", "-1", "1 TiB", "99999999999 GiB"];
-    let read = sizes.map(|size| ByteSize::parse(size).map(|ByteSize(bytes)| bytes));
-    let mib = 64 << 20;
-    assert_eq!(
-        read,
-        [Some(7), Some(mib), Some(mib), Some(2 << 30), Some(5), None, None, None, None, None]
-    );
+fn other_spellings_give_the_same_configuration() {
+    let spellings: [(&str, &str, &[&str]); 12] = [
+        ("cluster.shards", "16", &["'16'", "\" 16\"", "0x10"]),
+        ("cluster.mode", "redirect", &["Redirect", "REDIRECT"]),
+        ("cluster.request_timeout_ms", "5000", &["5s", "5 S", "5000ms", "'5000'", "5_000"]),
+        ("keyspaces.cache.memory_max", "1073741824", &["1gb", "1Gi", "1024 MB", "'1073741824'"]),
+        ("keyspaces.cache.eviction", "lru", &["LRU", "allkeys-lru"]),
+        ("keyspaces.default.eviction", "none", &["None", "noeviction"]),
+        ("keyspaces.cache.ordered", "true", &["yes", "ON", "True", "1", "'true'"]),
+        ("keyspaces.cache.ttl_jitter_percent", "10", &["10%"]),
+        ("listen.resp", "127.0.0.1:9", &["localhost:9"]),
+        ("storage.scrub_interval_hours", "48", &["48h", "2d"]),
+        ("storage.io", "io_uring", &["io-uring", "IO_URING"]),
+        ("log.level", "warn,evenkeel=info", &["warn, evenkeel=info"]),
+    ];
+    for (key, plain, others) in spellings {
+        let expected = load("", &[&format!("{key}={plain}")]).unwrap();
+        assert_ne!(expected, load("", &[]).unwrap());
+        for (other, key) in
+            others.iter().zip([key, &key.to_uppercase().replace('_', "-")].iter().cycle())
+        {
+            assert_eq!(load(&format!("{key}: {other}"), &[]).as_ref(), Ok(&expected), "{other}");
+            assert_eq!(load("", &[&format!("{key}={other}")]).as_ref(), Ok(&expected), "{other}");
+        }
+    }
+}
+
+#[test]
+fn a_variable_for_a_text_key_is_taken_literally() {
+    for name in ["0", "007", "1.10", "true", "null", "a: b", "*a", "{a}", "disk #2"] {
+        assert_eq!(from_environment("EVENKEEL_NODE_NAME", name).unwrap().node.name, name);
+    }
+    assert_eq!(from_environment("EVENKEEL_NODE_NAME", "\"a b\"\r").unwrap().node.name, "a b");
+    let config = from_environment("EVENKEEL_LISTEN_RESP", "[::1]:7001").unwrap();
+    assert_eq!(config.listen.resp.to_string(), "[::1]:7001");
+}
+
+#[test]
+fn copied_text_merge_keys_and_numeric_names_are_read() {
+    let expected = load("node: { name: '0' }", &[]).unwrap();
+    for text in
+        ["node:\r\n  name: 0\r\n", "node:\n\u{a0}\u{a0}name:\u{a0}0", "node: { <<: { name: 0 } }"]
+    {
+        assert_eq!(load(text, &[]).as_ref(), Ok(&expected), "{text}");
+    }
+}
+
+#[test]
+fn input_without_one_clear_meaning_is_refused_with_its_cause() {
+    for (text, cause) in [
+        ("node:\n\tname: a", "indent with spaces, not tabs"),
+        ("listen:\n  resp: [::1]:7001", "put an IPv6 address in quotes"),
+        ("node: { name: 1.10 }", "put the value in quotes"),
+        ("node: { dir: “/data” }", "typographic quotes"),
+        ("node: { dir: donn\u{fffd}es }", "save the file as UTF-8"),
+        ("node: { dir: $HOME/data }", "not expanded"),
+        ("node: { dir: '' }", "`node.dir` is empty"),
+        ("storage: { scrub_interval_hours: 90m }", "not a whole number of hours"),
+        ("keyspaces: { cache: { eviction: volatile-lru } }", "allkeys-lru"),
+    ] {
+        let error = load(text, &[]).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_rendered_configuration_loads_unchanged() {
+    let text = "listen: { resp: '0.0.0.0:1', exposed: yes }\nlimits: { bulk_max: 1m }\n\
+                cluster: { id: 18446744073709551615 }\nnode: { name: '1.10', dir: 'a #b' }";
+    let rendered = super::render(Some(("node.yaml", text)), &[]).unwrap();
+    assert_eq!(load(&rendered, &[]).unwrap(), load(text, &[]).unwrap());
 }

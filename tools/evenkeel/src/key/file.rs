@@ -1,5 +1,5 @@
 //! Root key files. A file holds 32 bytes as 64 hexadecimal digits or as base64, with optional
-//! surrounding whitespace.
+//! surrounding whitespace, in UTF-8 or UTF-16.
 //!
 //! Invariant: a key file that other users can read is rejected.
 
@@ -12,6 +12,7 @@ use evenkeel_engine::keys::{KEY_SIZE, RootKey};
 use zeroize::Zeroizing;
 
 use crate::failure::{Exit, Failure};
+use crate::input;
 
 /// Maximum size of a key file, in bytes.
 const FILE_SIZE_MAX: usize = 1024;
@@ -64,6 +65,10 @@ pub(crate) fn read(path: &Path) -> Result<RootKey, Failure> {
 /// # Errors
 /// Fails if the file exists or cannot be written.
 pub(crate) fn create(path: &Path, key: &[u8; KEY_SIZE]) -> Result<RootKey, Failure> {
+    if input::is_standard_stream(path) {
+        return Err(Failure::new(Exit::Usage, "a root key is never written to stdout")
+            .hint("Specify a file name."));
+    }
     let name = path.display();
     let to_failure = |error: io::Error| {
         let failure = Failure::new(Exit::Usage, format!("cannot create the key file `{name}`"));
@@ -93,7 +98,8 @@ fn parse(text: &[u8]) -> Result<RootKey, String> {
     if FILE_SIZE_MAX < text.len() {
         return Err(format!("it is larger than {FILE_SIZE_MAX} bytes"));
     }
-    let text = text.trim_ascii();
+    let text = Zeroizing::new(input::decode(text));
+    let text = text.as_bytes().trim_ascii();
     let mut key = Zeroizing::new([0; KEY_SIZE]);
     let is_valid = match text.len() {
         64 => read_hex(text, &mut key),

@@ -10,6 +10,8 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::config::Override;
 use crate::failure::{Exit, Failure};
 
@@ -77,6 +79,13 @@ impl NodeProcess {
     /// Asks the node to stop by closing its stdin. `poll_exit` reports when it has exited.
     pub(super) fn request_stop(&mut self) {
         drop(self.process.stdin.take());
+    }
+
+    /// Sends SIGHUP. The process ID cannot be reused before `poll_exit` has reported the exit.
+    pub(super) fn request_reload(&self) {
+        if !self.exited {
+            kill_process(Pid::from_child(&self.process), Signal::HUP).ok();
+        }
     }
 
     /// Kills the process.

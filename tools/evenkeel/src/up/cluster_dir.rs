@@ -16,11 +16,13 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Exit, Failure};
-use crate::inspect;
+use crate::{input, inspect};
 
 /// Version of the layout above.
 const FORMAT: u32 = 1;
 const MANIFEST_NAME: &str = "cluster.yaml";
+/// The directory that `mkfs` creates at the root of a new volume.
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// Contents of `cluster.yaml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +37,7 @@ struct Manifest {
 
 impl Manifest {
     fn text(&self) -> io::Result<String> {
-        let manifest = serde_yaml_ng::to_string(self).map_err(io::Error::other)?;
+        let manifest = yaml_serde::to_string(self).map_err(io::Error::other)?;
         Ok(format!(
             "# Created by `evenkeel up`. The nodes in this directory form one cluster.\n{manifest}"
         ))
@@ -165,7 +167,9 @@ fn check_writable(dir: &Path) -> io::Result<()> {
 
 fn is_missing_or_empty(dir: &Path) -> Result<bool, Failure> {
     match fs::read_dir(dir) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
+        Ok(mut entries) => {
+            Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
         Err(error) => Err(unusable(dir, &error)),
     }
@@ -188,9 +192,10 @@ fn read_manifest(dir: &Path) -> Result<(Manifest, File), Failure> {
         Err(TryLockError::WouldBlock) => return Err(in_use(dir)),
         Err(TryLockError::Error(error)) => return Err(unusable(dir, &error)),
     }
-    let mut text = String::new();
-    file.read_to_string(&mut text).map_err(|error| unusable(dir, &error))?;
-    let format = serde_yaml_ng::from_str::<serde_yaml_ng::Value>(&text)
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).map_err(|error| unusable(dir, &error))?;
+    let text = input::decode(&bytes);
+    let format = yaml_serde::from_str::<yaml_serde::Value>(&text)
         .ok()
         .and_then(|manifest| manifest.get("format")?.as_u64())
         .ok_or_else(foreign)?;
@@ -200,7 +205,7 @@ fn read_manifest(dir: &Path) -> Result<(Manifest, File), Failure> {
         let hint = "Use the release that created it, or choose another --dir.";
         return Err(Failure::new(Exit::Usage, message).hint(hint));
     }
-    let manifest = serde_yaml_ng::from_str(&text).map_err(|error| foreign().because(&error))?;
+    let manifest = yaml_serde::from_str(&text).map_err(|error| foreign().because(&error))?;
     Ok((manifest, file))
 }
 

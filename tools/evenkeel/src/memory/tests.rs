@@ -1,0 +1,43 @@
+use super::*;
+
+/// Returns the limit on a machine with 8 GiB that has these other files.
+fn limit_with(name: &str, files: &[(&str, &str)]) -> Limit {
+    let root = std::env::temp_dir().join(format!("evenkeel-memory-{name}-{}", std::process::id()));
+    for (path, text) in files.iter().chain(&[("proc/meminfo", "MemTotal:    8388608 kB\n")]) {
+        let path = root.join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let limit = limit(&root).unwrap();
+    fs::remove_dir_all(&root).unwrap();
+    limit
+}
+
+#[test]
+fn the_lowest_limit_of_the_machine_and_all_enclosing_cgroups_applies() {
+    let v2 = [
+        ("proc/self/cgroup", "0::/system.slice/evenkeel.service\n"),
+        ("sys/fs/cgroup/system.slice/evenkeel.service/memory.max", "max\n"),
+        ("sys/fs/cgroup/system.slice/memory.max", "1073741824\n"),
+    ];
+    assert_eq!(limit_with("v2", &v2), Limit { bytes: 1 << 30, owner: "the cgroup's memory limit" });
+    assert_eq!(
+        limit_with("max", &v2[..2]),
+        Limit { bytes: 8 << 30, owner: "the machine's memory" }
+    );
+    let container = [
+        ("proc/self/cgroup", "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n"),
+        ("sys/fs/cgroup/memory/memory.limit_in_bytes", "536870912\n"),
+    ];
+    assert_eq!(limit_with("v1", &container).bytes, 512 << 20);
+}
+
+#[test]
+fn the_budgets_of_all_keyspaces_and_nodes_are_added() {
+    let text = "keyspaces: { default: { memory_max: 2 GiB }, cache: { memory_max: 1 GiB } }";
+    let config = Config::load(Some(("node.yaml", text)), &[]).unwrap();
+    let limit = |gib: u64| Limit { bytes: gib << 30, owner: "the machine's memory" };
+    assert_eq!(compare(&config, 1, &limit(8)), None);
+    assert!(compare(&config, 1, &limit(3)).unwrap().contains("machine's memory (3072.0 MiB)"));
+    assert!(compare(&config, 3, &limit(8)).unwrap().contains("of 3 nodes"));
+}

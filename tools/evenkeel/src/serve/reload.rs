@@ -1,0 +1,97 @@
+//! Reloads the configuration on SIGHUP.
+//!
+//! **Invariant.** A reload never stops the node. An invalid configuration changes nothing.
+
+use std::convert::Infallible;
+
+use evenkeel_gateway::gateway::Gateway;
+use evenkeel_gateway::limits::Limits;
+use evenkeel_runtime::process::Hangups;
+use tracing::{error, info, warn};
+
+use super::blocking::on_thread;
+use super::gateway_config;
+use super::logging::Logger;
+use crate::config::{Config, Sources};
+use crate::failure::{Exit, Failure};
+
+/// Copies one setting from the second argument to the first.
+type CopyLimit = fn(&mut Limits, &Limits);
+
+/// The client limits that a running node can change.
+const LIMITS: [(&str, CopyLimit); 6] = [
+    ("limits.argument_count_max", |to, from| to.argument_count_max = from.argument_count_max),
+    ("limits.bulk_max", |to, from| to.bulk_size_max = from.bulk_size_max),
+    ("limits.connection_count_max", |to, from| {
+        to.connection_count_max = from.connection_count_max.min(to.connection_count_highest);
+    }),
+    ("limits.idle_ms_max", |to, from| to.idle_max = from.idle_max),
+    ("limits.output_max", |to, from| to.set_output_max(from.output_size_max)),
+    ("limits.query_max", |to, from| to.query_size_max = from.query_size_max),
+];
+
+/// Applies changes of the configuration to a running node.
+pub(super) struct Reloader {
+    sources: Sources,
+    logger: Logger,
+    hangups: Hangups,
+    /// The configuration that the node started with.
+    initial: Config,
+    /// The configuration of the last successful reload.
+    latest: Config,
+}
+
+impl Reloader {
+    pub(super) fn new(
+        sources: Sources,
+        logger: Logger,
+        hangups: Hangups,
+        config: &Config,
+    ) -> Reloader {
+        Reloader { sources, logger, hangups, initial: config.clone(), latest: config.clone() }
+    }
+
+    /// Reloads after each SIGHUP, including one that arrived during startup.
+    pub(super) async fn run(mut self, gateway: &Gateway) -> Infallible {
+        loop {
+            self.hangups.next().await;
+            if let Err(failure) = self.reload(gateway).await {
+                error!("the configuration was not reloaded: {failure}");
+            }
+        }
+    }
+
+    async fn reload(&mut self, gateway: &Gateway) -> Result<(), Failure> {
+        let sources = self.sources.clone();
+        let (config, limits) = on_thread(move || load(&sources)).await?;
+        self.logger.set_level(&config.log)?;
+        // Only changed keys are applied, so that a reload does not undo `CONFIG SET`.
+        let mut changed = config.keys_differing_from(&self.latest);
+        changed.retain(|key| is_reloadable(key));
+        for (_, copy) in LIMITS.iter().filter(|(key, _)| changed.iter().any(|name| name == key)) {
+            gateway.update_limits(|current| copy(current, &limits));
+        }
+        let mut pending = config.keys_differing_from(&self.initial);
+        pending.retain(|key| !is_reloadable(key));
+        if !pending.is_empty() {
+            warn!("a restart is needed to apply the changes to {}", pending.join(", "));
+        }
+        let changed = if changed.is_empty() { "none".to_owned() } else { changed.join(", ") };
+        info!("reloaded the configuration; applied changes: {changed}");
+        self.latest = config;
+        Ok(())
+    }
+}
+
+fn load(sources: &Sources) -> Result<(Config, Limits), Failure> {
+    if !sources.can_reload() {
+        return Err(Failure::new(Exit::Usage, "it was not read from a regular file"));
+    }
+    let config = sources.load()?;
+    let limits = gateway_config(&config).limits;
+    Ok((config, limits))
+}
+
+fn is_reloadable(key: &str) -> bool {
+    key == "log.level" || LIMITS.iter().any(|(name, _)| *name == key)
+}
