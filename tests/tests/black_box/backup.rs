@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
-use crate::binary::{CommandResult, TempDir, command, evenkeel, run};
+use crate::binary::{CommandResult, TempDir, command, evenkeel, run, run_with_input};
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -486,4 +486,35 @@ fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
     assert_eq!(cluster.stop().code(), Some(0));
     let result = run(&["snapshot", "create", "--address", "127.0.0.1:1", "--timeout-s", "1"]);
     assert_eq!(result.code, Some(69), "{}", result.err);
+}
+
+#[test]
+fn a_backup_passes_through_pipes() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
+    let mut resp = cluster.connect(1);
+    for number in 0..100 {
+        resp.ask(&format!("SET key-{number} value-{number}"));
+    }
+    let address = format!("localhost:{}", cluster.port);
+    let created = run(&["snapshot", "create", "--to", "-", "--address", &address]);
+    assert!(created.code == Some(0) && created.err.contains("100 keys"), "{}", created.err);
+    let backup = created.out;
+    let verify = |input| run_with_input(&["snapshot", "verify", "-"], input).code;
+    assert_eq!([verify(&backup), verify(&backup[..backup.len() - 1])], [Some(0), Some(1)]);
+
+    resp.ask("FLUSHALL");
+    let restore =
+        |input| run_with_input(&["snapshot", "restore", "-", "--address", &address], input);
+    assert_eq!(restore(&backup[..backup.len() - 1]).code, Some(1));
+    assert_eq!(resp.ask("DBSIZE"), Reply::Integer(0));
+    assert_eq!(restore(&backup).code, Some(0));
+    assert_eq!(resp.ask("DBSIZE"), Reply::Integer(100));
+    assert_eq!(resp.ask("GET key-7"), Reply::Bulk(b"value-7".to_vec()));
+
+    let (reader, closed_pipe) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut create = command();
+    create.args(["snapshot", "create", "--to", "-", "--address", &address]).stdout(closed_pipe);
+    assert_eq!(create.output().unwrap().status.code(), Some(70));
 }

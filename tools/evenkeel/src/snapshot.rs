@@ -9,6 +9,8 @@
 //! `evenkeel_wire::backup` defines the file format. `docs/operations/backup.md` states the consistency
 //! guarantees.
 
+use std::io::Write;
+
 use serde::Serialize;
 
 use crate::arguments::{Output, SnapshotCommand};
@@ -19,6 +21,8 @@ mod contents;
 mod create;
 mod restore;
 mod source;
+mod spool;
+mod stream;
 mod target;
 mod time;
 mod writer;
@@ -36,12 +40,19 @@ pub(crate) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
 
 /// Prints a result in the requested output format.
 fn show(output: Output, document: &impl Serialize, text: &str) -> Result<(), Failure> {
+    write_out(format_result(output, document, text).as_bytes())
+}
+
+/// Like `show`, on stderr, for when stdout carries the backup.
+fn show_on_stderr(output: Output, document: &impl Serialize, text: &str) {
+    std::io::stderr().write_all(format_result(output, document, text).as_bytes()).ok();
+}
+
+fn format_result(output: Output, document: &impl Serialize, text: &str) -> String {
     match output {
-        Output::Text => write_out(text.as_bytes()),
+        Output::Text => text.to_owned(),
         Output::Json => {
-            let json =
-                serde_json::to_string_pretty(document).expect("the report serializes to JSON");
-            write_out(format!("{json}\n").as_bytes())
+            serde_json::to_string_pretty(document).expect("the report serializes to JSON") + "\n"
         }
     }
 }

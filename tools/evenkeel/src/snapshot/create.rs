@@ -9,12 +9,13 @@ use evenkeel_runtime::{block_on, clock, random_u64, sleep};
 use evenkeel_wire::backup::{Header, Writer};
 
 use super::contents::Contents;
-use super::show;
 use super::target::Target;
 use super::time::stamp;
+use super::{show, show_on_stderr};
 use crate::arguments::CreateArguments;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
+use crate::input;
 use crate::progress::{Progress, mib};
 
 /// Maximum number of attempts to fetch one shard's snapshot.
@@ -60,6 +61,10 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
         mib(contents.file_bytes),
         mib(rate as u64),
     );
+    if input::is_standard_stream(&path) {
+        show_on_stderr(arguments.output, &contents, &text);
+        return Ok(());
+    }
     show(arguments.output, &contents, &text)
 }
 
@@ -91,7 +96,7 @@ impl Backup {
         let contents = Contents::begin(target.path().display().to_string(), &header);
         let progress = Progress::new();
         let (shard_count, cluster) = (header.shard_count, header.cluster);
-        let rate = arguments.rate.map(|mib| mib.saturating_mul(1 << 20));
+        let rate = arguments.rate.map(|rate| rate.0);
         Ok(Backup {
             client,
             target,
@@ -124,6 +129,7 @@ impl Backup {
                 self.contents = contents.clone();
                 sleep(RETRY_DELAY).await;
             }
+            self.target.commit()?;
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ struct Report {
 }
 
 pub(super) fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
-    let mut source = Source::open(&arguments.file)?;
+    let mut source = Source::open_rewindable(&arguments.file)?;
     let contents = contents::read(&mut source)?;
     source.rewind()?;
     let report = block_on(restore(arguments, &mut source, &contents))?;

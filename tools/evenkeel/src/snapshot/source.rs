@@ -1,12 +1,15 @@
 //! Sequential reader of a backup file. Each frame is verified before it is used.
 
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::{self, IsTerminal, Read, Seek};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use evenkeel_wire::backup::{Damage, Fault, Frame, Reader};
 
+use super::spool;
 use crate::failure::{Exit, Failure};
+use crate::input;
 
 /// Number of bytes per file read.
 const READ_SIZE: usize = 256 * 1024;
@@ -21,18 +24,39 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Opens `path`, or stdin if it is `-`.
     pub(super) fn open(path: &Path) -> Result<Source, Failure> {
-        let to_failure = |error: std::io::Error| {
+        let to_failure = |error: io::Error| {
             let message = format!("cannot read {}", path.display());
             Failure::new(Exit::Usage, message).because(&error)
         };
-        let file = File::open(path).map_err(to_failure)?;
+        let file = match input::is_standard_stream(path) {
+            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(path),
+        };
+        let file = file.map_err(to_failure)?;
+        if file.is_terminal() {
+            return Err(Failure::new(Exit::Usage, "a backup cannot be read from a terminal")
+                .hint("Redirect stdin, or specify a file name."));
+        }
         if file.metadata().map_err(to_failure)?.is_dir() {
             let message = format!("{} is a directory, not a backup file", path.display());
             return Err(Failure::new(Exit::Usage, message));
         }
         let (reader, buffer) = (Reader::new(), Vec::new());
         Ok(Source { path: path.to_owned(), file, reader, buffer, used: 0 })
+    }
+
+    /// Like `open`, but supports `rewind`: input from a pipe is first copied to a temporary file.
+    pub(super) fn open_rewindable(path: &Path) -> Result<Source, Failure> {
+        let mut source = Source::open(path)?;
+        if !matches!(source.file.stream_position(), Ok(0)) {
+            let mut copy = spool::create()?;
+            io::copy(&mut source.file, &mut copy).map_err(|error| spool::failure(&error))?;
+            source.file = copy;
+            source.rewind()?;
+        }
+        Ok(source)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -87,7 +111,7 @@ impl Source {
         read.map(|size| 0 < size).map_err(|error| self.unreadable(&error))
     }
 
-    fn unreadable(&self, error: &std::io::Error) -> Failure {
+    fn unreadable(&self, error: &io::Error) -> Failure {
         Failure::new(Exit::Internal, format!("cannot read {}", self.path.display())).because(error)
     }
 }

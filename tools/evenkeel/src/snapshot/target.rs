@@ -1,4 +1,4 @@
-//! Atomic creation of a backup file.
+//! The destination of a backup: stdout, or a file that is created atomically.
 //!
 //! **Invariant.** A partial backup never appears under the final name. The data is written to a
 //! temporary file in the same directory, which is fsynced and renamed. The directory is then
@@ -11,13 +11,76 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_runtime::random_u64;
 
+use super::stream::Stream;
 use crate::failure::{Exit, Failure};
+use crate::input;
 
 /// Owner-only permissions, because the file contains all of the cluster's data.
 const MODE: u32 = 0o600;
 
+/// A backup being written.
+pub(super) enum Target {
+    File(AtomicFile),
+    Stdout(Stream),
+}
+
+impl Target {
+    /// Opens `path`, or stdout if it is `-`.
+    pub(super) fn create(path: &Path, may_replace: bool) -> Result<Target, Failure> {
+        match input::is_standard_stream(path) {
+            true => Stream::to_stdout().map(Target::Stdout),
+            false => AtomicFile::create(path, may_replace).map(Target::File),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        match self {
+            Target::File(file) => &file.path,
+            Target::Stdout(_) => Path::new("-"),
+        }
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        match self {
+            Target::File(file) => file.write(bytes),
+            Target::Stdout(stream) => stream.write(bytes),
+        }
+    }
+
+    /// Returns the number of bytes written.
+    pub(super) fn size(&self) -> Result<u64, Failure> {
+        match self {
+            Target::File(file) => file.size(),
+            Target::Stdout(stream) => stream.size(),
+        }
+    }
+
+    /// Discards the data after the first `size` bytes. Committed data cannot be discarded.
+    pub(super) fn truncate(&mut self, size: u64) -> Result<(), Failure> {
+        match self {
+            Target::File(file) => file.truncate(size),
+            Target::Stdout(stream) => stream.truncate(size),
+        }
+    }
+
+    /// Declares that the data written so far will not be truncated.
+    pub(super) fn commit(&mut self) -> Result<(), Failure> {
+        match self {
+            Target::File(_) => Ok(()),
+            Target::Stdout(stream) => stream.commit(),
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<(), Failure> {
+        match self {
+            Target::File(file) => file.finish(),
+            Target::Stdout(stream) => stream.finish(),
+        }
+    }
+}
+
 /// A backup file being written. The temporary file is removed on drop unless `finish` renamed it.
-pub(super) struct Target {
+pub(super) struct AtomicFile {
     path: PathBuf,
     part: PathBuf,
     file: File,
@@ -25,8 +88,8 @@ pub(super) struct Target {
     is_done: bool,
 }
 
-impl Target {
-    pub(super) fn create(path: &Path, may_replace: bool) -> Result<Target, Failure> {
+impl AtomicFile {
+    fn create(path: &Path, may_replace: bool) -> Result<AtomicFile, Failure> {
         let Some(name) = path.file_name() else {
             let message = format!("{} is not a valid file name", path.display());
             return Err(Failure::new(Exit::Usage, message));
@@ -55,30 +118,26 @@ impl Target {
                 .because(&error)
                 .hint("The target directory must exist and be writable.")
         })?;
-        Ok(Target { path: path.to_owned(), part, file, may_replace, is_done: false })
+        Ok(AtomicFile { path: path.to_owned(), part, file, may_replace, is_done: false })
     }
 
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.file.write_all(bytes).map_err(|error| self.write_failure(&error))
     }
 
     /// Returns the number of bytes written.
-    pub(super) fn size(&self) -> Result<u64, Failure> {
+    fn size(&self) -> Result<u64, Failure> {
         self.file.metadata().map(|file| file.len()).map_err(|error| self.write_failure(&error))
     }
 
     /// Truncates the file to `size` bytes and continues writing from there.
-    pub(super) fn truncate(&mut self, size: u64) -> Result<(), Failure> {
+    fn truncate(&mut self, size: u64) -> Result<(), Failure> {
         let truncate = self.file.set_len(size).and_then(|()| self.file.seek(SeekFrom::Start(size)));
         truncate.map(|_| ()).map_err(|error| self.write_failure(&error))
     }
 
     /// Makes the complete file durable under its final name.
-    pub(super) fn finish(mut self) -> Result<(), Failure> {
+    fn finish(mut self) -> Result<(), Failure> {
         self.file.sync_all().map_err(|error| self.write_failure(&error))?;
         self.publish()?;
         self.is_done = true;
@@ -119,7 +178,7 @@ impl Target {
     }
 }
 
-impl Drop for Target {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         if !self.is_done {
             fs::remove_file(&self.part).ok();

@@ -1,0 +1,23 @@
+//! Temporary storage for backup data that comes from a pipe or goes to one.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+
+use evenkeel_runtime::random_u64;
+
+use crate::failure::{Exit, Failure};
+
+/// Creates a file in the temporary directory and unlinks it, so that no data outlives the process.
+pub(super) fn create() -> Result<File, Failure> {
+    let path = std::env::temp_dir().join(format!("evenkeel-{:016x}", random_u64()));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+    file.and_then(|file| fs::remove_file(&path).map(|()| file)).map_err(|error| failure(&error))
+}
+
+pub(super) fn failure(error: &io::Error) -> Failure {
+    let dir = std::env::temp_dir();
+    Failure::new(Exit::Internal, format!("cannot buffer the backup in {}", dir.display()))
+        .because(error)
+        .hint("Set TMPDIR to a writable directory with enough free space.")
+}
