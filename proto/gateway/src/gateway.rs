@@ -70,6 +70,11 @@ impl<S: Service> Gateway<S> {
         self.shared.usage.set(usage);
     }
 
+    /// Changes the limits of the running gateway, as `CONFIG SET` does.
+    pub fn update_limits(&self, update: impl FnOnce(&mut Limits)) {
+        update(&mut self.shared.settings.borrow_mut().limits);
+    }
+
     /// Shuts down gracefully: stops accepting connections, waits up to `Limits::stop_wait_max` for
     /// the commands in flight to be answered, and closes every connection.
     pub async fn stop(&self) {

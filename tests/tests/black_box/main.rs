@@ -12,6 +12,7 @@ mod binary;
 mod budgets;
 mod cluster;
 mod commands;
+mod configuration;
 mod contention;
 mod crash;
 mod disk_full;
