@@ -64,6 +64,25 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     assert_eq!(wait_for_exit(&mut second), Some(0));
 }
 
+/// With three nodes, every node is a voter of every shard.
+#[test]
+fn commands_that_change_nothing_give_the_true_reason() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let address = format!("127.0.0.1:{}", cluster.port_of(1));
+    let ask = |verb| run(&["cluster", verb, "node-3", "--address", &address]);
+
+    let joined = ask("join");
+    succeeds(&joined);
+    assert!(joined.err.contains("already a member"), "{}", joined.err);
+    assert!(!joined.err.contains("no votes"), "{}", joined.err);
+
+    let drained = ask("drain");
+    assert_eq!(drained.code, Some(1), "{}", drained.err);
+    let reason = "64 shards could not be moved: every other reachable node is already a voter";
+    assert!(drained.err.contains(reason), "{}", drained.err);
+}
+
 /// Writes the configuration of a fourth node, and returns its path and client port.
 fn configure_fourth(cluster: &Cluster, temp: &Path) -> (PathBuf, u16) {
     let port = free_ports(1);

@@ -339,8 +339,8 @@ impl Admin {
             let Some(command) = plan.command(&map) else {
                 // There is nothing to do, or an earlier attempt was committed and its reply was
                 // lost.
-                let plan = first.map(|first| Plan { stuck: plan.stuck.clone(), ..first });
-                return Ok(self.summarize_plan(map.epoch(), &plan.unwrap_or_default()));
+                let plan = Plan { stuck: plan.stuck, ..first.unwrap_or_default() };
+                return Ok(self.summarize_plan(map.epoch(), &plan));
             };
             match self.commit_map_command(&command, deadline_us).await? {
                 MapChange::Applied(epoch) => return Ok(self.summarize_plan(epoch, &plan)),

@@ -72,9 +72,11 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
         admit_and_wait(target, &mut connection, name).await
     })?;
     write_nodes(target, &nodes)?;
-    print_notice(
-        "the node has no votes (replicas) yet; run `evenkeel cluster balance` to assign some",
-    );
+    if nodes.iter().any(|node| node.name == name && node.votes == 0) {
+        print_notice(
+            "the node has no votes (replicas) yet; run `evenkeel cluster balance` to assign some",
+        );
+    }
     Ok(())
 }
 
