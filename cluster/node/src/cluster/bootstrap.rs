@@ -20,11 +20,13 @@ use evenkeel_runtime::net::TcpStream;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{Join, JoinReply, KnownMember};
 
+use crate::cluster::membership::{ADMISSION_NEEDS_QUORUM, is_unknown_node};
 use crate::config::{ClusterConfig, Endpoint, Lookup, Member, NodeConfig};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::diagnostics::conditions::{ConditionKind, ConditionTracker, Finding, quoted};
 use crate::error::NodeError;
 use crate::placement::{bootstrap_token, initial_map, initial_replica_id};
-use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, encode, next_frame};
+use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, Refusals, encode, next_frame};
 
 /// Timeout of a request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -56,8 +58,17 @@ struct OwnAddresses {
 struct OtherMember {
     /// The member that must answer; empty if no member has a host name. A host name can temporarily
     /// resolve to a different member, whose "never seen" answer would then count twice.
-    name: String,
+    responder: String,
+    member: Member,
     lookup: Lookup,
+    /// Whether the member answered the latest request.
+    has_answered: bool,
+}
+
+/// Logs why an empty node waits. The node serves no clients yet, so only its log can show that.
+struct WaitLog<'a> {
+    refusals: &'a Refusals,
+    tracker: ConditionTracker,
 }
 
 /// The conclusion from the other members' answers.
@@ -77,16 +88,30 @@ enum Verdict {
 
 /// Determines the identity of an empty node by querying the other members. Retries without a time
 /// limit. Fails if the configuration conflicts with the cluster's.
-pub(crate) async fn bootstrap_node(config: &NodeConfig) -> Result<Bootstrap, NodeError> {
+pub(crate) async fn bootstrap_node(
+    config: &NodeConfig,
+    refusals: &Refusals,
+) -> Result<Bootstrap, NodeError> {
+    let mut log = WaitLog { refusals, tracker: ConditionTracker::default() };
+    let bootstrap = determine_identity(config, &mut log).await?;
+    log.tracker.update(runtime::clock::monotonic_us(), []);
+    Ok(bootstrap)
+}
+
+async fn determine_identity(
+    config: &NodeConfig,
+    log: &mut WaitLog<'_>,
+) -> Result<Bootstrap, NodeError> {
     let cluster = &config.cluster;
     let others = cluster.members.iter().filter(|member| member.name != config.name);
     let has_host_names = others.clone().any(|member| member.peer.address().is_none());
     let other = |member: &Member| OtherMember {
-        name: if has_host_names { member.name.clone() } else { String::new() },
+        responder: if has_host_names { member.name.clone() } else { String::new() },
+        member: member.clone(),
         lookup: Lookup::new(&member.peer),
+        has_answered: false,
     };
     let mut others: Vec<OtherMember> = others.map(other).collect();
-    let mut last_logged = None;
     loop {
         let (verdict, earliest_map) = query_all(config, &mut others).await;
         let verdict = match verdict {
@@ -114,15 +139,14 @@ pub(crate) async fn bootstrap_node(config: &NodeConfig) -> Result<Bootstrap, Nod
                         .to_string(),
                 });
             }
-            Verdict::Unknown | Verdict::NotAMember => {
-                log_wait_reason(&mut last_logged, verdict, &config.name);
-                runtime::sleep(RETRY_PAUSE).await;
-            }
+            Verdict::NotAMember => log.update([not_a_member(&config.name)]),
+            Verdict::Unknown => log.update(others.iter().filter_map(OtherMember::finding)),
         }
+        runtime::sleep(RETRY_PAUSE).await;
     }
     let addresses = resolve_own_addresses(config).await;
     check_name_is_unused(config, addresses).await?;
-    join(config, addresses, &mut others).await
+    join(config, addresses, &mut others, log).await
 }
 
 /// Returns `cluster` with the addresses from `map`. An initial member that starts late at a
@@ -183,14 +207,16 @@ async fn join(
     config: &NodeConfig,
     addresses: OwnAddresses,
     others: &mut [OtherMember],
+    log: &mut WaitLog<'_>,
 ) -> Result<Bootstrap, NodeError> {
     let replica = ReplicaId(runtime::random_u64().max(1));
     tracing::info!(
         replica = replica.0,
         "the data directory is empty: joining the cluster as a new node"
     );
-    let (mut last_logged, mut known_members) = (None, Vec::new());
+    let mut known_members = Vec::new();
     loop {
+        let mut refusal = None;
         for other in &mut *others {
             let Some(reply) =
                 other.send_join(config, join_request(config, replica, addresses)).await
@@ -219,12 +245,12 @@ async fn join(
                 );
                 return Err(NodeError::Config { problem });
             }
-            if !reply.refused.is_empty() && last_logged.is_none() {
-                tracing::error!(
-                    reason = reply.refused,
-                    "this node cannot join with an empty data directory"
+            if !reply.refused.is_empty() {
+                let message = format!(
+                    "this node cannot join with an empty data directory: {}",
+                    reply.refused
                 );
-                last_logged = Some(Verdict::Unknown);
+                refusal = Some(Finding::new(ConditionKind::JoinBlocked, message).immediate());
             }
             if map.node(replica).is_some() {
                 known_members.retain(|(name, _)| *name != config.name);
@@ -232,33 +258,30 @@ async fn join(
                 return Ok(Bootstrap { replica, is_initial_member: false, map, known_members });
             }
             if is_unknown_node(&map, &config.name) {
-                log_wait_reason(&mut last_logged, Verdict::NotAMember, &config.name);
+                refusal = Some(not_a_member(&config.name));
             }
         }
+        log.update([refusal.unwrap_or_else(|| not_admitted(others))]);
         runtime::sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Logs why the node is waiting, if the reason has changed.
-fn log_wait_reason(last_logged: &mut Option<Verdict>, verdict: Verdict, name: &str) {
-    if *last_logged == Some(verdict) {
-        return;
-    }
-    match verdict {
-        Verdict::NotAMember => tracing::warn!(
-            "the cluster has no node `{name}` and expects none: run `evenkeel cluster join \
-             {name}` against a member"
-        ),
-        _ => tracing::info!(
-            "waiting for the other members: bootstrap needs an answer from each of them"
-        ),
-    }
-    *last_logged = Some(verdict);
+fn not_a_member(name: &str) -> Finding {
+    let message = format!(
+        "the cluster has no node `{name}` and expects none: run `evenkeel cluster join {name}` \
+         against a member"
+    );
+    Finding::new(ConditionKind::JoinBlocked, message).immediate()
 }
 
-/// Returns whether `name` is neither a member nor a pending member.
-fn is_unknown_node(map: &PlacementMap, name: &str) -> bool {
-    map.node_named(name).is_none() && !map.expects(name)
+fn not_admitted(others: &[OtherMember]) -> Finding {
+    let silent = others.iter().filter(|other| !other.has_answered);
+    let silent = match quoted(silent.map(|other| &other.member.name)) {
+        names if names.is_empty() => names,
+        names => format!("; no answer from {names}"),
+    };
+    let message = format!("this node is not admitted: {ADMISSION_NEEDS_QUORUM}{silent}");
+    Finding::new(ConditionKind::JoinBlocked, message)
 }
 
 /// Queries all other members. Returns the combined verdict and the earliest map of any running
@@ -347,12 +370,33 @@ fn join_request(config: &NodeConfig, replica: ReplicaId, addresses: OwnAddresses
 
 impl OtherMember {
     async fn send_join(&mut self, config: &NodeConfig, join: Join) -> Option<JoinReply> {
+        self.has_answered = false;
         for address in self.lookup.addresses().await {
-            if let Some(reply) = send_join(config, (&self.name, address), join.clone()).await {
+            if let Some(reply) = send_join(config, (&self.responder, address), join.clone()).await {
+                self.has_answered = true;
                 return Some(reply);
             }
         }
         None
+    }
+
+    /// Returns a finding if the member did not answer the latest request.
+    fn finding(&self) -> Option<Finding> {
+        let Member { name, peer, .. } = &self.member;
+        let message = format!(
+            "waiting for `{name}`, which does not answer at {peer}: a node with an empty data \
+             directory needs an answer from every member; start it, or check its log messages"
+        );
+        let finding = Finding::new(ConditionKind::WaitingForMember, message).about(name);
+        (!self.has_answered).then_some(finding)
+    }
+}
+
+impl WaitLog<'_> {
+    /// Records why the latest round of requests did not succeed.
+    fn update(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        let now_us = runtime::clock::monotonic_us();
+        self.tracker.update(now_us, findings.into_iter().chain(self.refusals.findings(now_us)));
     }
 }
 

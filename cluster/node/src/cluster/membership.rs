@@ -21,6 +21,8 @@ use evenkeel_wire::peer::messages::{Join, JoinReply};
 use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::diagnostics::conditions::{ConditionKind, Finding};
+use crate::diagnostics::recent::RecentEvents;
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::Groups;
 use crate::router::GroupClient;
@@ -30,6 +32,15 @@ mod reconcile;
 
 /// How long a removed node keeps running, because other nodes may still need its vote.
 const REMOVED_GRACE_US: u64 = 5_000_000;
+
+/// A node counts as joining for this long after its last request. It waits up to half a second for
+/// each member before it asks again.
+const JOIN_LIFETIME_US: u64 = 5_000_000;
+
+/// Why a node that may join is not admitted, and the remedy.
+pub(super) const ADMISSION_NEEDS_QUORUM: &str = "a node with an empty data directory can join only \
+    while a majority of the members run with their data; start them, or, if a majority has lost \
+    its data, keep the remaining data directories and restore a backup into a new cluster";
 
 /// Keeps the placement map and the groups' voters in line with the nodes that exist.
 pub(crate) struct Membership {
@@ -43,6 +54,8 @@ pub(crate) struct Membership {
     is_changing_map: Cell<bool>,
     /// When this node first found itself missing from the map.
     removed_us: Cell<Option<u64>>,
+    /// The replica id in the latest `Join` of each empty node; 0 for a query.
+    joining: RecentEvents<ReplicaId>,
 }
 
 impl Membership {
@@ -63,6 +76,7 @@ impl Membership {
             client: Rc::clone(client),
             is_changing_map: Cell::default(),
             removed_us: Cell::default(),
+            joining: RecentEvents::new(JOIN_LIFETIME_US),
         })
     }
 
@@ -70,7 +84,13 @@ impl Membership {
     /// seen before. A request with a replica id also starts the admission.
     pub(crate) fn answer_join(self: &Rc<Self>, join: &Join) -> JoinReply {
         let was_seen = self.members.has_seen(&join.name);
+        let now_us = runtime::clock::monotonic_us();
+        let is_new = self.joining.record(now_us, &join.name, ReplicaId(join.node));
         if join.node != 0 {
+            if is_new {
+                let (name, replica) = (&join.name, join.node);
+                tracing::info!(name, replica, "a node with an empty data directory asks to join");
+            }
             self.propose_admission(join);
         }
         let map = self.placement.map();
@@ -89,6 +109,25 @@ impl Membership {
             leader: None,
             met: self.members.to_join_reply(),
         }
+    }
+
+    /// Finds the nodes that ask to join and are not admitted, and the pending members that do not
+    /// ask.
+    pub(crate) fn findings(&self, now_us: u64) -> Vec<Finding> {
+        let (map, joining) = (self.placement.map(), self.joining.current(now_us));
+        let blocked = joining.iter().filter_map(|(name, replica)| {
+            let message = format!("`{name}` cannot join: {}", join_obstacle(&map, name, *replica)?);
+            Some(Finding::new(ConditionKind::JoinBlocked, message).about(name))
+        });
+        let is_absent = |name: &&String| joining.iter().all(|(joining, _)| joining != *name);
+        let absent = map.expected().iter().filter(is_absent).map(|name| {
+            let message = format!(
+                "waiting for the pending member `{name}`: start it with an empty data directory, \
+                 or run `evenkeel cluster remove {name}`"
+            );
+            Finding::new(ConditionKind::WaitingForMember, message).about(name)
+        });
+        blocked.chain(absent).collect()
     }
 
     /// Updates this node's addresses in the map if they have changed, because clients are
@@ -142,7 +181,6 @@ impl Membership {
         if self.is_changing_map.replace(true) {
             return; // The joining node retries soon.
         }
-        tracing::info!(name = join.name, replica = join.node, "a node with an empty disk joins");
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
             let task = Task::ChangePlacement(Bytes::from(command.encode()));
@@ -150,6 +188,29 @@ impl Membership {
             this.is_changing_map.set(false);
         }));
     }
+}
+
+/// Returns whether `name` is neither a member nor a pending member.
+pub(super) fn is_unknown_node(map: &PlacementMap, name: &str) -> bool {
+    map.node_named(name).is_none() && !map.expects(name)
+}
+
+/// Returns why the sender of a `Join` is not a member, or `None` if it is one or has only sent a
+/// query.
+fn join_obstacle(map: &PlacementMap, name: &str, replica: ReplicaId) -> Option<String> {
+    if is_unknown_node(map, name) {
+        return Some(format!("it is not expected; run `evenkeel cluster join {name}`, or stop it"));
+    }
+    if replica == ReplicaId(0) || map.node(replica).is_some() {
+        return None;
+    }
+    Some(match map.only_copies(name) {
+        0 => ADMISSION_NEEDS_QUORUM.to_owned(),
+        count => format!(
+            "{count} shards had their only replica on its lost disk; start it on its own data \
+             directory, or restore a backup into a new cluster"
+        ),
+    })
 }
 
 /// Returns the map command that admits a joining node, or `None` if it is already a member or may

@@ -1,8 +1,9 @@
-//! Status counters, and the simulator's hooks: observations, buggify points and planted bugs.
+//! Status counters, conditions, and the simulator's hooks: observations, buggify points and planted bugs.
 
 pub mod buggify;
 pub mod bugs;
+pub(crate) mod conditions;
 pub(crate) mod counters;
 pub mod observe;
-
+pub(crate) mod recent;
 pub(crate) mod status;

@@ -106,6 +106,15 @@ pub struct NodeStatus {
     pub scrub: ScrubStatus,
 }
 
+/// The memory that all keyspaces of a node use, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct MemoryUsage {
+    /// The current usage.
+    pub bytes: u64,
+    /// The highest usage since the node started.
+    pub bytes_peak: u64,
+}
+
 /// Scrub progress and results since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubStatus {

@@ -45,6 +45,8 @@ impl Node {
             }
             self.storage.engine_mut().tick();
             self.cache.tick();
+            self.record_memory_usage();
+            self.leader_reports.tick();
             has_more = self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
                 (0..self.context.group_count()).for_each(|group| self.membership.reconcile(group));
@@ -55,6 +57,8 @@ impl Node {
                 self.log_repair.query_leaders();
                 self.spill.spill_if_needed();
                 self.groups.limit_entry_locations(RETAINED_LOCATIONS_MAX);
+                self.settings_reports.tick();
+                self.health.tick();
             }
         }
     }

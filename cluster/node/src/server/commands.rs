@@ -8,6 +8,7 @@ use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, Hint, Watched};
+use crate::command::is_write;
 use crate::pipeline::PipelineOrder;
 use crate::server::Node;
 
@@ -22,6 +23,9 @@ impl Node {
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Execution {
+        if is_write(command) {
+            self.record_memory_usage();
+        }
         self.router.execute(keyspace, arguments, command, order)
     }
 
@@ -35,6 +39,7 @@ impl Node {
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Execution {
+        self.record_memory_usage();
         self.router.transaction(keyspace, commands, watches, order)
     }
 

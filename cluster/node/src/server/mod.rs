@@ -3,6 +3,7 @@
 //!
 //! This is the top layer. It connects the other modules and delegates to them.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use evenkeel_runtime as runtime;
 use crate::cache::LocalCache;
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::context::NodeContext;
+use crate::health::{Health, LeaderReports, SettingsReports};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
 use crate::recovery::{Loader, LogRepair};
@@ -32,7 +34,8 @@ mod wiring;
 
 /// A running member of a cluster.
 ///
-/// It holds one handle to each module and no state of its own, apart from its start time.
+/// It holds one handle to each module and no state of its own, apart from its start time and its
+/// peak memory usage.
 pub struct Node {
     pub(crate) context: Rc<NodeContext>,
     pub(crate) storage: Rc<Storage>,
@@ -70,6 +73,10 @@ pub struct Node {
     pub(crate) membership: Rc<Membership>,
     pub(crate) replica_gc: Rc<ReplicaGc>,
     pub(crate) backup_client: Rc<BackupClient>,
+    leader_reports: Rc<LeaderReports>,
+    settings_reports: Rc<SettingsReports>,
+    health: Rc<Health>,
+    memory_bytes_peak: Cell<u64>,
     started_us: u64,
 }
 

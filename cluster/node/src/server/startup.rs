@@ -90,12 +90,13 @@ impl Node {
         let mut startup_state = if areas.is_empty() {
             let encoded_map = initial_map(&config.cluster)?.encode().into();
             listener_state.set_phase(Phase::Forming(encoded_map));
-            initialize(&config, disk, bootstrap_node(&config).await?).await?
+            let bootstrap = bootstrap_node(&config, listener_state.refusals()).await?;
+            initialize(&config, disk, bootstrap).await?
         } else {
             recover(&config, disk, &mut store).await?
         };
         let damaged = std::mem::take(&mut startup_state.damaged);
-        let node = assemble(config, startup_state, store);
+        let node = assemble(config, startup_state, store, listener_state.refusals());
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;

@@ -10,7 +10,8 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    Execution, KEYSPACE_NAMES, KeyspaceStatus, NodeStatus, Topology, TopologyMember, TopologyShard,
+    Condition, Execution, KEYSPACE_NAMES, KeyspaceStatus, MemoryUsage, NodeStatus, Topology,
+    TopologyMember, TopologyShard,
 };
 use crate::config::ClusterMode;
 use crate::diagnostics::counters::quantiles;
@@ -39,7 +40,7 @@ impl Node {
             |replica: ReplicaId| map.nodes().iter().position(|node| node.replica == replica);
         let shards = map.shards().iter().enumerate().map(|(shard, placement)| TopologyShard {
             slots: self.context.slots_of(shard as u32 + 1),
-            leader: self.groups.leader_of(shard as u32 + 1).and_then(index_of),
+            leader: self.leader_reports.leader_of(shard as u32 + 1).and_then(index_of),
             voters: placement.voters.voters.iter().filter_map(|voter| index_of(*voter)).collect(),
         });
         Topology {
@@ -62,8 +63,8 @@ impl Node {
 
     /// Returns a value that changes whenever the result of `topology` does.
     pub fn topology_generation(&self) -> u64 {
-        let changes =
-            self.peers.liveness_fingerprint().rotate_left(16) ^ self.groups.role_changes() as u32;
+        let changes = self.peers.liveness_fingerprint().rotate_left(16)
+            ^ self.leader_reports.changes() as u32;
         self.peers.map_epoch() << 32 | u64::from(changes)
     }
 
@@ -101,12 +102,32 @@ impl Node {
         self.compactor.report(&mut status);
         self.client.report(&mut status);
         self.replica_gc.report(&mut status);
+        let has_leader = |number: &u32| self.leader_reports.leader_of(*number).is_some();
+        status.shards_with_leader = (1..self.context.group_count()).filter(has_leader).count();
         status
+    }
+
+    /// Returns the states of this node and its cluster that currently need an operator.
+    pub fn conditions(&self) -> Vec<Condition> {
+        self.health.conditions()
+    }
+
+    /// Returns the current and the peak memory usage of all keyspaces. Takes constant time.
+    pub fn memory_usage(&self) -> MemoryUsage {
+        MemoryUsage { bytes: self.record_memory_usage(), bytes_peak: self.memory_bytes_peak.get() }
+    }
+
+    /// Updates the peak memory usage and returns the current one. Called periodically, and before a
+    /// command that may free memory.
+    pub(super) fn record_memory_usage(&self) -> u64 {
+        let bytes = self.storage.store().bytes_used() + self.cache.store().bytes_used();
+        self.memory_bytes_peak.update(|peak| peak.max(bytes));
+        bytes
     }
 
     /// Returns whether this node knows a leader for every group.
     pub fn is_serving(&self) -> bool {
-        let has_leader = |number| self.groups.leader_of(number).is_some();
+        let has_leader = |number| self.leader_reports.leader_of(number).is_some();
         (0..self.context.group_count()).all(has_leader)
     }
 

@@ -1,5 +1,6 @@
 //! Builds every module from the bottom up and hands each one its dependencies.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Input, ReplicaId};
@@ -11,6 +12,7 @@ use crate::cache::LocalCache;
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::config::NodeConfig;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::health::{ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
@@ -20,11 +22,16 @@ use crate::server::Node;
 use crate::server::startup::StartupState;
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Loading, Quota, Storage};
-use crate::transport::{Forwarder, NodeIdentity, Peers};
+use crate::transport::{Forwarder, NodeIdentity, Peers, Refusals};
 
 /// Builds a node from what its data directory holds. Nothing runs yet.
 #[expect(clippy::too_many_lines, reason = "one statement for each module")]
-pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: Store) -> Rc<Node> {
+pub(super) fn assemble(
+    config: NodeConfig,
+    startup_state: StartupState,
+    store: Store,
+    refusals: &Rc<Refusals>,
+) -> Rc<Node> {
     let StartupState {
         engine,
         replica,
@@ -114,6 +121,13 @@ pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: S
     let membership = Membership::new(&context, &peers, &placement, &members, &groups, &client);
     let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
     let backup_client = BackupClient::new(&context, &forwarder, &placement, &local, &client);
+    let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
+    let settings_reports = SettingsReports::new(&context, &storage, &peers, &placement);
+    let health = Health::new(
+        ClusterChecks::new(&context, &peers, refusals, &placement, &membership, &leader_reports),
+        StorageChecks::new(&context, &storage, &quota, &groups, &scrubber, &log_repair),
+        &settings_reports,
+    );
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         context,
@@ -147,6 +161,10 @@ pub(super) fn assemble(config: NodeConfig, startup_state: StartupState, store: S
         membership,
         replica_gc,
         backup_client,
+        leader_reports,
+        settings_reports,
+        health,
+        memory_bytes_peak: Cell::default(),
         started_us: runtime::clock::monotonic_us(),
     })
 }

@@ -20,6 +20,10 @@ use crate::diagnostics::observe::{Fact, observe};
 use crate::transport::link::{Link, NodeIdentity, Peers, encode};
 use crate::transport::rollback_guard::RollbackGuard;
 
+pub(crate) use self::refusals::Refusals;
+
+mod refusals;
+
 /// The value of `JoinReply::refused` for a member with a known incarnation. Part of the wire
 /// format.
 pub(crate) const REFUSED_AS_KNOWN: &str = "met";
@@ -39,9 +43,6 @@ const ANOTHER_BOOTSTRAP: &str = "it belongs to another bootstrap of this cluster
 const LOG_ROLLED_BACK: &str = "its log is shorter than it reported before, so it has lost \
     acknowledged writes: it runs on an earlier copy of its data directory, or its disk lost \
     flushed data; start it on its current data directory or on an empty one";
-
-/// Minimum interval between log messages about refused nodes, which dial ten times a second.
-const REFUSAL_LOG_INTERVAL_US: u64 = 10_000_000;
 
 /// Size of a newly allocated read buffer, in bytes.
 const READ_BYTES: usize = 64 * 1024;
@@ -79,8 +80,7 @@ pub(crate) struct ListenerState<H> {
     /// then.
     generation: Cell<u64>,
     rollback_guard: RollbackGuard,
-    /// No refusal is logged before this time, on this node's monotonic clock.
-    silent_until_us: Cell<u64>,
+    refusals: Rc<Refusals>,
 }
 
 /// The startup phase of this node, which determines how the listener responds.
@@ -165,12 +165,16 @@ impl<H: PeerHandler> ListenerState<H> {
             newest: RefCell::default(),
             generation: Cell::default(),
             rollback_guard: RollbackGuard::default(),
-            silent_until_us: Cell::default(),
+            refusals: Rc::new(Refusals::new()),
         }
     }
 
     pub(crate) fn set_phase(&self, phase: Phase<H>) {
         *self.phase.borrow_mut() = phase;
+    }
+
+    pub(crate) fn refusals(&self) -> &Rc<Refusals> {
+        &self.refusals
     }
 
     /// Checks the `Hello` of a new connection from a node that has a replica id.
@@ -193,14 +197,9 @@ impl<H: PeerHandler> ListenerState<H> {
         Ok(())
     }
 
-    /// Logs a refusal that needs the operator's attention, with a rate limit, and returns its
-    /// reason.
+    /// Records a refusal that needs an operator, and returns its reason.
     fn refuse(&self, hello: &Hello, reason: &str) -> String {
-        let now_us = runtime::clock::monotonic_us();
-        if self.silent_until_us.get() <= now_us {
-            self.silent_until_us.set(now_us + REFUSAL_LOG_INTERVAL_US);
-            tracing::error!(name = hello.name, "refused a node: {reason}");
-        }
+        self.refusals.record(runtime::clock::monotonic_us(), &hello.name, reason);
         reason.to_string()
     }
 
@@ -269,7 +268,7 @@ async fn serve<H: PeerHandler>(
     let Ok(Some(Frame::Hello(hello))) = first.map_err(|_| "the peer sent no Hello")? else {
         return Err("the peer sent no Hello".to_string());
     };
-    check_hello(&hello, &state.me)?;
+    check_hello(&hello, &state.me).map_err(|reason| state.refuse(&hello, &reason))?;
     let from = ReplicaId(hello.node);
     if hello.node != 0 {
         state.admit(&hello, number)?;
@@ -384,22 +383,29 @@ async fn read_frame(
     }
 }
 
+/// Checks that a connection is meant for this node. An error is the reason for refusing it.
 fn check_hello(hello: &Hello, me: &NodeIdentity) -> Result<(), String> {
     let version = u32::from(peer::VERSION);
     if hello.cluster != me.cluster {
-        tracing::warn!(
-            name = hello.name,
-            cluster = format!("{:016x}", hello.cluster),
-            "refused a node of another cluster"
-        );
-        return Err("the peer belongs to another cluster".to_string());
+        return Err(format!(
+            "it belongs to another cluster: its `cluster.id` is {}, and this node's is {}; correct \
+             the id or the peer addresses",
+            hello.cluster, me.cluster
+        ));
     }
     if !hello.to.is_empty() && hello.to != me.name {
-        return Err(format!("the peer meant to connect to `{}`", hello.to));
+        return Err(format!(
+            "it expects `{:.255}` at this node's address; correct its `cluster.nodes` or the DNS \
+             records",
+            hello.to
+        ));
     }
     if hello.version_max < version || version < hello.version_min {
-        tracing::warn!(name = hello.name, "refused a node with no common protocol version");
-        return Err("no common protocol version".to_string());
+        return Err(format!(
+            "it supports protocol versions {} to {}, and this node only {version}; run compatible \
+             releases",
+            hello.version_min, hello.version_max
+        ));
     }
     Ok(())
 }

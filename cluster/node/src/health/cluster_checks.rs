@@ -1,0 +1,163 @@
+//! Checks the cluster as this node sees it: its members, its quorum, its leaders and its clocks.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::ReplicaId;
+
+use crate::cluster::Membership;
+use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
+use crate::health::LeaderReports;
+use crate::placement::{Placement, placement_voters};
+use crate::transport::{Peers, Refusals};
+
+/// Maximum number of shards that a message lists.
+const LISTED_SHARD_COUNT_MAX: usize = 8;
+
+/// The checks of the cluster.
+pub(crate) struct ClusterChecks {
+    context: Rc<NodeContext>,
+    peers: Rc<Peers>,
+    refusals: Rc<Refusals>,
+    placement: Rc<Placement>,
+    membership: Rc<Membership>,
+    leaders: Rc<LeaderReports>,
+}
+
+impl ClusterChecks {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        peers: &Rc<Peers>,
+        refusals: &Rc<Refusals>,
+        placement: &Rc<Placement>,
+        membership: &Rc<Membership>,
+        leaders: &Rc<LeaderReports>,
+    ) -> ClusterChecks {
+        ClusterChecks {
+            context: Rc::clone(context),
+            peers: Rc::clone(peers),
+            refusals: Rc::clone(refusals),
+            placement: Rc::clone(placement),
+            membership: Rc::clone(membership),
+            leaders: Rc::clone(leaders),
+        }
+    }
+
+    pub(super) fn check(&self, now_us: u64) -> Vec<Finding> {
+        let refused = self.refusals.findings(now_us);
+        let joining = self.membership.findings(now_us);
+        let mut findings = self.check_members();
+        findings.extend(self.check_leaders());
+        findings.extend(refused);
+        findings.extend(joining);
+        findings
+    }
+
+    /// Finds the members that send nothing, and whether the others are a majority.
+    fn check_members(&self) -> Vec<Finding> {
+        let map = self.placement.map();
+        let down = map.nodes().iter().filter(|node| !self.placement.is_responsive(node.replica));
+        let mut down: Vec<&str> = down.map(|node| &*node.name).collect();
+        down.sort_unstable();
+        let mut findings: Vec<Finding> = down.iter().map(|name| self.peer_down(name)).collect();
+        let (count, reachable) = (map.nodes().len(), map.nodes().len() - down.len());
+        if reachable <= count / 2 {
+            let message = format!(
+                "no quorum: `{}` reaches {reachable} of {count} members, including itself, and a \
+                 majority is {}; restore the connection to {}, or start them on their own data \
+                 directories",
+                self.context.config().name,
+                count / 2 + 1,
+                quoted(down),
+            );
+            findings.push(Finding::new(ConditionKind::NoQuorum, message));
+        }
+        findings
+    }
+
+    fn peer_down(&self, name: &str) -> Finding {
+        let cause = match self.peers.dial_error(name) {
+            Some((address, error)) => format!("cannot connect to {address} ({error})"),
+            None => "it sends nothing, so it is starting, frozen, cut off or refusing this node"
+                .to_owned(),
+        };
+        let message = format!(
+            "`{name}` is unreachable: {cause}; check its process, its log messages and the network"
+        );
+        Finding::new(ConditionKind::PeerDown, message).about(name)
+    }
+
+    /// Finds the groups that have no leader.
+    fn check_leaders(&self) -> Option<Finding> {
+        let (mut leaderless, mut down) = (Vec::new(), BTreeSet::new());
+        for number in 0..self.context.group_count() {
+            if self.leaders.leader_of(number).is_some() {
+                continue;
+            }
+            let voters = self.voters_of(number);
+            // A node of release 0.1.0 does not report its leaderships, so it may be the leader.
+            let may_lead = |voter: &ReplicaId| {
+                self.peers.is_responsive(*voter) && !self.leaders.has_report_from(*voter)
+            };
+            if self.placement.is_voter(number) || !voters.iter().any(may_lead) {
+                leaderless.push(number);
+                let silent = voters.into_iter().filter(|it| !self.placement.is_responsive(*it));
+                down.extend(silent);
+            }
+        }
+        if leaderless.is_empty() {
+            return None;
+        }
+        let cause = if down.is_empty() {
+            "all voters are reachable, but a majority may still be loading or repairing its data; \
+             check their conditions"
+                .to_owned()
+        } else {
+            let names = self.placement.names(&Vec::from_iter(down));
+            format!("the unreachable voters are {}", quoted(names))
+        };
+        let message = format!("no leader for {}: {cause}", describe_groups(&leaderless));
+        Some(Finding::new(ConditionKind::NoLeader, message))
+    }
+
+    fn voters_of(&self, number: u32) -> Vec<ReplicaId> {
+        let map = self.placement.map();
+        match number {
+            PLACEMENT_GROUP => placement_voters(&map).voters,
+            _ => map.shards()[number as usize - 1].voters.voters.clone(),
+        }
+    }
+}
+
+/// Names the groups with these numbers, which are sorted.
+fn describe_groups(numbers: &[u32]) -> String {
+    let shards: Vec<u32> = numbers.iter().filter_map(|number| number.checked_sub(1)).collect();
+    let listed: Vec<String> =
+        shards.iter().take(LISTED_SHARD_COUNT_MAX).map(u32::to_string).collect();
+    let mut parts = Vec::new();
+    if numbers.contains(&PLACEMENT_GROUP) {
+        parts.push("the placement group".to_owned());
+    }
+    match shards.len() {
+        0 => (),
+        1 => parts.push(format!("shard {}", shards[0])),
+        count if count == listed.len() => parts.push(format!("shards {}", listed.join(", "))),
+        count => parts.push(format!("{count} shards ({}, ...)", listed.join(", "))),
+    }
+    parts.join(" and ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_named_by_shard_number_and_long_lists_are_cut() {
+        assert_eq!(describe_groups(&[0]), "the placement group");
+        assert_eq!(describe_groups(&[0, 1]), "the placement group and shard 0");
+        assert_eq!(describe_groups(&[2, 5]), "shards 1, 4");
+        let many: Vec<u32> = (1..=64).collect();
+        assert_eq!(describe_groups(&many), "64 shards (0, 1, 2, 3, 4, 5, 6, 7, ...)");
+    }
+}

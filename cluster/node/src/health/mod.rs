@@ -1,0 +1,95 @@
+//! Finds the states that need an operator, from this node's own state and its peers' reports.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `cluster_checks` | members, quorum, leaders and clocks |
+//! | `storage_checks` | this node's disk and memory |
+//! | `leaders` | the exchange of leaderships, so that every node knows the leader of every shard |
+//! | `settings` | the exchange and comparison of settings |
+//!
+//! **Invariant.** This module only observes. Neither consensus nor request routing depends on it.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::Message as Frame;
+
+use crate::diagnostics::conditions::{Condition, ConditionTracker};
+use crate::placement::Placement;
+use crate::transport::Peers;
+
+pub(crate) use self::cluster_checks::ClusterChecks;
+pub(crate) use self::leaders::LeaderReports;
+pub(crate) use self::settings::SettingsReports;
+pub(crate) use self::storage_checks::StorageChecks;
+
+mod cluster_checks;
+mod leaders;
+mod settings;
+mod storage_checks;
+
+/// The interval between two periodic checks.
+const CHECK_INTERVAL_US: u64 = 250_000;
+
+/// The interval at which a node repeats its reports to its peers.
+const REPORT_INTERVAL_US: u64 = 1_000_000;
+
+/// A peer's report is discarded at this age.
+const REPORT_AGE_US_MAX: u64 = 3 * REPORT_INTERVAL_US;
+
+/// Runs all checks and keeps the active conditions.
+pub(crate) struct Health {
+    cluster: ClusterChecks,
+    storage: StorageChecks,
+    settings: Rc<SettingsReports>,
+    tracker: RefCell<ConditionTracker>,
+    next_check_us: Cell<u64>,
+}
+
+impl Health {
+    pub(crate) fn new(
+        cluster: ClusterChecks,
+        storage: StorageChecks,
+        settings: &Rc<SettingsReports>,
+    ) -> Rc<Health> {
+        Rc::new(Health {
+            cluster,
+            storage,
+            settings: Rc::clone(settings),
+            tracker: RefCell::default(),
+            next_check_us: Cell::default(),
+        })
+    }
+
+    /// Runs the checks if they are due.
+    pub(crate) fn tick(&self) {
+        let now_us = runtime::clock::monotonic_us();
+        if self.next_check_us.get() <= now_us {
+            self.check(now_us);
+        }
+    }
+
+    /// Runs the checks and returns the active conditions.
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        let now_us = runtime::clock::monotonic_us();
+        self.check(now_us);
+        self.tracker.borrow().active(now_us)
+    }
+
+    fn check(&self, now_us: u64) {
+        self.next_check_us.set(now_us + CHECK_INTERVAL_US);
+        let mut findings = self.cluster.check(now_us);
+        findings.extend(self.storage.check(now_us));
+        findings.extend(self.settings.check(now_us));
+        self.tracker.borrow_mut().update(now_us, findings);
+    }
+}
+
+/// Sends a report to every responsive member. For any other member it would only be queued, and be
+/// outdated on arrival.
+fn broadcast(placement: &Placement, peers: &Peers, report: &Frame) {
+    for node in placement.map().nodes().iter().filter(|node| peers.is_responsive(node.replica)) {
+        peers.send(node.replica, report);
+    }
+}

@@ -1,0 +1,139 @@
+//! Compares the settings that must be the same on all nodes.
+//!
+//! Once a second, each node sends its peers the command `SETTINGS name value ...` in a `Forward`
+//! frame for the placement group. The command has no reply. Release 0.1.0 rejects it as an invalid
+//! request, and the sender ignores the rejection.
+//!
+//! **Invariant.** Only names that both nodes know are compared, so a later release can add names.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::Message as Frame;
+use evenkeel_wire::peer::messages::{Forward, ForwardedCommand};
+
+use crate::config::ClusterMode;
+use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::diagnostics::conditions::{ConditionKind, Finding};
+use crate::diagnostics::recent::RecentEvents;
+use crate::health::{REPORT_AGE_US_MAX, REPORT_INTERVAL_US};
+use crate::placement::Placement;
+use crate::storage::Storage;
+use crate::transport::Peers;
+
+/// The name of the command. Part of the wire format.
+const COMMAND: &[u8] = b"SETTINGS";
+
+/// Maximum length of a peer's value in a message, in bytes.
+const VALUE_SIZE_MAX: usize = 64;
+
+/// A setting's configuration key and value.
+type Setting = (&'static str, String);
+
+/// Sends this node's settings to its peers, and compares theirs.
+pub(crate) struct SettingsReports {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    peers: Rc<Peers>,
+    placement: Rc<Placement>,
+    /// For each peer, a description of each setting that differed in its latest report.
+    differences: RecentEvents<Vec<String>>,
+    next_report_us: Cell<u64>,
+}
+
+impl SettingsReports {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        peers: &Rc<Peers>,
+        placement: &Rc<Placement>,
+    ) -> Rc<SettingsReports> {
+        Rc::new(SettingsReports {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            peers: Rc::clone(peers),
+            placement: Rc::clone(placement),
+            differences: RecentEvents::new(REPORT_AGE_US_MAX),
+            next_report_us: Cell::default(),
+        })
+    }
+
+    /// Returns whether a frame is a report of settings and not a request.
+    pub(crate) fn is_report(forward: &Forward) -> bool {
+        forward.shard == PLACEMENT_GROUP && reported_pairs(forward).is_some()
+    }
+
+    /// Compares the report of the peer named `peer` with this node's settings.
+    pub(crate) fn on_report(&self, peer: &str, report: &Forward) {
+        let theirs = reported_pairs(report).unwrap_or_default();
+        let found = differences((&self.context.config().name, &self.settings()), (peer, theirs));
+        self.differences.record(runtime::clock::monotonic_us(), peer, found);
+    }
+
+    /// Sends this node's report if it is due.
+    pub(crate) fn tick(&self) {
+        let now_us = runtime::clock::monotonic_us();
+        if self.next_report_us.get() <= now_us {
+            self.next_report_us.set(now_us + REPORT_INTERVAL_US);
+            let report = encode_report(self.settings(), self.peers.map_epoch());
+            super::broadcast(&self.placement, &self.peers, &Frame::Forward(Box::new(report)));
+        }
+    }
+
+    pub(super) fn check(&self, now_us: u64) -> impl Iterator<Item = Finding> {
+        let peers = self.differences.current(now_us).into_iter();
+        peers.filter(|(_, found)| !found.is_empty()).map(|(peer, found)| {
+            let message = format!("{}: use the same values on all nodes", found.join("; "));
+            Finding::new(ConditionKind::SettingsDiffer, message).about(&peer).immediate()
+        })
+    }
+
+    /// Returns the settings with which a reply would depend on the node that a client connects to,
+    /// or on the node that leads the shard.
+    fn settings(&self) -> Vec<Setting> {
+        let config = self.context.config();
+        let mode = match config.mode {
+            ClusterMode::Proxy => "proxy",
+            ClusterMode::Redirect => "redirect",
+        };
+        let staleness_ms = config.replica_staleness_max.as_millis();
+        let jitter_percent = config.default_ttl_jitter_percent;
+        vec![
+            ("cluster.mode", mode.to_owned()),
+            ("cluster.request_timeout_ms", config.request_timeout.as_millis().to_string()),
+            ("cluster.replica_staleness_ms_max", staleness_ms.to_string()),
+            ("keyspaces.default.memory_max", self.storage.store().memory_bytes_max().to_string()),
+            ("keyspaces.default.ordered", config.default_ordered.to_string()),
+            ("keyspaces.default.ttl_jitter_percent", jitter_percent.to_string()),
+        ]
+    }
+}
+
+fn encode_report(settings: Vec<Setting>, map_epoch: u64) -> Forward {
+    let pairs = settings.into_iter().flat_map(|(name, value)| [name.into(), value.into()]);
+    let arguments = std::iter::once(Bytes::from_static(COMMAND)).chain(pairs).collect();
+    let commands = vec![ForwardedCommand { arguments }];
+    Forward { shard: PLACEMENT_GROUP, map_epoch, commands, ..Forward::default() }
+}
+
+/// Returns the alternating names and values of a report, or `None` for any other command.
+fn reported_pairs(forward: &Forward) -> Option<&[Bytes]> {
+    let (name, pairs) = forward.commands.first()?.arguments.split_first()?;
+    (name == COMMAND).then_some(pairs)
+}
+
+/// Describes each setting that the two nodes both know and that differs.
+fn differences((me, ours): (&str, &[Setting]), (peer, theirs): (&str, &[Bytes])) -> Vec<String> {
+    let describe = |(name, our_value): &Setting| {
+        let their_value = &theirs.chunks_exact(2).find(|pair| pair[0] == name.as_bytes())?[1];
+        let shown = String::from_utf8_lossy(&their_value[..their_value.len().min(VALUE_SIZE_MAX)]);
+        (their_value != our_value)
+            .then(|| format!("`{name}` is {our_value} on `{me}` and {shown} on `{peer}`"))
+    };
+    ours.iter().filter_map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests;
