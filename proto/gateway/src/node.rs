@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Execution, Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT, NodeStatus, Operation, PipelineOrder,
-    Topology, Watched,
+    Condition, Execution, Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeStatus,
+    Operation, PipelineOrder, Topology, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -132,5 +132,13 @@ impl Service for Node {
 
     fn status(&self) -> NodeStatus {
         Node::status(self)
+    }
+
+    fn conditions(&self) -> Vec<Condition> {
+        Node::conditions(self)
+    }
+
+    fn memory_usage(&self) -> MemoryUsage {
+        Node::memory_usage(self)
     }
 }

@@ -11,7 +11,8 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{
-    Execution, Hint, NodeStatus, Operated, Operation, PipelineOrder, Topology, Watched,
+    Condition, Execution, Hint, MemoryUsage, NodeStatus, Operated, Operation, PipelineOrder,
+    Topology, Watched,
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
@@ -119,4 +120,15 @@ pub trait Service: 'static {
 
     /// Returns the node's status for `INFO`.
     fn status(&self) -> NodeStatus;
+
+    /// Returns the states that currently need an operator.
+    fn conditions(&self) -> Vec<Condition> {
+        Vec::new()
+    }
+
+    /// Returns the memory usage of all keyspaces. The gateway calls this ten times a second.
+    fn memory_usage(&self) -> MemoryUsage {
+        let bytes = self.status().keyspaces.iter().map(|keyspace| keyspace.bytes_used).sum();
+        MemoryUsage { bytes, bytes_peak: bytes }
+    }
 }

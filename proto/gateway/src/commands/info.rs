@@ -3,10 +3,14 @@
 //!
 //! The output is a pure function of `InfoData`.
 
+use std::cell::Cell;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-use evenkeel_node::api::{KeyspaceStatus, NodeStatus, Topology};
+use evenkeel_node::api::{
+    Condition, ConditionKind, KeyspaceStatus, MemoryUsage, NodeStatus, Topology,
+};
+use evenkeel_runtime::random_u64;
 
 use crate::commands::admin;
 use crate::metrics::Metrics;
@@ -22,6 +26,8 @@ pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
     pub(crate) topology: &'a Topology,
+    pub(crate) conditions: &'a [Condition],
+    pub(crate) run: &'a RunInfo,
     pub(crate) metrics: &'a Metrics,
     /// The name of each entry in `metrics.commands`.
     pub(crate) command_names: &'a [&'static str],
@@ -34,6 +40,32 @@ pub(crate) struct InfoData<'a> {
     pub(crate) client_output_max: usize,
     /// The largest query buffer of any client, in bytes.
     pub(crate) client_query_max: usize,
+}
+
+/// What `INFO` reports about the current run of the process.
+pub(crate) struct RunInfo {
+    /// 40 random hexadecimal digits. Clients and exporters detect a restart by a change of them.
+    id: String,
+    allocator: Cell<&'static str>,
+    /// The highest `used_memory` so far, in bytes.
+    memory_peak: Cell<u64>,
+}
+
+impl RunInfo {
+    pub(crate) fn new() -> RunInfo {
+        let id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), random_u64() as u32);
+        RunInfo { id, allocator: Cell::new("system"), memory_peak: Cell::default() }
+    }
+
+    pub(crate) fn set_allocator(&self, name: &'static str) {
+        self.allocator.set(name);
+    }
+
+    /// Updates the peak with the keyspaces' usage and the current client buffers.
+    pub(crate) fn record_memory(&self, keyspaces: MemoryUsage, metrics: &Metrics) {
+        let used = keyspaces.bytes + buffer_bytes(metrics);
+        self.memory_peak.update(|peak| peak.max(used).max(keyspaces.bytes_peak));
+    }
 }
 
 type Section = fn(&mut Text, &InfoData<'_>);
@@ -103,7 +135,7 @@ fn server(text: &mut Text, data: &InfoData<'_>) {
     text.line("os", std::env::consts::OS);
     text.line("arch_bits", usize::BITS);
     text.line("process_id", data.usage.process_id);
-    text.line("run_id", &data.status.id);
+    text.line("run_id", &data.run.id);
     text.line("tcp_port", data.listen.port());
     text.line("server_time_usec", data.wall_ms * 1000);
     text.line("uptime_in_seconds", uptime_s);
@@ -128,14 +160,16 @@ fn memory(text: &mut Text, data: &InfoData<'_>) {
     let sum = |field: fn(&KeyspaceStatus) -> u64| data.status.keyspaces.iter().map(field).sum();
     let data_bytes: u64 = sum(|keyspace| keyspace.bytes_used);
     let data_bytes_max: u64 = sum(|keyspace| keyspace.bytes_max);
-    let buffers = data.metrics.query_bytes.get() + data.metrics.output_bytes.get();
+    let buffers = buffer_bytes(data.metrics);
     let used = data_bytes + buffers;
     let resident = data.usage.resident_bytes;
     text.line("used_memory", used);
     text.line("used_memory_human", human(used));
     text.line("used_memory_rss", resident);
     text.line("used_memory_rss_human", human(resident));
-    text.line("used_memory_peak", used);
+    let peak = data.run.memory_peak.get().max(used);
+    text.line("used_memory_peak", peak);
+    text.line("used_memory_peak_human", human(peak));
     text.line("used_memory_dataset", data_bytes);
     text.line("used_memory_overhead", buffers);
     text.line("used_memory_lua", 0);
@@ -146,8 +180,12 @@ fn memory(text: &mut Text, data: &InfoData<'_>) {
     let ratio = if used == 0 { 0.0 } else { resident as f64 / used as f64 };
     text.line("mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     text.line("mem_clients_normal", buffers);
-    text.line("mem_allocator", "system");
+    text.line("mem_allocator", data.run.allocator.get());
     text.line("lazyfree_pending_objects", 0);
+}
+
+fn buffer_bytes(metrics: &Metrics) -> u64 {
+    metrics.query_bytes.get() + metrics.output_bytes.get()
 }
 
 fn persistence(text: &mut Text, data: &InfoData<'_>) {
@@ -167,7 +205,10 @@ fn persistence(text: &mut Text, data: &InfoData<'_>) {
     text.line("aof_last_rewrite_time_sec", -1);
     text.line("aof_current_rewrite_time_sec", -1);
     text.line("aof_last_bgrewrite_status", "ok");
-    text.line("aof_last_write_status", "ok");
+    let cannot_write = data.conditions.iter().any(|condition| {
+        matches!(condition.kind, ConditionKind::DiskFull | ConditionKind::DiskStalled)
+    });
+    text.line("aof_last_write_status", if cannot_write { "err" } else { "ok" });
     text.line("aof_current_size", data.status.log_bytes);
 }
 
@@ -266,6 +307,7 @@ fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
     text.line("members", data.topology.members.len());
     let connected = data.topology.members.iter().filter(|member| member.connected).count();
     text.line("members_connected", connected);
+    conditions(text, data.conditions);
     text.line("shards", status.shard_count);
     text.line("shards_led", status.shards_led);
     text.line("shards_with_leader", status.shards_with_leader);
@@ -314,6 +356,21 @@ fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
                 keyspace.eviction_now,
             ),
         );
+    }
+}
+
+/// Appends the number of conditions, and two fields for each. The message has its own field and no
+/// `=`, because clients parse a value with `=` as a list of `name=value` pairs.
+fn conditions(text: &mut Text, conditions: &[Condition]) {
+    text.line("conditions", conditions.len());
+    for (number, condition) in conditions.iter().enumerate() {
+        let (kind, duration_s) = (condition.kind.name(), condition.duration_us / 1_000_000);
+        let peer = condition.peer.as_deref().unwrap_or_default().replace([',', '='], " ");
+        text.line(
+            &format!("condition{number}"),
+            format_args!("kind={kind},peer={peer},duration_s={duration_s}"),
+        );
+        text.line(&format!("condition{number}_message"), condition.message.replace('=', " "));
     }
 }
 

@@ -3,6 +3,10 @@ use std::collections::BTreeMap;
 use super::*;
 
 fn show(sections: &[&str]) -> String {
+    show_with(sections, &[])
+}
+
+fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
     let keyspace = |name: &str, keys| KeyspaceStatus {
         name: name.to_owned(),
         keys,
@@ -33,6 +37,8 @@ fn show(sections: &[&str]) -> String {
     let data = InfoData {
         status: &status,
         topology: &topology,
+        conditions,
+        run: &RunInfo { id: "b".repeat(40), allocator: "libc".into(), memory_peak: 5000.into() },
         metrics: &metrics,
         command_names: &["get", "client|setname"],
         usage: Usage { cpu_user_us: 1_500_000, ..Usage::default() },
@@ -62,6 +68,10 @@ fn fields_used_by_clients_and_exporters_exist() {
         ("role", "master"),
         ("uptime_in_seconds", "61"),
         ("used_memory", "2000"),
+        ("used_memory_peak", "5000"),
+        ("mem_allocator", "libc"),
+        ("aof_last_write_status", "ok"),
+        ("conditions", "0"),
         ("maxmemory", "2097152"),
         ("keyspace_hits", "6"),
         ("used_cpu_user", "1.500000"),
@@ -76,6 +86,21 @@ fn fields_used_by_clients_and_exporters_exist() {
     }
     assert!(!fields.contains_key("db1"), "an empty keyspace is omitted, as in Redis");
     assert!(!text.contains("cmdstat_"), "commandstats is not a default section");
+}
+
+#[test]
+fn conditions_are_listed_in_a_form_that_clients_can_parse() {
+    let conditions = [
+        Condition::new(ConditionKind::PeerDown, Some("a,b=c".to_owned()), "x, y=z".to_owned()),
+        Condition::new(ConditionKind::DiskFull, None, "full".to_owned()),
+    ];
+    let text = show_with(&[], &conditions);
+    let fields = fields(&text);
+    assert_eq!(fields["conditions"], "2");
+    assert_eq!(fields["condition0"], "kind=peer_down,peer=a b c,duration_s=0");
+    assert_eq!(fields["condition0_message"], "x, y z");
+    assert_eq!(fields["condition1"], "kind=disk_full,peer=,duration_s=0");
+    assert_eq!(fields["aof_last_write_status"], "err");
 }
 
 #[test]
