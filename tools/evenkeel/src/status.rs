@@ -1,10 +1,10 @@
 //! `evenkeel status`: collects and prints the state of the cluster.
 //!
-//! It gets the member list from one node (`CLUSTER NODES`), each node's state from that node
-//! (`INFO`), and the shards from their leaders (`EVENKEEL SHARDS`). Any client can run these
-//! commands.
+//! It gets the member list from one node (`CLUSTER NODES` and `EVENKEEL NODES`), each node's state
+//! and conditions from that node (`INFO`), and the shards from their leaders (`EVENKEEL SHARDS`).
+//! Any client can run these commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use crate::arguments::{Output, StatusArguments};
+use crate::cluster::members::{Node, list_nodes};
 use crate::cluster::{self, Shard};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
@@ -34,8 +35,12 @@ struct ClusterStatus {
 #[derive(Debug, Serialize)]
 struct NodeStatus {
     id: String,
+    name: String,
     address: String,
     reachable: bool,
+    /// Why the node is unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
     /// `None` if the node is unreachable.
     #[serde(flatten)]
     details: Option<NodeDetails>,
@@ -43,7 +48,6 @@ struct NodeStatus {
 
 #[derive(Debug, Serialize)]
 struct NodeDetails {
-    name: String,
     uptime_s: u64,
     mode: String,
     shards_led: u64,
@@ -55,6 +59,17 @@ struct NodeDetails {
     log_bytes: u64,
     log_segments: u64,
     disk_backend: String,
+    conditions: Vec<Condition>,
+}
+
+/// A state that needs an operator, as one node reports it.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Condition {
+    kind: String,
+    /// The other node that the condition concerns.
+    peer: Option<String>,
+    duration_s: u64,
+    message: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -83,23 +98,30 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     check_health(&status)
 }
 
-/// Fails if a node is unreachable or a shard has no leader, so that scripts can rely on the exit
-/// code.
+/// Fails if a node is unreachable or reports a condition, or a shard has no leader, so that scripts
+/// can rely on the exit code.
 fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
-    let unreachable = status.nodes.iter().filter(|node| !node.reachable).count();
-    let leaderless = status.shard_count.saturating_sub(status.shards_with_leader);
-    match (unreachable, leaderless) {
-        (0, 0) => Ok(()),
-        _ => {
-            let message = format!(
-                "{unreachable} of {} nodes cannot be reached, {leaderless} of {} shards have no leader",
-                status.nodes.len(),
-                status.shard_count
-            );
-            Err(Failure::new(Exit::Unavailable, message)
-                .hint("Check the log messages of the affected nodes."))
-        }
+    let ClusterStatus { nodes, shard_count, shards_with_leader, .. } = status;
+    let mut problems = Vec::new();
+    let unreachable: Vec<&str> =
+        nodes.iter().filter(|node| !node.reachable).map(|node| &*node.name).collect();
+    if !unreachable.is_empty() {
+        let (count, names) = (unreachable.len(), unreachable.join(", "));
+        problems.push(format!("{count} of {} nodes cannot be reached ({names})", nodes.len()));
     }
+    if shards_with_leader < shard_count {
+        let count = shard_count - shards_with_leader;
+        problems.push(format!("{count} of {shard_count} shards have no leader"));
+    }
+    for node in nodes.iter().filter(|node| !node.conditions().is_empty()) {
+        let kinds: BTreeSet<&str> = node.conditions().iter().map(|it| &*it.kind).collect();
+        problems.push(format!("{} reports {}", node.name, Vec::from_iter(kinds).join(", ")));
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Unavailable, problems.join("; "))
+        .hint("Check the log messages of the affected nodes."))
 }
 
 async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterStatus, Failure> {
@@ -109,16 +131,11 @@ async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterS
 
     let mut nodes = Vec::new();
     for (id, advertised) in members {
-        let address = evenkeel_client::cluster::address(&advertised);
-        let details = match address {
-            Some(address) => details(address, timeout).await.ok(),
-            None => None,
-        };
-        let address = address.map_or(advertised, |address| address.to_string());
-        nodes.push(NodeStatus { id, address, reachable: details.is_some(), details });
+        nodes.push(fetch_node(id, advertised, timeout).await);
     }
+    name_unreachable_nodes(&mut nodes, list_nodes(&mut first).await?);
     let shard_count = info.number("shards");
-    // A node knows the leader only for shards of which it is a voter.
+    // A node of release 0.1.0 knows the leader only for shards of which it is a voter.
     let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
     let shards_with_leader =
         led.sum::<u64>().max(info.number("shards_with_leader")).min(shard_count);
@@ -130,11 +147,45 @@ async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterS
     Ok(ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges })
 }
 
-async fn details(address: SocketAddr, timeout: Duration) -> Result<NodeDetails, Failure> {
+/// Asks a member for its state. The name of an unreachable member is left empty.
+async fn fetch_node(id: String, advertised: String, timeout: Duration) -> NodeStatus {
+    let address = evenkeel_client::cluster::address(&advertised);
+    let info = match address {
+        Some(address) => fetch_info(address, timeout).await,
+        None => Err(Failure::new(Exit::Unavailable, "its address is invalid")),
+    };
+    NodeStatus {
+        id,
+        name: info.as_ref().map(|info| info.word("node_name")).unwrap_or_default(),
+        address: address.map_or(advertised, |address| address.to_string()),
+        reachable: info.is_ok(),
+        details: info.as_ref().ok().map(details),
+        // The hint would be about the `--address` option.
+        error: info.err().map(|failure| failure.hint("").to_string()),
+    }
+}
+
+async fn fetch_info(address: SocketAddr, timeout: Duration) -> Result<Info, Failure> {
     let mut connection = Connection::open(address, timeout, 0).await?;
-    let info = Info::of(connection.call(&[b"INFO"]).await?)?;
-    Ok(NodeDetails {
-        name: info.word("node_name"),
+    Info::of(connection.call(&[b"INFO"]).await?)
+}
+
+/// Takes the names of unreachable nodes from the member list. Members that have not advertised an
+/// address yet share the unspecified one, so each name is used only once.
+fn name_unreachable_nodes(nodes: &mut [NodeStatus], mut members: Vec<Node>) {
+    members.retain(|member| nodes.iter().all(|node| node.name != member.name));
+    for node in nodes.iter_mut().filter(|node| !node.reachable) {
+        let has_address =
+            |member: &Node| member.address().is_some_and(|it| it.to_string() == node.address);
+        node.name = match members.iter().position(has_address) {
+            Some(index) => members.remove(index).name,
+            None => node.id.chars().take(8).collect(),
+        };
+    }
+}
+
+fn details(info: &Info) -> NodeDetails {
+    NodeDetails {
         uptime_s: info.number("uptime_in_seconds"),
         mode: info.word("cluster_mode"),
         shards_led: info.number("shards_led"),
@@ -146,7 +197,14 @@ async fn details(address: SocketAddr, timeout: Duration) -> Result<NodeDetails, 
         log_bytes: info.number("log_bytes"),
         log_segments: info.number("log_segments"),
         disk_backend: info.word("disk_backend"),
-    })
+        conditions: info.conditions(),
+    }
+}
+
+impl NodeStatus {
+    fn conditions(&self) -> &[Condition] {
+        self.details.as_ref().map_or(&[], |details| &details.conditions)
+    }
 }
 
 impl Info {
@@ -163,6 +221,22 @@ impl Info {
     /// Returns a numeric field, or 0 if the node's release does not report it.
     pub(crate) fn number(&self, name: &str) -> u64 {
         self.0.get(name).and_then(|value| value.parse().ok()).unwrap_or_default()
+    }
+
+    /// Returns the conditions, from lines such as `condition0:kind=peer_down,peer=a,duration_s=4`.
+    fn conditions(&self) -> Vec<Condition> {
+        let condition = |number: u64| {
+            let pairs = self.0.get(&format!("condition{number}"))?.split(',');
+            let pairs: BTreeMap<_, _> = pairs.filter_map(|pair| pair.split_once('=')).collect();
+            let field = |name| pairs.get(name).copied().unwrap_or_default();
+            Some(Condition {
+                kind: field("kind").to_owned(),
+                peer: Some(field("peer").to_owned()).filter(|peer| !peer.is_empty()),
+                duration_s: field("duration_s").parse().unwrap_or_default(),
+                message: self.word(&format!("condition{number}_message")),
+            })
+        };
+        (0..).map_while(condition).collect()
     }
 
     /// Returns the number of keys in all keyspaces, from lines such as `db0:keys=3,expires=0`.
@@ -223,11 +297,10 @@ fn format_text(status: &ClusterStatus) -> String {
     ];
     for node in nodes {
         let Some(details) = &node.details else {
-            let id = node.id.chars().take(8).collect();
             let dash = || "-".to_owned();
             let unreachable = "not reachable".to_owned();
             table.push([
-                id,
+                node.name.clone(),
                 node.address.clone(),
                 unreachable,
                 dash(),
@@ -239,7 +312,7 @@ fn format_text(status: &ClusterStatus) -> String {
             continue;
         };
         table.push([
-            details.name.clone(),
+            node.name.clone(),
             node.address.clone(),
             details.shards_led.to_string(),
             details.lag_max.to_string(),
@@ -255,6 +328,7 @@ fn format_text(status: &ClusterStatus) -> String {
     );
     write_table(&mut text, &table);
     text.push('\n');
+    write_conditions(&mut text, nodes);
     if ranges.is_empty() {
         return text + "Run `evenkeel cluster status` to see the leader of each shard.\n";
     }
@@ -265,6 +339,23 @@ fn format_text(status: &ClusterStatus) -> String {
     }));
     write_table(&mut text, &table);
     text
+}
+
+/// Appends a table of all conditions and unreachable nodes, if there are any.
+fn write_conditions(text: &mut String, nodes: &[NodeStatus]) {
+    let mut table = vec![["node", "condition", "for", "cause"].map(str::to_owned)];
+    for node in nodes {
+        if let Some(error) = &node.error {
+            table.push([&node.name, "unreachable", "-", error].map(str::to_owned));
+        }
+        for Condition { kind, duration_s, message, .. } in node.conditions() {
+            table.push([&node.name, kind, &format!("{duration_s} s"), message].map(String::clone));
+        }
+    }
+    if 1 < table.len() {
+        write_table(text, &table);
+        text.push('\n');
+    }
 }
 
 /// Appends `rows` as a table in which each column is as wide as its widest cell.

@@ -8,7 +8,6 @@ use crate::cluster::Shard;
 
 fn node(name: &str) -> NodeStatus {
     let details = NodeDetails {
-        name: name.to_owned(),
         uptime_s: 5,
         mode: "proxy".to_owned(),
         shards_led: 32,
@@ -20,14 +19,23 @@ fn node(name: &str) -> NodeStatus {
         log_bytes: 64 << 20,
         log_segments: 1,
         disk_backend: "io_uring".to_owned(),
+        conditions: Vec::new(),
     };
     let (id, address) = (format!("{name}id"), "127.0.0.1:7001".to_owned());
-    NodeStatus { id, address, reachable: true, details: Some(details) }
+    NodeStatus {
+        id,
+        name: name.to_owned(),
+        address,
+        reachable: true,
+        error: None,
+        details: Some(details),
+    }
 }
 
 fn unreachable_node() -> NodeStatus {
     let (id, address) = ("0123456789abcdef".to_owned(), "127.0.0.1:7002".to_owned());
-    NodeStatus { id, address, reachable: false, details: None }
+    let error = Some("no response".to_owned());
+    NodeStatus { id, name: "b".to_owned(), address, reachable: false, error, details: None }
 }
 
 fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
@@ -51,9 +59,12 @@ fn text_output_is_aligned_in_columns() {
     let expected = "\
 2 nodes, 64 shards, 64 with a leader, map epoch 1
 
-node      address         leads          lag  keys  memory                log       disk
-a         127.0.0.1:7001  32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring
-01234567  127.0.0.1:7002  not reachable  -    -     -                     -         -
+node  address         leads          lag  keys  memory                log       disk
+a     127.0.0.1:7001  32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring
+b     127.0.0.1:7002  not reachable  -    -     -                     -         -
+
+node  condition    for  cause
+b     unreachable  -    no response
 
 slots    leader  replicas
 0-16383  a       b, c
@@ -73,6 +84,20 @@ fn unreachable_nodes_and_leaderless_shards_are_failures() {
             .to_string()
             .contains("4 of 64 shards have no leader")
     );
+}
+
+#[test]
+fn a_condition_is_shown_and_is_a_failure() {
+    let text = "conditions:1\r\ncondition0:kind=disk_full,peer=,duration_s=7\r\n\
+                condition0_message:full: delete keys, or add space\r\n";
+    let mut full = node("a");
+    full.details.as_mut().unwrap().conditions = Info::of(Reply::bulk(text)).unwrap().conditions();
+    assert_eq!(full.conditions()[0].peer, None);
+    let status = cluster(vec![full]);
+    let text = format_text(&status);
+    assert!(text.contains("a     disk_full  7 s  full: delete keys, or add space\n"), "{text}");
+    let failure = check_health(&status).unwrap_err();
+    assert!(failure.to_string().starts_with("a reports disk_full"), "{failure}");
 }
 
 #[test]
