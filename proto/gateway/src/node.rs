@@ -138,6 +138,10 @@ impl Service for Node {
         Node::conditions(self)
     }
 
+    fn time_ahead_ms(&self) -> u64 {
+        Node::time_ahead_ms(self)
+    }
+
     fn memory_usage(&self) -> MemoryUsage {
         Node::memory_usage(self)
     }

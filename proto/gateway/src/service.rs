@@ -126,6 +126,11 @@ pub trait Service: 'static {
         Vec::new()
     }
 
+    /// Returns how far the time of any shard is ahead of the wall clock, in milliseconds.
+    fn time_ahead_ms(&self) -> u64 {
+        0
+    }
+
     /// Returns the memory usage of all keyspaces. The gateway calls this ten times a second.
     fn memory_usage(&self) -> MemoryUsage {
         let bytes = self.status().keyspaces.iter().map(|keyspace| keyspace.bytes_used).sum();

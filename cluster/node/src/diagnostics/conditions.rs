@@ -48,8 +48,6 @@ pub enum ConditionKind {
     DataDamaged,
     /// A member's wall clock differs from this node's.
     ClockSkew,
-    /// A shard's time is ahead of the wall clocks.
-    TimeAhead,
     /// A member has another value for a setting that must be the same on all nodes.
     SettingsDiffer,
 }
@@ -98,7 +96,6 @@ impl ConditionKind {
             ConditionKind::MemoryFull => "memory_full",
             ConditionKind::DataDamaged => "data_damaged",
             ConditionKind::ClockSkew => "clock_skew",
-            ConditionKind::TimeAhead => "time_ahead",
             ConditionKind::SettingsDiffer => "settings_differ",
         }
     }

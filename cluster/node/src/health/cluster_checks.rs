@@ -1,4 +1,4 @@
-//! Checks the cluster as this node sees it: its members, its quorum, its leaders and its clocks.
+//! Checks the cluster as this node sees it: its members, its quorum and its leaders.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -2,7 +2,8 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
-//! | `cluster_checks` | members, quorum, leaders and clocks |
+//! | `cluster_checks` | members, quorum and leaders |
+//! | `clock_checks` | wall clocks and the shards' time |
 //! | `storage_checks` | this node's disk and memory |
 //! | `leaders` | the exchange of leaderships, so that every node knows the leader of every shard |
 //! | `settings` | the exchange and comparison of settings |
@@ -19,11 +20,13 @@ use crate::diagnostics::conditions::{Condition, ConditionTracker};
 use crate::placement::Placement;
 use crate::transport::Peers;
 
+pub(crate) use self::clock_checks::ClockChecks;
 pub(crate) use self::cluster_checks::ClusterChecks;
 pub(crate) use self::leaders::LeaderReports;
 pub(crate) use self::settings::SettingsReports;
 pub(crate) use self::storage_checks::StorageChecks;
 
+mod clock_checks;
 mod cluster_checks;
 mod leaders;
 mod settings;
@@ -41,6 +44,7 @@ const REPORT_AGE_US_MAX: u64 = 3 * REPORT_INTERVAL_US;
 /// Runs all checks and keeps the active conditions.
 pub(crate) struct Health {
     cluster: ClusterChecks,
+    clocks: ClockChecks,
     storage: StorageChecks,
     settings: Rc<SettingsReports>,
     tracker: RefCell<ConditionTracker>,
@@ -50,11 +54,13 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn new(
         cluster: ClusterChecks,
+        clocks: ClockChecks,
         storage: StorageChecks,
         settings: &Rc<SettingsReports>,
     ) -> Rc<Health> {
         Rc::new(Health {
             cluster,
+            clocks,
             storage,
             settings: Rc::clone(settings),
             tracker: RefCell::default(),
@@ -80,6 +86,7 @@ impl Health {
     fn check(&self, now_us: u64) {
         self.next_check_us.set(now_us + CHECK_INTERVAL_US);
         let mut findings = self.cluster.check(now_us);
+        findings.extend(self.clocks.check());
         findings.extend(self.storage.check(now_us));
         findings.extend(self.settings.check(now_us));
         self.tracker.borrow_mut().update(now_us, findings);

@@ -112,6 +112,11 @@ impl Node {
         self.health.conditions()
     }
 
+    /// Returns how far the time of any shard is ahead of the wall clock, in milliseconds.
+    pub fn time_ahead_ms(&self) -> u64 {
+        self.groups.time_ahead_ms()
+    }
+
     /// Returns the current and the peak memory usage of all keyspaces. Takes constant time.
     pub fn memory_usage(&self) -> MemoryUsage {
         MemoryUsage { bytes: self.record_memory_usage(), bytes_peak: self.memory_bytes_peak.get() }

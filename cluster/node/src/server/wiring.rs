@@ -12,7 +12,9 @@ use crate::cache::LocalCache;
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::config::NodeConfig;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::health::{ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks};
+use crate::health::{
+    ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks,
+};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
@@ -125,6 +127,7 @@ pub(super) fn assemble(
     let settings_reports = SettingsReports::new(&context, &storage, &peers, &placement);
     let health = Health::new(
         ClusterChecks::new(&context, &peers, refusals, &placement, &membership, &leader_reports),
+        ClockChecks::new(&context, &peers, &groups),
         StorageChecks::new(&context, &storage, &quota, &groups, &scrubber, &log_repair),
         &settings_reports,
     );

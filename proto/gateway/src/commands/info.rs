@@ -27,6 +27,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
+    pub(crate) time_ahead_ms: u64,
     pub(crate) run: &'a RunInfo,
     pub(crate) metrics: &'a Metrics,
     /// The name of each entry in `metrics.commands`.
@@ -322,6 +323,7 @@ fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
     text.line("replica_reads_at_once", status.replica_reads_at_once);
     text.line("replica_questions", status.replica_questions);
     text.line("clock_alarms", status.clock_alarms);
+    text.line("time_ahead_ms", data.time_ahead_ms);
     text.line("writes_awaited", status.writes_awaited);
     text.line("snapshots_held", status.snapshots_held);
     text.line("snapshots_sent", status.snapshots_sent);

@@ -38,6 +38,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         status: &status,
         topology: &topology,
         conditions,
+        time_ahead_ms: 0,
         run: &RunInfo { id: "b".repeat(40), allocator: "libc".into(), memory_peak: 5000.into() },
         metrics: &metrics,
         command_names: &["get", "client|setname"],
