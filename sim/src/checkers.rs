@@ -19,3 +19,5 @@ pub(crate) mod replicas;
 #[cfg(madsim)]
 pub(crate) mod scrub;
 pub mod synthetic;
+#[cfg(madsim)]
+pub(crate) mod topology;

@@ -10,7 +10,10 @@ use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
 pub use crate::compat::api::*;
-pub use crate::diagnostics::status::{KeySpillStatus, KeyspaceStatus, NodeStatus, ScrubStatus};
+pub use crate::diagnostics::conditions::{Condition, ConditionKind};
+pub use crate::diagnostics::status::{
+    KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeStatus, ScrubStatus,
+};
 pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;
 

@@ -6,6 +6,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `server` | `Node`: wiring, startup, shutdown, background tasks, status |
+//! | `health` | conditions that need an operator, reports between peers |
 //! | `cluster` | bootstrap, membership, admin commands |
 //! | `recovery` | log replay, lazy loading, log repair |
 //! | `router` | dispatch by keyspace and shard, retries, forwarded requests |
@@ -35,6 +36,7 @@ mod encoding;
 pub mod error;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod health;
 mod maintenance;
 mod pipeline;
 mod placement;

@@ -75,6 +75,11 @@ impl<S: Service> Gateway<S> {
         update(&mut self.shared.settings.borrow_mut().limits);
     }
 
+    /// Sets the name of the global allocator that `INFO` reports. The default is `system`.
+    pub fn report_allocator(&self, name: &'static str) {
+        self.shared.run.set_allocator(name);
+    }
+
     /// Shuts down gracefully: stops accepting connections, waits up to `Limits::stop_wait_max` for
     /// the commands in flight to be answered, and closes every connection.
     pub async fn stop(&self) {

@@ -11,7 +11,7 @@ use evenkeel_wire::reply::Protocol;
 
 use crate::clients::{Clients, CloseReason};
 use crate::commands::cluster::{Cache, View};
-use crate::commands::info::{self, InfoData};
+use crate::commands::info::{self, InfoData, RunInfo};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::prefetch::PrefetchBatch;
@@ -35,6 +35,7 @@ pub(crate) struct Shared<S> {
     pub(crate) started_us: u64,
     pub(crate) started_ms: u64,
     pub(crate) usage: Cell<fn() -> Usage>,
+    pub(crate) run: RunInfo,
     pub(crate) prefetch_batch: PrefetchBatch,
     topology: RefCell<Cache>,
 }
@@ -55,6 +56,7 @@ impl<S: Service> Shared<S> {
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),
             usage: Cell::new(Usage::default),
+            run: RunInfo::new(),
             prefetch_batch: PrefetchBatch::default(),
             topology: RefCell::default(),
         }
@@ -98,7 +100,11 @@ impl<S: Service> Shared<S> {
             client_output_max = client_output_max.max(client.output_bytes.get());
             client_query_max = client_query_max.max(client.query_bytes.get());
         });
+        self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let data = InfoData {
+            conditions: &self.service.conditions(),
+            time_ahead_ms: self.service.time_ahead_ms(),
+            run: &self.run,
             status: &self.service.status(),
             topology: &self.service.topology(),
             metrics: &self.metrics,
@@ -185,6 +191,7 @@ impl<S: Service> Shared<S> {
     pub(crate) fn check_clients(&self) {
         let now_us = clock::monotonic_us();
         self.metrics.sample(now_us);
+        self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let limits = self.limits();
         let stall_us = limits.output_stall_max.as_micros() as u64;
         let idle_us = limits.idle_max.map(|idle| idle.as_micros() as u64);

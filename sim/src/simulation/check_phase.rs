@@ -10,7 +10,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use super::{Host, World, world};
-use crate::checkers::{log_reader, replicas, scrub};
+use crate::checkers::{log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
 use crate::workloads::{clients, flushdb, ranges};
@@ -74,6 +74,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         world.fail("work", claim, Vec::new());
         return;
     }
+    topology::check(world).await;
     check_bounds(world).await;
     check_log_format(world);
     verify(world);

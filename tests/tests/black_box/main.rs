@@ -18,6 +18,7 @@ mod crash;
 mod disk_full;
 mod disk_tier;
 mod encryption;
+mod health;
 mod lifecycle;
 mod membership;
 mod memory;

@@ -139,6 +139,7 @@ async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Runnin
         Failure::new(Exit::Unavailable, message).because(&error)
     })?;
     gateway.report_process(evenkeel_gateway::process::usage);
+    gateway.report_allocator("mimalloc");
     Ok(Running { node, gateway })
 }
 

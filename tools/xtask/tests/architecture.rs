@@ -29,6 +29,7 @@ const NODE_SOURCE: &str = "cluster/node/src/";
 const NODE_MODULES: &[&str] = &[
     "fuzzing",
     "server",
+    "health",
     "cluster",
     "recovery",
     "router",

@@ -231,8 +231,6 @@ impl Groups {
         for group in self.iter().skip(1) {
             let core = group.core.status();
             status.shards_led += usize::from(group.is_leader());
-            let has_leader = group.is_leader() || group.leader().is_some();
-            status.shards_with_leader += usize::from(has_leader);
             for (_, match_index) in &core.progress {
                 status.lag_max = status.lag_max.max(core.last.0.saturating_sub(match_index.0));
             }

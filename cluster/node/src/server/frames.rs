@@ -5,6 +5,7 @@ use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
 
+use crate::health::SettingsReports;
 use crate::server::Node;
 use crate::transport::{PeerHandler, Peers, codec, is_clock_probe};
 
@@ -35,6 +36,10 @@ impl PeerHandler for Node {
             Frame::Forward(probe) if is_clock_probe(&probe) => {
                 self.peers.on_clock_probe(name, probe.id);
             }
+            Frame::Forward(report) if SettingsReports::is_report(&report) => {
+                self.settings_reports.on_report(name, &report);
+            }
+            Frame::StatusReply(report) => self.leader_reports.on_report(from, &report),
             Frame::Forward(forward) => self.forward_server.serve_forward(from, *forward),
             Frame::ForwardReply(answer) => {
                 if let Some(unclaimed) = self.forwarder.handle_reply(answer) {
@@ -51,10 +56,9 @@ impl PeerHandler for Node {
                 self.peers.note_advertised_address(name, &hello);
                 self.placement.compare_maps(from, name, hello.map_epoch);
             }
-            Frame::Join(_)
-            | Frame::JoinReply(_)
-            | Frame::StatusRequest(_)
-            | Frame::StatusReply(_) => tracing::debug!("ignored an unexpected frame"),
+            Frame::Join(_) | Frame::JoinReply(_) | Frame::StatusRequest(_) => {
+                tracing::debug!("ignored an unexpected frame")
+            }
         }
     }
 }

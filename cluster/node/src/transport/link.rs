@@ -99,6 +99,8 @@ pub(super) struct Link {
     /// Notified when queued replies are sent or a reservation is released.
     space_freed: Notify,
     connected: Cell<bool>,
+    /// The address and the error of the last connection attempt, if it failed.
+    dial_error: Cell<Option<(SocketAddr, std::io::ErrorKind)>>,
     /// The peer has lost durable records, and nothing is sent to it. See `rollback_guard`.
     is_fenced: Cell<bool>,
     /// Restarts a pending connection attempt, because the peer has connected or its address
@@ -174,6 +176,7 @@ impl Link {
             reserved_bytes: Cell::new(0),
             space_freed: Notify::new(),
             connected: Cell::new(false),
+            dial_error: Cell::new(None),
             is_fenced: Cell::new(false),
             redial: Notify::new(),
             connected_at_us: Cell::new(0),
@@ -404,6 +407,11 @@ impl Peers {
         self.links.borrow().iter().any(|link| link.name == name && link.is_responsive())
     }
 
+    /// Returns the address and the error of the last connection attempt to a member, if it failed.
+    pub(crate) fn dial_error(&self, name: &str) -> Option<(SocketAddr, std::io::ErrorKind)> {
+        self.link(name)?.dial_error.get()
+    }
+
     /// Returns the size of the fullest send queue in bytes, excluding replies.
     pub(crate) fn queued_bytes_max(&self) -> usize {
         self.links.borrow().iter().map(|link| link.send_queue.borrow().bytes()).max().unwrap_or(0)
@@ -537,8 +545,10 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
         };
         let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), redial).await;
         let Either::Left(dialled) = dialled else { continue };
+        let dialled = dialled.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+        link.dial_error.set(dialled.as_ref().err().map(|error| (address, error.kind())));
         let mut dial = Dial::Failed;
-        if let Ok(Ok(stream)) = dialled
+        if let Ok(stream) = dialled
             && !link.is_fenced.get()
         {
             link.connected.set(true);

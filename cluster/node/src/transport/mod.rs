@@ -22,7 +22,7 @@ pub(crate) use self::forward::{ForwardResult, Forwarder};
 pub(crate) use self::link::resolver::AdvertisedAddresses;
 pub(crate) use self::link::{NodeIdentity, Peers, ReplyReservation, encode};
 pub(crate) use self::listener::{
-    ListenerState, PeerHandler, Phase, REFUSED_AS_KNOWN, next_frame, run_listener,
+    ListenerState, PeerHandler, Phase, REFUSED_AS_KNOWN, Refusals, next_frame, run_listener,
 };
 pub(crate) use self::majority_clock::MajorityClock;
 pub(crate) use self::send_queue::{SendQueue, payload_size};
