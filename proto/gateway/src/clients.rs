@@ -31,6 +31,8 @@ pub(crate) struct Client {
     pub(crate) active_us: Cell<u64>,
     /// Time at which the current socket write started to block, or 0 if it is not blocked.
     pub(crate) stalled_us: Cell<u64>,
+    /// Time since which the rest of a large command has been awaited, or 0.
+    pub(crate) input_stalled_us: Cell<u64>,
     pub(crate) name: RefCell<String>,
     pub(crate) library_name: RefCell<String>,
     pub(crate) library_version: RefCell<String>,
@@ -45,6 +47,8 @@ pub(crate) struct Client {
     pub(crate) last_command: Cell<&'static str>,
     pub(crate) query_bytes: Cell<usize>,
     pub(crate) output_bytes: Cell<usize>,
+    /// The memory that the unsent `output_bytes` occupy.
+    pub(crate) output_allocated_bytes: Cell<usize>,
     pub(crate) pending_count: Cell<usize>,
     pub(crate) in_bytes: Cell<u64>,
     pub(crate) out_bytes: Cell<u64>,
@@ -67,6 +71,7 @@ impl Client {
             connected_us: now_us,
             active_us: Cell::new(now_us),
             stalled_us: Cell::new(0),
+            input_stalled_us: Cell::new(0),
             name: RefCell::default(),
             library_name: RefCell::default(),
             library_version: RefCell::default(),
@@ -80,6 +85,7 @@ impl Client {
             last_command: Cell::new("NULL"),
             query_bytes: Cell::new(0),
             output_bytes: Cell::new(0),
+            output_allocated_bytes: Cell::new(0),
             pending_count: Cell::new(0),
             in_bytes: Cell::new(0),
             out_bytes: Cell::new(0),
@@ -94,6 +100,11 @@ impl Client {
         if self.close_reason.get() != Some(CloseReason::Killed) {
             self.close_reason.set(Some(close_reason));
         }
+        self.wake();
+    }
+
+    /// Wakes the connection's task.
+    pub(crate) fn wake(&self) {
         if let Some(waker) = self.waker.borrow().as_ref() {
             waker.wake_by_ref();
         }
@@ -104,7 +115,7 @@ impl Client {
         self.close_reason.get()
     }
 
-    /// Registers the waker that `close` wakes.
+    /// Registers the waker that `wake` and `close` use.
     pub(crate) fn register(&self, context: &Context<'_>) {
         let mut waker = self.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {

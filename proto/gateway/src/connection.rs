@@ -29,8 +29,8 @@ use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
 use crate::limits::{
-    LARGE_READ_SIZE_MAX, LINGER_MAX, Limits, PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN,
-    RETAINED_BUFFER_SIZE, TIME_SLICE_US, WRITE_SIZE_MAX,
+    LINGER_MAX, PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE,
+    TIME_SLICE_US, WRITE_SIZE_MAX,
 };
 use crate::metrics::Counter;
 use crate::prefetch::prefetch_pipeline;
@@ -40,6 +40,7 @@ use crate::session::Session;
 use crate::shared::Shared;
 use crate::stopwatch::Stopwatch;
 
+mod admission;
 mod start;
 
 /// The state shared by the read half and the write half.
@@ -49,6 +50,10 @@ struct Connection<S> {
     replies: RefCell<Replies>,
     /// Bytes that the write half has taken from `replies` and not yet written to the socket.
     sending: Cell<usize>,
+    /// Capacity of the buffer that those bytes are in. It is freed only when all of it is written.
+    sending_buffer_size: Cell<usize>,
+    /// Bytes that the open transaction uses in addition to its encoded commands.
+    queued_overhead: Cell<usize>,
     /// Set when one half has made progress that may unblock the other.
     progress: Cell<bool>,
     /// Time at which the task first started commands during the current poll, if it has.
@@ -70,6 +75,8 @@ struct ReadState {
     stopwatch: Stopwatch,
     /// Number of commands started in the current call of `start_all`.
     started: usize,
+    /// The next command has waited for its memory.
+    is_admitted: bool,
 }
 
 /// The reason why the read half stopped starting commands.
@@ -81,6 +88,8 @@ enum Stop {
     Backpressure,
     /// The next command must wait until all earlier commands have completed.
     NeedsDrain,
+    /// The next command needs this many bytes, which other clients hold.
+    NeedsMemory(usize),
     /// The time slice is used up.
     NeedsYield,
     /// No further commands follow, because of `QUIT` or a protocol error.
@@ -99,6 +108,8 @@ pub(crate) async fn serve<S: Service>(
         client,
         replies: RefCell::default(),
         sending: Cell::new(0),
+        sending_buffer_size: Cell::new(0),
+        queued_overhead: Cell::new(0),
         progress: Cell::new(false),
         busy_since_us: Cell::new(None),
         has_fatal_error: Cell::new(false),
@@ -115,6 +126,7 @@ pub(crate) async fn serve<S: Service>(
         })
         .await
     };
+    connection.release_input();
     if all_sent {
         let _ignored = writer.shutdown().await;
         if connection.has_fatal_error.get() {
@@ -158,6 +170,7 @@ impl<S: Service> Connection<S> {
                 return Poll::Ready(true);
             }
             if !self.progress.get() {
+                self.shared.memory.replies.wake_first(&self.client);
                 return Poll::Pending;
             }
         }
@@ -183,8 +196,14 @@ impl<S: Service> Connection<S> {
     async fn read_loop(&self, reader: &mut TcpReader) {
         let mut input = ReadState::default();
         let mut read_size = READ_SIZE_MIN;
+        let mut input_entry = None;
         loop {
-            match self.start_all(&mut input) {
+            let buffered = input.query.len();
+            let stop = self.start_all(&mut input);
+            if input.query.len() < buffered {
+                input_entry = None; // The large command has started.
+            }
+            match stop {
                 Stop::Ended => return,
                 Stop::Backpressure => {
                     self.wait_until(|| self.can_start(&self.shared.limits())).await;
@@ -192,6 +211,12 @@ impl<S: Service> Connection<S> {
                 }
                 Stop::NeedsDrain => {
                     self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
+                    continue;
+                }
+                Stop::NeedsMemory(needed) => {
+                    self.wait_for_reply_memory(needed).await;
+                    input.is_admitted = true;
+                    self.busy_since_us.set(None); // A yield now would forfeit the admission.
                     continue;
                 }
                 Stop::NeedsYield => {
@@ -203,14 +228,19 @@ impl<S: Service> Connection<S> {
                 }
                 Stop::NeedsInput => (),
             }
-            if !self.reserve_input(&mut input.query, read_size) {
+            if !self.reserve_input(&mut input.query, read_size, &mut input_entry).await {
                 return;
             }
             if self.replies.borrow().has_output() {
                 self.yield_to_write_half().await;
             }
             let spare_capacity = input.query.capacity() - input.query.len();
-            let Ok(count @ 1..) = reader.read(&mut input.query).await else { return };
+            if RETAINED_BUFFER_SIZE <= input.query.len() {
+                self.client.input_stalled_us.set(clock::monotonic_us().max(1));
+            }
+            let read = reader.read(&mut input.query).await;
+            self.client.input_stalled_us.set(0);
+            let Ok(count @ 1..) = read else { return };
             self.shared.metrics.network_in_bytes.add(count as u64);
             self.client.in_bytes.set(self.client.in_bytes.get() + count as u64);
             if count == spare_capacity {
@@ -232,6 +262,7 @@ impl<S: Service> Connection<S> {
         let busy_since_us = self.busy_since_us.get().unwrap_or(now_us);
         self.busy_since_us.set(Some(busy_since_us));
         let mut limits = self.shared.limits();
+        let mut is_admitted = std::mem::take(&mut input.is_admitted);
         let mut taken = 0;
         let stop = loop {
             if !self.can_start(&limits) {
@@ -256,6 +287,12 @@ impl<S: Service> Connection<S> {
                 Parse::Nothing { consumed } => taken += consumed,
                 Parse::Command { arguments, consumed } => {
                     let (session, stopwatch) = (&mut input.session, &mut input.stopwatch);
+                    if !std::mem::take(&mut is_admitted)
+                        && let Some(needed) =
+                            self.memory_to_wait_for(session, &arguments, consumed, &limits)
+                    {
+                        break Stop::NeedsMemory(needed);
+                    }
                     if !self.start(session, stopwatch, &arguments, consumed, &limits) {
                         break Stop::NeedsDrain;
                     }
@@ -285,43 +322,22 @@ impl<S: Service> Connection<S> {
     /// Removes the first `taken` bytes from the query buffer. Frees a large buffer once it is
     /// empty.
     fn consume(&self, query: &mut BytesMut, taken: usize) {
+        self.client.query_bytes.set(query.len() - taken);
+        // `capacity` omits the bytes that `advance` has skipped, although they stay allocated.
+        let is_large = 4 * RETAINED_BUFFER_SIZE < self.counted_query.0.get() as usize;
         if taken < query.len() {
             query.advance(taken);
-            if RETAINED_BUFFER_SIZE < taken && query.len() < RETAINED_BUFFER_SIZE {
-                // Otherwise the consumed bytes would stay allocated without being counted.
-                *query = BytesMut::from(&query[..]);
+            let is_mostly_consumed = RETAINED_BUFFER_SIZE < taken || (is_large && 0 < taken);
+            if !is_mostly_consumed || RETAINED_BUFFER_SIZE <= query.len() {
+                return;
             }
-        } else if RETAINED_BUFFER_SIZE < query.capacity() {
+            *query = BytesMut::from(&query[..]);
+        } else if is_large || RETAINED_BUFFER_SIZE < query.capacity() {
             *query = BytesMut::new();
         } else {
             query.clear();
         }
-        self.client.query_bytes.set(query.len());
         self.count_query(query.capacity());
-    }
-
-    /// Reserves buffer space for the next read. Replies with an error and returns false if that
-    /// would exceed the limit for all clients together. The parser enforces the per-client limit as
-    /// soon as a command's size is announced.
-    fn reserve_input(&self, query: &mut BytesMut, read_size: usize) -> bool {
-        let limits = self.shared.limits();
-        // Double the read size while a large command arrives, to keep the number of reads low.
-        let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
-        if query.capacity() - query.len() < spare {
-            let grows = RETAINED_BUFFER_SIZE < query.len() + spare;
-            let total = self.shared.metrics.query_bytes.get() as usize;
-            if grows && limits.query_size_total_max < total + spare {
-                self.close_with_error(&format!(
-                    "OOM all clients' unfinished commands together exceed {} bytes \
-                     (`query_size_total_max`), try again later",
-                    limits.query_size_total_max
-                ));
-                return false;
-            }
-            query.reserve(spare);
-            self.count_query(query.capacity());
-        }
-        true
     }
 
     fn warn_of_http(&self) {
@@ -362,6 +378,7 @@ impl<S: Service> Connection<S> {
             })
             .await;
             self.sending.set(bytes.len());
+            self.sending_buffer_size.set(bytes.capacity());
             for chunk in bytes.chunks(WRITE_SIZE_MAX) {
                 if let Err(error) = self.write_chunk(writer, chunk).await {
                     return error;
@@ -369,6 +386,7 @@ impl<S: Service> Connection<S> {
                 self.sending.set(self.sending.get() - chunk.len());
                 self.progress.set(true);
             }
+            self.sending_buffer_size.set(0);
             self.shared.metrics.network_out_bytes.add(bytes.len() as u64);
             self.client.out_bytes.set(self.client.out_bytes.get() + bytes.len() as u64);
             if RETAINED_BUFFER_SIZE < bytes.capacity() {
@@ -395,24 +413,8 @@ impl<S: Service> Connection<S> {
         result
     }
 
-    /// Returns true if the pipeline and output limits allow another command to start.
-    #[inline]
-    fn can_start(&self, limits: &Limits) -> bool {
-        let replies = self.replies.borrow();
-        let unsent = replies.size() + self.sending.get();
-        let metrics = &self.shared.metrics;
-        let fits = |size: usize, total: &Counter, total_max: usize| {
-            size < RETAINED_BUFFER_SIZE || total.get() < total_max as u64
-        };
-        replies.pending_count() < limits.pipeline_count_max
-            && replies.pending_size() < limits.pipeline_size_max
-            && unsent < limits.output_size_high
-            && fits(replies.pending_size(), &metrics.pending_bytes, limits.pipeline_size_total_max)
-            && fits(unsent, &metrics.output_bytes, limits.output_size_total_max)
-    }
-
     /// Waits until `condition` holds. No waker is registered, so the condition must depend only on
-    /// events that poll this task anyway, such as a completed write or reply.
+    /// events that poll this task anyway, such as a completed write or reply, or its `WaitQueue`.
     async fn wait_until(&self, condition: impl Fn() -> bool) {
         poll_fn(|_| if condition() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
@@ -454,8 +456,11 @@ impl<S: Service> Connection<S> {
 
     /// Updates the total of unsent bytes and returns this connection's unsent bytes.
     fn count_output(&self) -> usize {
-        let unsent = self.replies.borrow().size() + self.sending.get();
-        self.counted_output.update(unsent, &self.shared.metrics.output_bytes);
+        let replies = self.replies.borrow();
+        let unsent = replies.size() + self.sending.get();
+        let allocated = replies.allocated_size() + self.sending_buffer_size.get();
+        self.counted_output.update(allocated, &self.shared.metrics.output_bytes);
+        self.client.output_allocated_bytes.set(allocated);
         self.client.output_bytes.set(unsent);
         unsent
     }
@@ -473,16 +478,24 @@ impl<S: Service> Connection<S> {
     }
 }
 
+impl<S> Connection<S> {
+    /// Removes the read half's contributions from the totals, once its state is dropped.
+    fn release_input(&self) {
+        self.counted_query.update(0, &self.shared.metrics.query_bytes);
+        self.counted_queued.update(0, &self.shared.metrics.query_bytes);
+    }
+}
+
 impl<S> Drop for Connection<S> {
     /// Removes the connection's contributions from the totals, however it was closed.
     fn drop(&mut self) {
         let metrics = &self.shared.metrics;
         self.counted_output.update(0, &metrics.output_bytes);
-        self.counted_query.update(0, &metrics.query_bytes);
-        self.counted_queued.update(0, &metrics.query_bytes);
+        self.release_input();
         let replies = self.replies.borrow();
         metrics.commands_pending.subtract(replies.pending_count() as u64);
         metrics.pending_bytes.subtract(replies.pending_size() as u64);
+        self.shared.memory.replies.wake_first(&self.client);
     }
 }
 

@@ -13,6 +13,7 @@ mod connection;
 pub mod gateway;
 pub mod limits;
 mod listener;
+mod memory;
 mod metrics;
 mod node;
 mod prefetch;

@@ -52,6 +52,19 @@ pub(crate) const LINGER_MAX: Duration = Duration::from_secs(5);
 /// The smallest `output_size_max` that never disconnects a client that reads its replies, in bytes.
 /// See `Limits::set_output_max`.
 pub const OUTPUT_SIZE_MIN: usize = 32 * 1024 * 1024;
+/// The default of `Limits::total_max`, in bytes.
+pub const TOTAL_SIZE_DEFAULT: usize = 256 * 1024 * 1024;
+/// The smallest `Limits::total_max` that holds the largest command and the largest reply, in bytes.
+pub const TOTAL_SIZE_MIN: usize = 64 * 1024 * 1024;
+/// Time for which a client may hold buffers without progress while other clients wait for memory,
+/// in microseconds.
+pub(crate) const PRESSURE_STALL_MAX_US: u64 = 1_000_000;
+/// The same time while the total is exceeded, in microseconds.
+pub(crate) const EXCESS_STALL_MAX_US: u64 = 100_000;
+/// Memory that an argument of a queued command uses in addition to its content, in bytes.
+pub(crate) const ARGUMENT_OVERHEAD: usize = size_of::<bytes::Bytes>();
+/// Memory that a watched key uses in addition to its content, in bytes.
+pub(crate) const WATCH_OVERHEAD: usize = 64;
 /// Maximum number of error codes that `INFO` counts separately. Further codes share one counter.
 pub(crate) const ERROR_KIND_COUNT_MAX: usize = 64;
 
@@ -112,15 +125,15 @@ impl Default for Limits {
             bulk_size_max: limits::BULK_SIZE_MAX,
             inline_size_max: limits::INLINE_SIZE_MAX,
             query_size_max: limits::COMMAND_SIZE_MAX,
-            query_size_total_max: 512 * MIB,
+            query_size_total_max: TOTAL_SIZE_DEFAULT / 4,
             pipeline_count_max: 1024,
             pipeline_size_max: 32 * MIB,
-            pipeline_size_total_max: 256 * MIB,
+            pipeline_size_total_max: TOTAL_SIZE_DEFAULT / 2,
             transaction_count_max: 16 * 1024,
             transaction_size_max: 16 * MIB,
             output_size_high: 16 * MIB,
             output_size_max: 256 * MIB,
-            output_size_total_max: 512 * MIB,
+            output_size_total_max: TOTAL_SIZE_DEFAULT / 4,
             output_stall_max: Duration::from_secs(30),
             idle_max: None,
             stop_wait_max: Duration::from_secs(5),
@@ -129,6 +142,27 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Returns the limit on the buffers of all clients together, in bytes: the sum of the limits
+    /// for input, commands in flight and unsent replies.
+    pub fn total_max(&self) -> usize {
+        self.query_size_total_max.saturating_add(self.replies_total_max())
+    }
+
+    /// Sets `total_max`, which should be at least `TOTAL_SIZE_MIN`. Input and unsent replies get a
+    /// quarter each. Commands in flight get half, because their size is an upper estimate.
+    pub fn set_total_max(&mut self, total_max: usize) {
+        self.query_size_total_max = total_max / 4;
+        self.output_size_total_max = total_max / 4;
+        self.pipeline_size_total_max = total_max - 2 * (total_max / 4);
+    }
+
+    /// Returns the limit on commands in flight and unsent replies together, in bytes. A large
+    /// command starts only if it fits, even on a connection that holds nothing.
+    #[inline]
+    pub(crate) fn replies_total_max(&self) -> usize {
+        self.pipeline_size_total_max.saturating_add(self.output_size_total_max)
+    }
+
     /// Sets `output_size_max` and derives the per-connection limits from it, so that a client that
     /// reads its replies stays below it. Unsent replies and commands in flight may each use a
     /// quarter, which leaves half for the last reply.
@@ -161,5 +195,6 @@ const _: () = {
     assert!(READ_SIZE_MIN <= READ_SIZE_MAX);
     assert!(READ_SIZE_MAX <= RETAINED_BUFFER_SIZE);
     assert!(SLOWLOG_ARGUMENT_COUNT_MAX > 2);
+    assert!(limits::COMMAND_SIZE_MAX + LARGE_READ_SIZE_MAX <= TOTAL_SIZE_MIN / 4);
     assert!(REPLY_SIZE_MAX <= OUTPUT_SIZE_MIN / 2);
 };

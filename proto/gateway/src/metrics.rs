@@ -90,6 +90,12 @@ struct Rate {
 const RATE_INTERVAL_US: u64 = 1_000_000;
 
 impl Metrics {
+    /// Returns the total size of the commands in flight and the unsent replies, in bytes.
+    #[inline]
+    pub(crate) fn reply_bytes(&self) -> usize {
+        (self.pending_bytes.get() + self.output_bytes.get()) as usize
+    }
+
     /// Creates zeroed metrics for `command_count` commands.
     pub(crate) fn new(command_count: usize) -> Metrics {
         Metrics {

@@ -1,7 +1,7 @@
 //! The reply queue of a connection, which keeps replies in pipeline order.
 //!
 //! ```text
-//!   socket ◄── output ◄── queue: pending │ ready bytes │ pending │ pending
+//!   socket ◄── full buffers ◄── output ◄── queue: pending │ ready bytes │ pending │ pending
 //! ```
 //!
 //! While no reply is pending, replies are encoded directly into `output`. This is the hot path. A
@@ -20,6 +20,13 @@ use evenkeel_wire::reply::{Protocol, Reply, write_error};
 /// Buffers of at least this size are moved instead of copied. For them, the copy costs more than
 /// reusing the destination's allocation saves.
 const MOVED_SIZE_MIN: usize = 16 * 1024;
+
+/// An output buffer of at least this size takes no more replies. Growing one buffer by doubling
+/// would copy a backlog repeatedly, and hold all of it until its last byte is sent.
+const FULL_SIZE_MIN: usize = 256 * 1024;
+
+/// Upper bound on the RESP framing of one value, in bytes.
+const FRAMING_SIZE_MAX: usize = 16;
 
 /// The data needed to update the metrics and the slow log when a pending command completes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +60,7 @@ enum Entry {
 /// The unsent and pending replies of a connection.
 #[derive(Default)]
 pub(crate) struct Replies {
+    full: FullBuffers,
     output: BytesMut,
     queue: VecDeque<Entry>,
     pending_count: usize,
@@ -60,11 +68,39 @@ pub(crate) struct Replies {
     ready_size: usize,
 }
 
+/// Output buffers that wait for the socket, oldest first.
+#[derive(Default)]
+struct FullBuffers {
+    buffers: VecDeque<BytesMut>,
+    size: usize,
+    capacity: usize,
+}
+
+impl FullBuffers {
+    /// Takes `output` if it is full, and leaves an empty buffer in its place.
+    #[inline]
+    fn take_if_full(&mut self, output: &mut BytesMut) {
+        if FULL_SIZE_MIN <= output.len() {
+            self.size += output.len();
+            self.capacity += output.capacity();
+            self.buffers.push_back(std::mem::take(output));
+        }
+    }
+
+    fn pop(&mut self) -> Option<BytesMut> {
+        let buffer = self.buffers.pop_front()?;
+        self.size -= buffer.len();
+        self.capacity -= buffer.capacity();
+        Some(buffer)
+    }
+}
+
 impl Replies {
     /// Calls `encode` with the buffer at the end of the queue. `encode` must append a complete
     /// reply or nothing.
     #[inline]
     pub(crate) fn write<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
+        self.full.take_if_full(&mut self.output);
         if self.queue.is_empty() { encode(&mut self.output) } else { self.write_queued(encode) }
     }
 
@@ -111,6 +147,7 @@ impl Replies {
         let pending_before = self.pending_count;
         // Replies at the head of the queue are encoded directly into `output`.
         while let Some(front) = self.queue.front_mut() {
+            self.full.take_if_full(&mut self.output);
             match front {
                 Entry::Ready(buffer) => {
                     self.ready_size -= buffer.len();
@@ -147,16 +184,25 @@ impl Replies {
         self.pending_count != pending_before
     }
 
-    /// Swaps the sendable bytes into `empty`. Returns false if there are none.
+    /// Moves the next sendable bytes into `empty`. Returns false if there are none.
     pub(crate) fn take_output(&mut self, empty: &mut BytesMut) -> bool {
         assert!(empty.is_empty(), "the previous output must have been sent");
-        std::mem::swap(&mut self.output, empty);
+        match self.full.pop() {
+            Some(buffer) => *empty = buffer,
+            None => std::mem::swap(&mut self.output, empty),
+        }
         !empty.is_empty()
     }
 
     /// Returns the size of all encoded replies, whether sendable or queued after a pending reply.
     pub(crate) fn size(&self) -> usize {
-        self.output.len() + self.ready_size
+        self.full.size + self.output.len() + self.ready_size
+    }
+
+    /// Returns the memory that those replies occupy, in bytes.
+    pub(crate) fn allocated_size(&self) -> usize {
+        let output = if self.output.is_empty() { 0 } else { self.output.capacity() };
+        self.full.capacity + output + self.ready_size
     }
 
     /// Returns the number of commands in flight.
@@ -171,13 +217,18 @@ impl Replies {
 
     /// Returns true if there are bytes ready to send.
     pub(crate) fn has_output(&self) -> bool {
-        !self.output.is_empty()
+        !self.output.is_empty() || self.full.size != 0
     }
 }
 
 /// Appends `reply`, or an error if its encoding is larger than `size_max`.
 pub(crate) fn encode(reply: &Reply, protocol: Protocol, size_max: usize, output: &mut BytesMut) {
     let size_before = output.len();
+    // Without this, a large reply could occupy twice the memory that it was admitted with.
+    let values_size = values_size(reply);
+    if MOVED_SIZE_MIN <= values_size {
+        output.reserve(values_size);
+    }
     reply.encode(protocol, output);
     let size = output.len() - size_before;
     if size_max < size {
@@ -187,6 +238,16 @@ pub(crate) fn encode(reply: &Reply, protocol: Protocol, size_max: usize, output:
         );
         write_error(&text, output);
     }
+}
+
+/// Estimates the encoded size of a reply from the values in it, in bytes.
+fn values_size(reply: &Reply) -> usize {
+    FRAMING_SIZE_MAX
+        + match reply {
+            Reply::Bulk(value) => value.len(),
+            Reply::Array(replies) => replies.iter().map(values_size).sum(),
+            _ => 0,
+        }
 }
 
 /// Appends `more` to `output`. A large buffer is moved instead of copied if `output` is empty.

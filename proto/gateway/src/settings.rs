@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_node::api::{KEYSPACE_CACHE, NodeStatus};
 use evenkeel_wire::{glob, limits as wire_limits};
 
-use crate::limits::{Limits, OUTPUT_SIZE_MIN, SLOWLOG_COUNT_MAX};
+use crate::limits::{Limits, OUTPUT_SIZE_MIN, SLOWLOG_COUNT_MAX, TOTAL_SIZE_MIN};
 
 /// The settings that can change at run time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,6 +151,14 @@ static ROWS: &[Row] = &[
         },
     ),
     read_only("maxmemory", |_, env| env.memory_max.to_string()),
+    writable(
+        "maxmemory-clients",
+        |settings, _| settings.limits.total_max().to_string(),
+        |settings, value| {
+            settings.limits.set_total_max(bounded(size(value)?, TOTAL_SIZE_MIN, usize::MAX)?);
+            Ok(())
+        },
+    ),
     read_only("maxmemory-policy", |_, env| env.policy_name.clone()),
     read_only("notify-keyspace-events", |_, _| String::new()),
     read_only("port", |_, env| env.listen.port().to_string()),

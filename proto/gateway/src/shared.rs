@@ -13,6 +13,7 @@ use crate::clients::{Clients, CloseReason};
 use crate::commands::cluster::{Cache, View};
 use crate::commands::info::{self, InfoData, RunInfo};
 use crate::limits::Limits;
+use crate::memory::MemoryQueues;
 use crate::metrics::Metrics;
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
@@ -30,6 +31,7 @@ pub(crate) struct Shared<S> {
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
     pub(crate) clients: Clients,
+    pub(crate) memory: MemoryQueues,
     pub(crate) slowlog: RefCell<SlowLog>,
     pub(crate) listen: SocketAddr,
     pub(crate) started_us: u64,
@@ -51,6 +53,7 @@ impl<S: Service> Shared<S> {
             metrics: Metrics::new(command_names.len()),
             command_names,
             clients: Clients::default(),
+            memory: MemoryQueues::default(),
             slowlog: RefCell::new(slowlog),
             listen,
             started_us: clock::monotonic_us(),
@@ -216,5 +219,6 @@ impl<S: Service> Shared<S> {
                 client.close(CloseReason::Killed);
             }
         });
+        self.memory.evict(&self.clients, &self.metrics, &limits, now_us);
     }
 }

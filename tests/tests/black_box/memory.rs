@@ -1,9 +1,11 @@
 //! Tests of memory limits and eviction.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Child;
 
-use crate::binary::{TempDir, signal};
-use crate::cluster::free_ports;
+use crate::binary::{TempDir, incompressible, signal};
+use crate::cluster::{free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
 
@@ -117,4 +119,37 @@ fn mset_is_atomic_in_a_full_cache_without_eviction() {
     assert!(resp.ask("GET k") == Reply::Bulk(old), "the old value was lost");
     assert_eq!(resp.ask("EXISTS a"), Reply::Integer(0));
     stop(node);
+}
+
+/// Returns the highest resident set size that a process has had, in MiB.
+fn peak_mib(node: &Child) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.id())).unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() / 1024
+}
+
+/// 300 clients request 100 MiB each and read nothing. Even one reply per client exceeds the total.
+#[test]
+fn clients_that_do_not_read_cannot_exceed_the_client_memory_limit() {
+    let (temp, port) = (TempDir::new(), free_ports(1));
+    let node = serve(&temp, port, &[("EVENKEEL_LIMITS_CLIENT_MEMORY_MAX", "64 MiB")]);
+    wait_until_serving(port);
+    let mut resp = Resp::connect(port).unwrap();
+    let value = incompressible(1, 1 << 20);
+    assert_eq!(resp.call(&[b"SET", b"big", &value]).unwrap(), ok());
+    let before = peak_mib(&node);
+    let connect = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.write_all("GET big\r\n".repeat(100).as_bytes()).unwrap();
+        stream
+    };
+    let _not_reading: Vec<TcpStream> = (0..300).map(connect).collect();
+    wait_until("a stalled client is disconnected", || {
+        let Reply::Bulk(info) = resp.ask("INFO stats") else { panic!("INFO failed") };
+        !String::from_utf8(info).unwrap().contains("output_buffer_limit_disconnections:0\r")
+    });
+    assert!(resp.ask("GET big") == Reply::Bulk(value), "a client that reads is served");
+    let grown = peak_mib(&node) - before;
+    stop(node);
+    assert!(grown < 2 * 64, "the node grew by {grown} MiB"); // The allocator retains freed memory.
 }

@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{Execution, PendingReply};
+use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
@@ -10,7 +11,7 @@ use evenkeel_wire::reply::{Reply, write_error};
 
 use super::Connection;
 use crate::commands::{self, CommandContext, Outcome, transaction};
-use crate::limits::{Limits, SLOWLOG_ARGUMENT_SIZE_MAX};
+use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
 use crate::replies::{CommandRecord, encode};
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Session};
@@ -194,6 +195,8 @@ impl<S: Service> Connection<S> {
         limits: &Limits,
     ) -> bool {
         let mut is_rejected = false;
+        // Only `EXEC` is pending inside a transaction. It holds the queued commands until it completes.
+        let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
         let outcome = match &parsed {
             Ok(command) if transaction::is_queueing(session, command) => {
                 self.queue(session, Some(command), request, limits)
@@ -245,7 +248,8 @@ impl<S: Service> Connection<S> {
                 self.replies.borrow_mut().write(|output| output.extend_from_slice(&encoded));
             }
             Outcome::Pending { reply, reply_size } => {
-                return self.defer_reply(session, reply, reply_size, request);
+                let size = queued_size + reply_size.min(REPLY_SIZE_MAX);
+                return self.defer_reply(session, reply, size, request);
             }
             Outcome::Encoded(_) | Outcome::Nothing => (),
         }
@@ -264,7 +268,13 @@ impl<S: Service> Connection<S> {
         let reply_size = command.map_or(0, |command| service.reply_size(session.keyspace, command));
         let total = self.shared.metrics.query_bytes.get();
         let sizes = (request.size, reply_size);
-        transaction::queue(session, command, request.arguments, sizes, (limits, total))
+        let outcome =
+            transaction::queue(session, command, request.arguments, sizes, (limits, total));
+        if session.transaction.as_ref().is_some_and(|transaction| !transaction.aborted) {
+            let overhead = (request.arguments.count() + 1) * ARGUMENT_OVERHEAD;
+            self.queued_overhead.set(self.queued_overhead.get() + overhead);
+        }
+        outcome
     }
 
     fn command_context<'a>(
@@ -283,8 +293,12 @@ impl<S: Service> Connection<S> {
     /// Publishes the session's state to `CLIENT LIST`, the buffer totals and the service.
     fn publish(&self, session: &Session) {
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
-        self.counted_queued
-            .update(queued_size + session.watches.size, &self.shared.metrics.query_bytes);
+        if queued_size == 0 {
+            self.queued_overhead.set(0);
+        }
+        let watched_size = session.watches.size + session.watches.count * WATCH_OVERHEAD;
+        let size = queued_size + self.queued_overhead.get() + watched_size;
+        self.counted_queued.update(size, &self.shared.metrics.query_bytes);
         self.client.keyspace.set(session.keyspace);
         self.client.watched_count.set(session.watches.count);
         let queued = session.transaction.as_ref().map(|transaction| transaction.commands.len());

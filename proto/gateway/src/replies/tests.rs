@@ -79,3 +79,20 @@ fn poll_does_nothing_without_pending_replies() {
     assert!(!replies.poll(&mut context, usize::MAX, |_, _| unreachable!("nothing is pending")));
     assert!(replies.has_output());
 }
+
+#[test]
+fn a_backlog_is_sent_in_order_and_freed_buffer_by_buffer() {
+    let mut replies = Replies::default();
+    for byte in 0..4 {
+        let reply = Reply::Bulk(vec![byte; FULL_SIZE_MIN].into());
+        replies.write(|output| encode(&reply, Protocol::Resp2, usize::MAX, output));
+    }
+    for byte in 0..4 {
+        let left = usize::from(4 - byte) * FULL_SIZE_MIN;
+        assert!((left..left + 100).contains(&replies.allocated_size()), "{byte}");
+        let mut output = BytesMut::new();
+        assert!(replies.has_output() && replies.take_output(&mut output));
+        assert_eq!(output[100], byte);
+    }
+    assert_eq!((replies.size(), replies.has_output()), (0, false));
+}

@@ -291,11 +291,11 @@ fn total_size_of_watched_keys_is_bounded() {
         for _ in 0..100 {
             first.check(&watch, "+OK|").await;
         }
-        for _ in 0..28 {
+        for _ in 0..26 {
             second.check(&watch, "+OK|").await;
         }
         let error = "-OOM all clients' transactions and unfinished commands together exceed 524288 \
-                       bytes (`query_size_total_max`), try again later|";
+                       bytes (a quarter of `limits.client_memory_max`), try again later|";
         second.check(&watch, error).await;
         first.check("UNWATCH", "+OK|").await;
         second.check(&watch, "+OK|").await;

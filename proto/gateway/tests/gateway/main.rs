@@ -5,4 +5,5 @@ mod connections;
 mod fake;
 mod harness;
 mod limits;
+mod memory;
 mod transactions;

@@ -56,7 +56,7 @@ fn transaction_reply_size_is_bounded() {
             client.check("COMMAND", "+QUEUED|").await;
         }
         client.send_command("EXEC").await;
-        client.skip_past("`reply_size_max`").await;
+        client.skip_past("the reply would be more than").await;
     });
 }
 
@@ -171,9 +171,7 @@ fn transaction_is_bounded_in_commands_and_bytes() {
         client.check("MULTI", "+OK|").await;
         client.check("PING", "+QUEUED|").await;
         client.check("PING", "+QUEUED|").await;
-        client
-            .check("PING", "-ERR more than 2 commands in a transaction (`transaction_count_max`)|")
-            .await;
+        client.check("PING", "-ERR more than 2 commands in a transaction|").await;
         client.check("EXEC", "-EXECABORT Transaction discarded because of previous errors.|").await;
     });
     with_gateway(Limits { transaction_size_max: 100, ..Limits::default() }, async |server| {
@@ -182,7 +180,7 @@ fn transaction_is_bounded_in_commands_and_bytes() {
         client
             .check(
                 &format!("SET a {}", "x".repeat(100)),
-                "-ERR a transaction is larger than 100 bytes (`transaction_size_max`)|",
+                "-ERR a transaction is larger than 100 bytes|",
             )
             .await;
         client.check("DISCARD", "+OK|").await;

@@ -1,0 +1,132 @@
+//! Decides whether a connection may take more buffer memory, and waits until it may. `memory`
+//! describes the policy.
+
+use bytes::BytesMut;
+use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::{self, Command};
+
+use super::Connection;
+use crate::commands;
+use crate::limits::{LARGE_READ_SIZE_MAX, Limits, RETAINED_BUFFER_SIZE};
+use crate::memory::QueueEntry;
+use crate::metrics::Counter;
+use crate::service::Service;
+use crate::session::Session;
+
+impl<S: Service> Connection<S> {
+    /// Returns true if the pipeline and output limits allow another command to start.
+    #[inline]
+    pub(super) fn can_start(&self, limits: &Limits) -> bool {
+        let replies = self.replies.borrow();
+        let unsent = replies.size() + self.sending.get();
+        if RETAINED_BUFFER_SIZE <= unsent {
+            self.count_output(); // The total must include the replies to this pipeline.
+        }
+        let metrics = &self.shared.metrics;
+        let fits = |size: usize, total: &Counter, total_max: usize| {
+            size < RETAINED_BUFFER_SIZE || total.get() < total_max as u64
+        };
+        replies.pending_count() < limits.pipeline_count_max
+            && replies.pending_size() < limits.pipeline_size_max
+            && unsent < limits.output_size_high
+            && fits(replies.pending_size(), &metrics.pending_bytes, limits.pipeline_size_total_max)
+            && fits(unsent, &metrics.output_bytes, limits.output_size_total_max)
+    }
+
+    /// Returns the bytes that a command of `size` bytes and its reply need, if it must wait for
+    /// them. The reply is estimated only while memory is short.
+    #[inline]
+    pub(super) fn memory_to_wait_for(
+        &self,
+        session: &Session,
+        arguments: &Arguments<'_>,
+        size: usize,
+        limits: &Limits,
+    ) -> Option<usize> {
+        let may_take =
+            |size| self.shared.memory.replies.is_empty() && self.has_reply_memory(size, limits);
+        if may_take(size + REPLY_SIZE_MAX) {
+            return None;
+        }
+        let needed = self.estimate(session, arguments, size);
+        (RETAINED_BUFFER_SIZE < needed && !may_take(needed)).then_some(needed)
+    }
+
+    /// Waits until the connections that came earlier are served and `needed` bytes are free.
+    pub(super) async fn wait_for_reply_memory(&self, needed: usize) {
+        let entry = self.shared.memory.replies.join(&self.client);
+        self.wait_until(|| {
+            entry.is_first() && self.has_reply_memory(needed, &self.shared.limits())
+        })
+        .await;
+    }
+
+    /// Reserves buffer space for the next read. Replies with an error and returns false if that
+    /// would exceed the limit for all clients together. The parser enforces the per-client limit as
+    /// soon as a command's size is announced.
+    ///
+    /// The last quarter of that limit is for the first connection in the input queue. Otherwise
+    /// partial commands could fill the limit, and none could complete. The caller keeps `entry`
+    /// until its command is complete.
+    pub(super) async fn reserve_input<'a>(
+        &'a self,
+        query: &mut BytesMut,
+        read_size: usize,
+        entry: &mut Option<QueueEntry<'a>>,
+    ) -> bool {
+        // Double the read size while a large command arrives, to keep the number of reads low.
+        let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
+        if spare <= query.capacity() - query.len() {
+            return true;
+        }
+        let total_max = self.shared.limits().query_size_total_max;
+        let total = || self.shared.metrics.query_bytes.get() as usize;
+        if query.len() + spare <= RETAINED_BUFFER_SIZE || total() + spare <= total_max / 4 * 3 {
+            *entry = None;
+        } else if query.len() < RETAINED_BUFFER_SIZE {
+            // Small commands do not wait. They use a buffer of the size that every client may have.
+            if query.capacity() < RETAINED_BUFFER_SIZE {
+                let buffered =
+                    std::mem::replace(query, BytesMut::with_capacity(RETAINED_BUFFER_SIZE));
+                query.extend_from_slice(&buffered);
+                self.count_query(query.capacity());
+            }
+            return true;
+        } else {
+            let entry = entry.get_or_insert_with(|| self.shared.memory.input.join(&self.client));
+            self.wait_until(|| entry.is_first()).await;
+            if total_max < total() + spare {
+                self.close_with_error(&format!(
+                    "OOM all clients' unfinished commands together exceed {total_max} bytes \
+                     (a quarter of `limits.client_memory_max`), try again later"
+                ));
+                return false;
+            }
+        }
+        query.reserve(spare);
+        self.count_query(query.capacity());
+        true
+    }
+
+    #[inline]
+    fn has_reply_memory(&self, needed: usize, limits: &Limits) -> bool {
+        let used = self.shared.metrics.reply_bytes();
+        used + needed <= limits.replies_total_max() || used == 0
+    }
+
+    /// Returns the bytes that a command holds while it is in flight, including its reply.
+    #[cold]
+    fn estimate(&self, session: &Session, arguments: &Arguments<'_>, size: usize) -> usize {
+        match (command::parse(arguments), &session.transaction) {
+            (Ok(Command::Exec), Some(transaction)) => {
+                transaction.size + transaction.reply_size.min(REPLY_SIZE_MAX)
+            }
+            (_, Some(_)) => 0, // A queued command counts as input.
+            (Ok(command), None) if commands::is_data(&command) => {
+                size + self.shared.service.reply_size(session.keyspace, &command)
+            }
+            (_, None) => size,
+        }
+    }
+}

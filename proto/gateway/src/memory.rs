@@ -1,0 +1,121 @@
+//! Makes connections wait for buffer memory when all clients together have used up their total.
+//!
+//! `Limits::total_max` has two shares, so that neither use can block the other:
+//!
+//! | share | holds | when it is used up |
+//! | --- | --- | --- |
+//! | input | query buffers, transactions, watched keys | one connection at a time completes its command |
+//! | replies | commands in flight, unsent replies | large commands wait in arrival order |
+//!
+//! Small commands never wait. While a connection waits, clients that hold memory of that share
+//! without making progress are disconnected.
+//!
+//! **Invariant.** The first connection in a queue is woken whenever it may be able to continue.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use crate::clients::{Client, Clients, CloseReason};
+use crate::limits::{EXCESS_STALL_MAX_US, Limits, PRESSURE_STALL_MAX_US, RETAINED_BUFFER_SIZE};
+use crate::metrics::Metrics;
+
+/// The connections that wait for memory.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryQueues {
+    pub(crate) input: WaitQueue,
+    pub(crate) replies: WaitQueue,
+}
+
+/// Connections in arrival order. Each appears at most once.
+#[derive(Debug, Default)]
+pub(crate) struct WaitQueue(RefCell<VecDeque<Rc<Client>>>);
+
+/// A connection's position in a queue. Dropping it leaves the queue.
+#[derive(Debug)]
+pub(crate) struct QueueEntry<'a> {
+    queue: &'a WaitQueue,
+    client: &'a Rc<Client>,
+}
+
+impl MemoryQueues {
+    /// Disconnects the clients that hold memory which others need, and are not making progress.
+    pub(crate) fn evict(&self, clients: &Clients, metrics: &Metrics, limits: &Limits, now_us: u64) {
+        let used = metrics.query_bytes.get() as usize + metrics.reply_bytes();
+        // Small replies and replies without an estimate do not wait, so they can exceed the total.
+        let mut excess = used.saturating_sub(limits.total_max());
+        // The first connection in the input queue does not wait.
+        let (needs_input, needs_replies) = (1 < self.input.len(), !self.replies.is_empty());
+        if excess == 0 && !needs_input && !needs_replies {
+            return;
+        }
+        let lasts = |since_us: u64, duration_us| since_us != 0 && since_us + duration_us < now_us;
+        let mut all = clients.all();
+        all.sort_by_key(|client| client.stalled_us.get()); // The longest stall comes first.
+        for client in all.iter().filter(|client| client.close_reason().is_none()) {
+            let (input, output) = (client.query_bytes.get(), client.output_allocated_bytes.get());
+            let stall_max_us = match excess {
+                0 if !needs_input && !needs_replies => break,
+                0 => PRESSURE_STALL_MAX_US,
+                _ => EXCESS_STALL_MAX_US,
+            };
+            if RETAINED_BUFFER_SIZE <= input + output
+                && lasts(client.stalled_us.get(), stall_max_us)
+            {
+                metrics.connections_output_closed.add(1);
+            } else if !(needs_input && lasts(client.input_stalled_us.get(), PRESSURE_STALL_MAX_US))
+            {
+                continue;
+            }
+            tracing::warn!(
+                id = client.id, address = %client.address, buffer_bytes = input + output,
+                "disconnected a stalled client, because client buffers are full \
+                 (`limits.client_memory_max`)"
+            );
+            excess = excess.saturating_sub(input + output);
+            client.close(CloseReason::Killed);
+        }
+    }
+}
+
+impl WaitQueue {
+    /// Adds a connection at the end.
+    pub(crate) fn join<'a>(&'a self, client: &'a Rc<Client>) -> QueueEntry<'a> {
+        self.0.borrow_mut().push_back(Rc::clone(client));
+        QueueEntry { queue: self, client }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Wakes the first connection, unless that is the running one.
+    #[inline]
+    pub(crate) fn wake_first(&self, running: &Client) {
+        if let Some(first) = self.0.borrow().front().filter(|first| first.id != running.id) {
+            first.wake();
+        }
+    }
+
+    #[inline]
+    fn len(&self) -> usize {
+        self.0.borrow().len()
+    }
+}
+
+impl QueueEntry<'_> {
+    pub(crate) fn is_first(&self) -> bool {
+        self.queue.0.borrow().front().is_some_and(|first| first.id == self.client.id)
+    }
+}
+
+impl Drop for QueueEntry<'_> {
+    fn drop(&mut self) {
+        let mut waiting = self.queue.0.borrow_mut();
+        let position = waiting.iter().position(|client| client.id == self.client.id);
+        waiting.remove(position.expect("an entry is in its queue"));
+        drop(waiting);
+        self.queue.wake_first(self.client);
+    }
+}
