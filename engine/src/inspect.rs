@@ -4,6 +4,8 @@
 //! appear torn. It reports torn and corrupt ranges without judging them; only recovery
 //! (`log::recovery`) knows what was acknowledged. It needs no key, because checksums cover the
 //! stored bytes.
+//!
+//! `open_read_only` is for reading the keys and values themselves, with `ReadOnlyLog`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,6 +13,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+pub use self::read_only_disk::open_read_only;
 use crate::disk::{Area, BLOCK_SIZE, areas_in};
 use crate::error::EngineError;
 use crate::format::chunk::{self, Extent, Header};
@@ -19,6 +22,8 @@ use crate::format::{DiskAddress, record};
 use crate::keys::KeyId;
 use crate::limits::{CHUNK_HEADER_SIZE, WINDOW_SIZE};
 use crate::{Identity, RecordKind};
+
+mod read_only_disk;
 
 /// An item found in a data directory. Findings are reported in on-disk order.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -173,12 +173,8 @@ impl<'a> Recovery<'a> {
     /// page keeps only its promise.
     pub(crate) fn mark_unknown_loss(&mut self, damaged: &[DamagedRange]) {
         self.has_incomplete_index = self.shards_without_checkpoint().count() != 0;
-        let is_damaged = |page: &Location| {
-            let location = (page.segment, u64::from(page.offset));
-            damaged.iter().any(|range| (range.segment, range.offset) == location)
-        };
         for (&number, group) in &mut self.groups {
-            if group.checkpoint_pages.iter().any(is_damaged) {
+            if group.has_damaged_page(damaged) {
                 self.store.clear_slots(slots_of(number, self.shard_count));
                 self.has_incomplete_index = true;
                 *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
@@ -477,8 +473,22 @@ impl RecoveredGroup {
         named.next_back().is_some_and(|named| 1 < named.voters.len())
     }
 
+    /// Returns whether one of the checkpoint's index pages is corrupt.
+    pub(crate) fn has_damaged_page(&self, damaged: &[DamagedRange]) -> bool {
+        self.checkpoint_pages.iter().any(|page| {
+            let location = (page.segment, u64::from(page.offset));
+            damaged.iter().any(|range| (range.segment, range.offset) == location)
+        })
+    }
+
+    /// Returns the number of entries that no record shows to be committed.
+    pub(crate) fn uncommitted_count(&mut self) -> usize {
+        self.sort_entries();
+        self.entries.range(self.commit.next()..).count()
+    }
+
     /// Makes the group treat all of its entries as committed and skip missing ones. Valid only for
-    /// a single replica, where no other copy of a lost entry exists.
+    /// a single replica or an export, where no other copy of a lost entry is available.
     pub(crate) fn skip_corrupt_ranges(&mut self) {
         self.sort_entries();
         self.commit = self.entries.keys().copied().fold(self.commit, LogIndex::max);

@@ -1,0 +1,247 @@
+//! Reads the keys of a stopped node from its log, for a backup. No other node is needed.
+//!
+//! The log is replayed as at a start, with two differences. Corrupt ranges are skipped. And entries
+//! that are not known to be committed are applied, because a replica learns of a commit only after
+//! the client may have been answered.
+//!
+//! **Invariant.** Every reason why a shard may differ from what clients were told, other than a
+//! lagging replica, appears in `LogReport` or in the shard's `ShardReport`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::{PlacementMap, slots};
+use evenkeel_engine::batch::{Batch, Operation};
+use evenkeel_engine::disk::Disk;
+use evenkeel_engine::keys::Encryption;
+use evenkeel_engine::store::{Eviction, Rank, Store, StoreOptions, Tier};
+use evenkeel_engine::{DamagedRange, EngineError, Identity, Location, ReadOnlyLog};
+use evenkeel_wire::backup::{Entry, PartBuilder};
+
+use crate::context::slots_of;
+use crate::maintenance::track_changes;
+use crate::recovery::replay::{RecoveredGroup, Recovery};
+use crate::state_machine::is_expired;
+
+mod rebuild;
+mod shard_count;
+
+/// Memory budget of the store, in bytes. Values are read from the log, so it need not hold any.
+const STORE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// Maximum number of keys that a `ShardReport` names.
+const NAMED_KEY_COUNT_MAX: usize = 10;
+
+/// An export in progress.
+pub struct Export {
+    log: ReadOnlyLog,
+    store: Store,
+    map: Option<PlacementMap>,
+    /// The groups that have not been exported yet.
+    groups: BTreeMap<u32, RecoveredGroup>,
+    /// The shards whose state is missing from the checkpoint.
+    unindexed: BTreeSet<u32>,
+    report: LogReport,
+}
+
+/// What replay found out about the log as a whole.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogReport {
+    /// The owner of the data directory.
+    pub identity: Identity,
+    /// Number of shards. If `epoch` is `None`, it is inferred from the records.
+    pub shard_count: u32,
+    /// The epoch of the placement map, or `None` if the map is lost.
+    pub epoch: Option<u64>,
+    /// The corrupt ranges that were skipped.
+    pub damaged: Vec<DamagedRange>,
+    /// The first record that is intact but could not be interpreted.
+    pub skipped_record: Option<Location>,
+}
+
+/// What was exported of one shard, and what may be missing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardReport {
+    /// The last log index that was applied, or 0 if the node has nothing of the shard.
+    pub log_index: u64,
+    /// The shard's time at that index, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The names of the shard's voters. Empty if the placement map is lost.
+    pub voters: Vec<String>,
+    /// Whether this node is one of them, or `None` if the placement map is lost.
+    pub is_voter: Option<bool>,
+    /// Number of applied entries that are not known to be committed.
+    pub uncommitted_count: usize,
+    /// The log lacks entries or index pages of this shard.
+    pub is_incomplete: bool,
+    /// The index is lost, so the keys were collected from all records on disk.
+    pub is_rebuilt: bool,
+    /// Number of keys that were left out because their values are corrupt.
+    pub unreadable_count: u64,
+    /// The first few of those keys.
+    pub unreadable_keys: Vec<Bytes>,
+}
+
+/// A key whose value is still to be read.
+struct KeyPointer {
+    key: Bytes,
+    expires_at_ms: u64,
+    /// The record, and the index of the operation in it.
+    pointer: (Location, u32),
+}
+
+impl Export {
+    /// Replays the log on `disk` without writing to it.
+    ///
+    /// # Errors
+    /// See `ReadOnlyLog::open`. Corruption is an error only if no superblock can be read.
+    pub async fn open(
+        disk: Box<dyn Disk>,
+        encryption: Option<Encryption>,
+    ) -> Result<Export, EngineError> {
+        let mut log = ReadOnlyLog::open(disk, encryption).await?;
+        let shard_count = shard_count::find(&mut log).await?;
+        let mut store = new_store(shard_count);
+        let mut recovery = Recovery::new(&mut store, shard_count, 0);
+        let damaged = log.replay(&mut recovery).await?;
+        let unindexed = recovery.shards_without_checkpoint().collect();
+        let Recovery { groups, map, unreadable_record: skipped_record, .. } = recovery;
+        let (identity, epoch) = (log.identity().clone(), map.as_ref().map(PlacementMap::epoch));
+        let report = LogReport { identity, shard_count, epoch, damaged, skipped_record };
+        Ok(Export { log, store, map, groups, unindexed, report })
+    }
+
+    /// Returns what is known about the log as a whole.
+    pub fn report(&self) -> &LogReport {
+        &self.report
+    }
+
+    /// Passes the keys of a shard to `write`, as parts of a backup.
+    ///
+    /// # Errors
+    /// The first error of `write`.
+    ///
+    /// # Panics
+    /// If the shard does not exist or has already been exported.
+    pub async fn shard<E>(
+        &mut self,
+        shard: u32,
+        mut write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<ShardReport, E> {
+        let mut report = self.placement_of(shard);
+        let group = self.groups.remove(&(shard + 1)).expect("each shard is exported once");
+        let slots = slots_of(shard + 1, self.report.shard_count);
+        let mut keys = if self.unindexed.contains(&shard) {
+            rebuild::collect_keys(&mut self.log, slots.clone(), &mut report).await
+        } else {
+            self.load(group, &mut report).await;
+            let indexed = slots.clone().flat_map(|slot| self.store.all_from(slot, Rank::default()));
+            let indexed = indexed.map(|(_, key)| key.expect("an export spills no keys"));
+            let to_pointer = indexed.map(|indexed| KeyPointer {
+                key: Bytes::copy_from_slice(indexed.key),
+                expires_at_ms: indexed.found.expires_at_ms,
+                pointer: indexed.home,
+            });
+            to_pointer.collect()
+        };
+        self.store.clear_slots(slots);
+        keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
+        keys.sort_unstable_by_key(|key| key.pointer);
+        self.copy_values(shard, &keys, &mut report, &mut write).await?;
+        Ok(report)
+    }
+
+    /// Returns a report that holds only the shard's voters.
+    fn placement_of(&self, shard: u32) -> ShardReport {
+        let Some(map) = &self.map else { return ShardReport::default() };
+        let voters = &map.shards()[shard as usize].voters.voters;
+        let nodes = voters.iter().filter_map(|voter| map.node(*voter));
+        ShardReport {
+            voters: nodes.map(|node| node.name.clone()).collect(),
+            is_voter: Some(voters.contains(&ReplicaId(self.report.identity.node))),
+            ..ShardReport::default()
+        }
+    }
+
+    /// Loads a shard's index pages into the store and applies all of its entries.
+    async fn load(&mut self, mut group: RecoveredGroup, report: &mut ShardReport) {
+        // An entry in the log of the only voter is committed.
+        let is_only_voter = report.is_voter == Some(true) && report.voters.len() == 1;
+        report.uncommitted_count = if is_only_voter { 0 } else { group.uncommitted_count() };
+        report.is_incomplete = group.has_damaged_page(&self.report.damaged);
+        group.skip_corrupt_ranges();
+        loop {
+            if let Some(&location) = group.pages_to_read(1).first() {
+                let page = self.log.read(location).await;
+                report.is_incomplete |= page.is_none();
+                group.set_page_contents(vec![page.unwrap_or_default()]);
+            }
+            match group.load_step(&mut self.store, 0) {
+                Ok(true) => (),
+                Ok(false) => break,
+                Err(_) => report.is_incomplete = true,
+            }
+        }
+        let machine = &group.machine;
+        report.is_incomplete |=
+            machine.lost_upto.0 != 0 || machine.applied < machine.discarded_upto;
+        (report.log_index, report.time_ms) = (machine.applied.0, machine.time_ms);
+    }
+
+    /// Reads the values of `keys`, which are sorted by pointer so that each record is read once.
+    async fn copy_values<E>(
+        &mut self,
+        shard: u32,
+        keys: &[KeyPointer],
+        report: &mut ShardReport,
+        write: &mut impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut part = PartBuilder::new(shard);
+        for in_record in keys.chunk_by(|left, right| left.pointer.0 == right.pointer.0) {
+            let payload = self.log.read(in_record[0].pointer.0).await;
+            let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
+            let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
+            for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index) } in in_record {
+                match operations.get(*index as usize) {
+                    Some(&Operation::Put { key, value, .. }) if key == wanted => {
+                        if !part.has_space(key.len(), value.len()) {
+                            write(&std::mem::replace(&mut part, PartBuilder::new(shard)).finish())?;
+                        }
+                        part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
+                    }
+                    _ => report.add_unreadable(wanted),
+                }
+            }
+        }
+        if part.count() == 0 { Ok(()) } else { write(&part.finish()) }
+    }
+}
+
+impl std::fmt::Debug for Export {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "Export({:?})", self.report.identity)
+    }
+}
+
+impl ShardReport {
+    fn add_unreadable(&mut self, key: &Bytes) {
+        self.unreadable_count += 1;
+        if self.unreadable_keys.len() < NAMED_KEY_COUNT_MAX {
+            self.unreadable_keys.push(key.clone());
+        }
+    }
+}
+
+fn new_store(shard_count: u32) -> Store {
+    let mut store = Store::new(StoreOptions {
+        tier: Tier::BackedByLog,
+        memory_bytes_max: STORE_BYTES_MAX,
+        eviction: Eviction::Lru,
+        slot_of: slots::slot,
+    });
+    track_changes(&mut store, shard_count); // Page lists are stored by bucket.
+    store
+}

@@ -1,0 +1,160 @@
+//! `evenkeel export`: writes the keys in a stopped node's data directory into a backup file.
+//!
+//! **Invariant.** The data directory is opened without write access.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use evenkeel_engine::EngineError;
+use evenkeel_engine::inspect::open_read_only;
+use evenkeel_node::export::{Export, ShardReport};
+use evenkeel_runtime::{block_on, clock, random_u64};
+use evenkeel_wire::backup::{Header, Writer};
+use serde::Serialize;
+
+use crate::arguments::Output;
+use crate::failure::{Exit, Failure};
+use crate::key;
+use crate::progress::{Progress, mib};
+use crate::snapshot::show;
+use crate::snapshot::target::Target;
+
+mod warnings;
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportArguments {
+    /// Data directory of a stopped node (`node.dir`). It is not modified.
+    pub dir: PathBuf,
+    /// Backup file to write. It is not encrypted.
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+    /// Overwrite the backup file if it exists.
+    #[arg(long)]
+    pub force: bool,
+    /// Root key of an encrypted directory (`storage.encryption_key_file`).
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// Output format.
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    pub output: Output,
+}
+
+/// Schema of `--output json`. Fields may be added but never renamed or removed.
+#[derive(Debug, Serialize)]
+struct Report {
+    file: String,
+    file_bytes: u64,
+    node: String,
+    keys: u64,
+    shards: Vec<Shard>,
+    /// Everything that may be missing or outdated, one sentence each.
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Shard {
+    shard: u32,
+    /// The last log index applied. Of two exports, the one with the higher index is more recent.
+    position: u64,
+    keys: u64,
+    voters: Vec<String>,
+    uncommitted_entries: usize,
+    unreadable_values: u64,
+}
+
+pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
+    let dir = &arguments.dir;
+    let encryption = arguments.key_file.as_deref().map(key::encryption).transpose()?;
+    let disk = open_read_only(dir).map_err(|error| open_failure(dir, &error))?;
+    check_outside(&arguments.to, dir)?;
+    let target = Target::create(&arguments.to, arguments.force)?;
+    let report = block_on(async {
+        let export = Export::open(disk, encryption).await;
+        write_backup(export.map_err(|error| open_failure(dir, &error))?, target).await
+    })?;
+    show(arguments.output, &report, &format_text(&report))
+}
+
+async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, Failure> {
+    let log = export.report().clone();
+    let header = Header {
+        id: random_u64().max(1),
+        cluster: log.identity.cluster,
+        epoch: log.epoch.unwrap_or(0),
+        started_ms: clock::wall_ms(),
+        shard_count: log.shard_count,
+        software: concat!("evenkeel ", env!("CARGO_PKG_VERSION"), " export").to_owned(),
+    };
+    let mut frames = Vec::new();
+    let mut writer = Writer::begin(&header, &mut frames);
+    let mut progress = Progress::new();
+    let (mut shards, mut found) = (Vec::new(), Vec::<ShardReport>::new());
+    for shard in 0..log.shard_count {
+        let write_part = |part: &[u8]| {
+            assert!(writer.part(part, &mut frames), "an export builds valid parts");
+            let keys = writer.progress().size.key_count;
+            progress.at(|_| format!("{shard} of {} shards, {keys} keys", log.shard_count));
+            target.write(&frames).map(|()| frames.clear())
+        };
+        let report = export.shard(shard, write_part).await?;
+        let taken_ms = if report.time_ms == 0 { header.started_ms } else { report.time_ms };
+        let end = writer.end_shard(report.log_index, taken_ms, &mut frames);
+        shards.push(Shard {
+            shard,
+            position: report.log_index,
+            keys: end.size.key_count,
+            voters: report.voters.clone(),
+            uncommitted_entries: report.uncommitted_count,
+            unreadable_values: report.unreadable_count,
+        });
+        found.push(report);
+    }
+    let keys = writer.end(clock::wall_ms(), &mut frames).size.key_count;
+    target.write(&frames)?;
+    let (file, file_bytes) = (target.path().display().to_string(), target.size()?);
+    target.finish()?;
+    let warnings = warnings::list(&log, &found);
+    Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings })
+}
+
+fn format_text(report: &Report) -> String {
+    let Report { file, file_bytes, node, keys, shards, warnings } = report;
+    let (count, size) = (shards.len(), mib(*file_bytes));
+    let mut text = format!("{file}: {keys} keys in {count} shards from node `{node}`, {size}\n");
+    text.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+    text
+}
+
+/// Refuses a backup file inside the data directory, which must stay unchanged.
+fn check_outside(file: &Path, dir: &Path) -> Result<(), Failure> {
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
+    if let (Ok(parent), Ok(dir)) =
+        (parent.unwrap_or(Path::new(".")).canonicalize(), dir.canonicalize())
+        && parent.starts_with(dir)
+    {
+        let message = format!("`{}` is inside the data directory", file.display());
+        return Err(Failure::new(Exit::Usage, message).hint("Write the backup to another disk."));
+    }
+    Ok(())
+}
+
+fn open_failure(dir: &Path, error: &EngineError) -> Failure {
+    let message = format!("cannot export `{}`", dir.display());
+    let failure = |exit| Failure::new(exit, &message).because(error);
+    match error {
+        EngineError::Locked { .. } => {
+            Failure::new(Exit::Unavailable, format!("{message}: it is in use by another process"))
+                .hint("Stop the node, or back up a running cluster with `evenkeel snapshot create`.")
+        }
+        EngineError::Empty => {
+            Failure::new(Exit::Usage, format!("no Evenkeel data in `{}`", dir.display()))
+                .hint("With `evenkeel up`, a node's data is in DIR/node-N/data.")
+        }
+        EngineError::KeyMissing { .. } | EngineError::KeyWrong { .. } => failure(Exit::Usage).hint(
+            "Pass that key with --key-file; `evenkeel key show FILE` prints the ID of the key in a file.",
+        ),
+        EngineError::KeyUnexpected => failure(Exit::Usage).hint("Omit --key-file."),
+        EngineError::Folder { .. } => failure(Exit::Usage),
+        _ => failure(Exit::Internal),
+    }
+}

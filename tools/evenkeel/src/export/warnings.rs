@@ -1,0 +1,101 @@
+//! Tells the operator what an export may lack.
+
+use std::collections::BTreeSet;
+
+use evenkeel_node::export::{LogReport, ShardReport};
+
+/// Maximum number of corrupt ranges that are listed. `evenkeel inspect` lists all of them.
+const RANGE_COUNT_MAX: usize = 10;
+
+/// Returns one sentence for each reason why the backup may differ from what clients were told.
+/// `shards` is indexed by shard number.
+pub(super) fn list(log: &LogReport, shards: &[ShardReport]) -> Vec<String> {
+    let mut warnings = about_log(log);
+    warnings.extend(about_shards(shards));
+    for (shard, report) in shards.iter().enumerate().filter(|(_, it)| it.unreadable_count != 0) {
+        let keys = report.unreadable_keys.iter().map(|key| format!("`{}`", key.escape_ascii()));
+        let (count, keys) = (report.unreadable_count, join(keys));
+        let more = if report.unreadable_keys.len() < count as usize { ", ..." } else { "" };
+        warnings.push(format!(
+            "shard {shard}: {count} key(s) are missing because their values are corrupt: {keys}{more}"
+        ));
+    }
+    let voters = shards.iter().flat_map(|shard| &shard.voters);
+    let others: BTreeSet<&String> = voters.filter(|name| **name != log.identity.name).collect();
+    if !others.is_empty() {
+        warnings.push(format!(
+            "writes that were acknowledged while this node was down or lagging are only on other \
+             nodes ({})",
+            join(others)
+        ));
+    }
+    warnings
+}
+
+fn about_log(log: &LogReport) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !log.damaged.is_empty() {
+        warnings.push(format!(
+            "{} corrupt range(s) were skipped, so keys written there may be missing or outdated, \
+             and keys deleted there may be present: {}",
+            log.damaged.len(),
+            join(log.damaged.iter().take(RANGE_COUNT_MAX).map(|range| format!("[{range}]")))
+        ));
+    }
+    if let Some(location) = log.skipped_record {
+        warnings.push(format!(
+            "records that this release cannot interpret were skipped, the first at byte {} of \
+             segment {}",
+            location.offset, location.segment
+        ));
+    }
+    if log.epoch.is_none() {
+        warnings.push(format!(
+            "the placement map is lost: the shard count ({}) is inferred, and if the cluster had \
+             other nodes, they may have shards or later writes that this node lacks",
+            log.shard_count
+        ));
+    }
+    warnings
+}
+
+fn about_shards(shards: &[ShardReport]) -> Vec<String> {
+    let uncommitted: usize = shards.iter().map(|shard| shard.uncommitted_count).sum();
+    let mut warnings = Vec::new();
+    let mut warn = |applies: fn(&ShardReport) -> bool, text: &str| {
+        let numbers = (0..shards.len()).filter(|&shard| applies(&shards[shard]));
+        let numbers = join(numbers);
+        if !numbers.is_empty() {
+            warnings.push(format!("shard(s) {numbers}: {text}"));
+        }
+    };
+    warn(
+        |shard| shard.log_index == 0,
+        "this node holds no data for them; export a node that has a replica",
+    );
+    warn(
+        |shard| shard.log_index != 0 && shard.is_voter == Some(false),
+        "this node is not a voter, so its copy may be outdated",
+    );
+    warn(
+        |shard| shard.log_index != 0 && shard.is_incomplete,
+        "log entries or index pages are missing, so keys may be missing or outdated",
+    );
+    warn(
+        |shard| shard.is_rebuilt,
+        "the index is lost and the keys were collected from all records on disk, so deleted keys \
+         and writes that had no effect may be included",
+    );
+    warn(
+        |shard| shard.uncommitted_count != 0,
+        &format!(
+            "log entries that are not known to be committed ({uncommitted}) are included, because \
+             clients may have been told that they succeeded"
+        ),
+    );
+    warnings
+}
+
+fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
