@@ -54,8 +54,9 @@ pub enum EngineError {
     /// Acknowledged data is corrupt and `Options::serve_with_holes` is off. Nothing was changed.
     #[error(
         "acknowledged data is damaged in {count} range(s), the first in {first}. \
-         Restore the directory from a backup, replace the node, or, if there is no other copy, set \
-         `serve_with_holes` to start with the remaining data"
+         Keep the directory: `evenkeel export` writes its readable keys into a backup. If the other \
+         nodes serve all shards, replace this node. If there is no other copy, export first, then \
+         set `storage.serve_with_holes` to start with the remaining data"
     )]
     Damaged {
         /// The first corrupt range.
@@ -67,8 +68,9 @@ pub enum EngineError {
     /// The directory was initialized, but neither copy of the superblock is readable. Nothing was
     /// changed.
     #[error(
-        "{area} is damaged: neither of its two copies can be read. Restore the directory from a \
-         backup, or replace the node using an empty directory"
+        "{area} is damaged: neither of its two copies can be read. Keep the directory. If the \
+         other nodes serve all shards, replace this node. Otherwise run `evenkeel export` on \
+         another node's directory, or restore a backup into a new cluster"
     )]
     Superblock {
         /// The superblock file.
@@ -105,8 +107,7 @@ pub enum EngineError {
         given: KeyId,
     },
 
-    /// A root key was given, but the directory is not encrypted. Nothing was changed; omit the key
-    /// or start with an empty directory.
+    /// A root key was given, but the directory is not encrypted. Nothing was changed; omit the key.
     #[error("the data directory is not encrypted, and a root key was given")]
     KeyUnexpected,
 
@@ -216,6 +217,6 @@ fn tampered_text(wanted: &KeyId, given: &KeyId) -> &'static str {
 fn limit_text(max: u64) -> String {
     match max {
         0 => ", and the device has no space for another segment".to_owned(),
-        max => format!(", the limit is {max} (`log_size_max`)"),
+        max => format!(", the limit is {max} (`storage.disk_bytes_max`)"),
     }
 }

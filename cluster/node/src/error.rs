@@ -45,9 +45,9 @@ pub enum NodeError {
         offset: u32,
     },
 
-    /// The storage engine failed to open. If its data is corrupt and the cluster has other
-    /// replicas, empty the data directory and restart. The node then joins as a new incarnation and
-    /// copies the data from its peers.
+    /// The storage engine failed to open. If its data is corrupt and the other nodes serve all
+    /// shards, restart with an empty data directory. The node then joins as a new incarnation and
+    /// copies the data from its peers. Otherwise keep the directory and export it.
     #[error("the data directory cannot be opened")]
     Engine(#[from] EngineError),
 
@@ -55,7 +55,9 @@ pub enum NodeError {
     /// no other copy exists, keep the data directory: it still contains the values.
     #[error(
         "the record of the cluster's identity is corrupt, so the node cannot start even with \
-         `serve_with_holes`: restore the data directory from a copy, or replace the node"
+         `storage.serve_with_holes`. Keep the data directory. If the other nodes serve all shards, \
+         replace this node. Otherwise write its keys into a backup with `evenkeel export` and \
+         restore that into a new cluster"
     )]
     MapLost,
 
@@ -68,9 +70,10 @@ pub enum NodeError {
     )]
     CacheDisk(#[source] EngineError),
 
-    /// The first start ended before anything was stored. The operator must empty the directory.
+    /// The first start ended before anything was stored. The operator must provide an empty directory.
     #[error(
-        "the data directory (`node.dir`) was abandoned during initialization and holds no data: empty it"
+        "the data directory (`node.dir`) was abandoned during initialization and holds no data: \
+         move its files away and start again"
     )]
     Abandoned,
 }
@@ -109,7 +112,7 @@ pub enum FatalError {
     /// The placement map no longer has this node. A restart does not help.
     #[error(
         "node `{name}` was removed from the cluster (placement map of epoch {epoch}); to rejoin, \
-         empty its data directory and run `evenkeel cluster join {name}`"
+         move its data directory away and run `evenkeel cluster join {name}`"
     )]
     Removed {
         /// The node's name.

@@ -125,7 +125,8 @@ impl LogRepair {
                 tracing::error!(
                     groups = count,
                     "log repair is waiting for leaders that are elected without this node: bring \
-                     the other nodes back; if they are lost or corrupt too, see \
+                     the other nodes back; if they are lost or corrupt too, keep this data \
+                     directory, stop the node and save its keys with `evenkeel export`; see \
                      docs/operations/scrubbing.md"
                 );
             }

@@ -24,7 +24,7 @@ impl LogRepair {
         if count != 0 {
             tracing::error!(
                 groups = count,
-                "abandoned a log repair (`serve_with_holes`): acknowledged data may be lost"
+                "abandoned a log repair (`storage.serve_with_holes`): acknowledged data may be lost"
             );
         }
         if count != 0 || !lost.is_empty() {
@@ -45,7 +45,7 @@ impl LogRepair {
 /// Logs what is lost and prepares recovery to keep everything else.
 pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange]) {
     for range in damaged {
-        tracing::error!("acknowledged data is lost (`serve_with_holes`): {range}");
+        tracing::error!("acknowledged data is lost (`storage.serve_with_holes`): {range}");
         let is_intact = |offset: u32| u64::from(offset) != range.offset;
         recovery.store.replace_pages(range.segment, |page| is_intact(page.offset));
     }
@@ -59,8 +59,9 @@ pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange
     } else {
         tracing::error!(
             "this node has lost data, but other nodes treat it as intact, so it may return and \
-             replicate wrong results; as soon as all shards have leaders, stop it, empty its \
-             data directory and start it again"
+             replicate wrong results; stop it and save its keys with `evenkeel export`; if the \
+             other nodes then serve all shards without it, move its data directory away and start \
+             it with an empty one"
         );
     }
 }
