@@ -33,6 +33,6 @@ pub use self::identity::Identity;
 pub use self::location::{ApproximateLocation, Location};
 pub use self::log::{
     Checkpoint, DamagedRange, Engine, EngineStatus, Event, Located, Mark, Opened, Options, Piece,
-    Pin, ReadTicket, ScanTicket,
+    Pin, ReadOnlyLog, ReadTicket, ScanTicket,
 };
 pub use self::record::{Record, RecordKind, Replay, Sequence};

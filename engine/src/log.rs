@@ -28,6 +28,7 @@ use std::task::{Context, Poll, Waker};
 
 use self::disk_io::DiskIo;
 use self::keyring::Keyring;
+pub use self::read_only::ReadOnlyLog;
 use self::reads::{ReadTarget, Reads};
 pub use self::report::{
     DamagedRange, EngineStatus, Event, Located, Opened, Options, ReadTicket, ScanTicket,
@@ -57,6 +58,7 @@ mod fetch;
 mod high_water;
 mod keyring;
 mod open;
+mod read_only;
 mod reads;
 mod records;
 mod recovery;

@@ -8,7 +8,7 @@
 //! | `server` | `Node`: wiring, startup, shutdown, background tasks, status |
 //! | `health` | conditions that need an operator, reports between peers |
 //! | `cluster` | bootstrap, membership, admin commands |
-//! | `recovery` | log replay, lazy loading, log repair |
+//! | `recovery` | log replay, lazy loading, log repair, export |
 //! | `router` | dispatch by keyspace and shard, retries, forwarded requests |
 //! | `maintenance` | checkpoints, compaction, scrubbing |
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
@@ -51,6 +51,11 @@ mod transport;
 
 pub use self::compat::root::*;
 pub use self::diagnostics::{buggify, bugs, observe};
+
+/// Reading the keys of a stopped node.
+pub mod export {
+    pub use crate::recovery::export::{Export, LogReport, ShardReport};
+}
 
 /// The running node.
 pub mod node {

@@ -18,6 +18,7 @@ mod crash;
 mod disk_full;
 mod disk_tier;
 mod encryption;
+mod export;
 mod health;
 mod lifecycle;
 mod membership;

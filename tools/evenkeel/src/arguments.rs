@@ -54,6 +54,9 @@ pub(crate) enum Command {
     /// Create, verify or restore a backup of the `default` keyspace.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Write the keys in a stopped node's data directory into a backup, even if its log is corrupt
+    /// or the other nodes are lost.
+    Export(crate::export::ExportArguments),
     /// Verify all data on every node's disk and repair corrupt values from other replicas. Exits 1
     /// if a corrupt value cannot be repaired.
     Scrub(ScrubArguments),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_engine::disk::Backend;
 use evenkeel_engine::store;
-use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN};
+use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN, TOTAL_SIZE_MIN};
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, SHARD_COUNT_MAX};
 use serde::{Deserialize, Serialize};
@@ -194,6 +194,7 @@ pub(crate) struct ClientLimits {
     pub bulk_max: ByteSize,
     pub query_max: ByteSize,
     pub output_max: ByteSize,
+    pub client_memory_max: ByteSize,
     #[serde(deserialize_with = "value::milliseconds")]
     pub idle_ms_max: u64,
 }
@@ -412,6 +413,11 @@ impl Config {
         }
         ensure(1 <= limits.connection_count_max, || {
             "`limits.connection_count_max` is 0, must be at least 1".to_owned()
+        })?;
+        let ByteSize(total) = limits.client_memory_max;
+        ensure(TOTAL_SIZE_MIN as u64 <= total, || {
+            let min = TOTAL_SIZE_MIN >> 20;
+            format!("`limits.client_memory_max` is {total} bytes, must be at least {min} MiB")
         })?;
         let ByteSize(output) = limits.output_max;
         ensure(OUTPUT_SIZE_MIN as u64 <= output, || {

@@ -19,6 +19,7 @@ mod config;
 mod connection;
 mod data;
 mod descriptors;
+mod export;
 mod failure;
 mod input;
 mod inspect;
@@ -73,6 +74,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Status(arguments) => status::run(arguments),
         Command::Cluster(command) => cluster::run(command),
         Command::Snapshot(command) => snapshot::run(command),
+        Command::Export(arguments) => export::run(arguments),
         Command::Scrub(arguments) => scrub::run(arguments),
         Command::Inspect(arguments) => inspect::run(arguments),
         Command::Key(command) => key::run(command),

@@ -307,6 +307,7 @@ fn gateway_config(config: &Config) -> GatewayConfig {
         idle_max: idle_ms_max.map(Duration::from_millis),
         ..Limits::default()
     };
+    limits.set_total_max(wanted.client_memory_max.as_usize());
     limits.set_output_max(wanted.output_max.as_usize());
     GatewayConfig { listen: config.listen.resp, limits }
 }
@@ -343,8 +344,9 @@ fn disk_failure(config: &Config, error: &EngineError) -> Failure {
         )),
         EngineError::KeyUnexpected => failure.hint(format!(
             "`{dir}` was created without encryption, which cannot be enabled later: unset \
-             `storage.encryption_key_file` (`{file}`), or start this node with an empty directory so that \
-             it copies its data from the other nodes."
+             `storage.encryption_key_file` (`{file}`). To encrypt the data, replace this node using an \
+             empty directory, but only if the other nodes serve all shards; otherwise run `evenkeel \
+             export` and restore the backup into a new cluster."
         )),
         EngineError::Folder { .. } if config.storage.io == DiskIo::IoUring => {
             failure.hint("If io_uring is unavailable, set `storage.io` to `auto` or `threads`.")

@@ -23,7 +23,7 @@ mod restore;
 mod source;
 mod spool;
 mod stream;
-mod target;
+pub(crate) mod target;
 mod time;
 mod writer;
 
@@ -39,12 +39,12 @@ pub(crate) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
 }
 
 /// Prints a result in the requested output format.
-fn show(output: Output, document: &impl Serialize, text: &str) -> Result<(), Failure> {
+pub(crate) fn show(output: Output, document: &impl Serialize, text: &str) -> Result<(), Failure> {
     write_out(format_result(output, document, text).as_bytes())
 }
 
 /// Like `show`, on stderr, for when stdout carries the backup.
-fn show_on_stderr(output: Output, document: &impl Serialize, text: &str) {
+pub(crate) fn show_on_stderr(output: Output, document: &impl Serialize, text: &str) {
     std::io::stderr().write_all(format_result(output, document, text).as_bytes()).ok();
 }
 

@@ -195,9 +195,7 @@ pub fn check_limits(command: &Command<'_>) -> Option<Reply> {
         _ => 0,
     };
     (VALUE_SIZE_MAX < size).then(|| {
-        Reply::error(format!(
-            "ERR value is {size} bytes, at most {VALUE_SIZE_MAX} are allowed (`value_size_max`)"
-        ))
+        Reply::error(format!("ERR value is {size} bytes, at most {VALUE_SIZE_MAX} are allowed"))
     })
 }
 
@@ -300,7 +298,7 @@ pub(crate) fn value_size(value: &Reply) -> usize {
 /// Returns the error for a reply that would exceed `REPLY_SIZE_MAX`.
 pub(crate) fn reply_too_large() -> Reply {
     Reply::error(format!(
-        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): ask for fewer keys at \
+        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at \
          once"
     ))
 }

@@ -210,7 +210,7 @@ fn check_size<'a>(size: usize) -> Result<(), EvalError<'a>> {
     }
     Err(rejected(format!(
         "ERR string exceeds maximum allowed size: it would be {size} bytes, at most \
-         {VALUE_SIZE_MAX} are allowed (`value_size_max`)"
+         {VALUE_SIZE_MAX} are allowed"
     )))
 }
 

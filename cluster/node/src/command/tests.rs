@@ -450,8 +450,7 @@ fn type_and_object() {
 fn oversized_values_are_rejected_with_the_limit() {
     let large = "x".repeat(VALUE_SIZE_MAX);
     let oversized = format!("{large}x");
-    let rejected = "(error) ERR value is 1048577 bytes, at most 1048576 are allowed \
-                   (`value_size_max`)";
+    let rejected = "(error) ERR value is 1048577 bytes, at most 1048576 are allowed";
     check("", &format!("SET k {large}"), "OK");
     check("", &format!("SET k {oversized}"), rejected);
     check("", &format!("MSET k v l {oversized}"), rejected);
@@ -459,7 +458,7 @@ fn oversized_values_are_rejected_with_the_limit() {
     let string = |size: usize| {
         format!(
             "(error) ERR string exceeds maximum allowed size: it would be {size} bytes, at most \
-             1048576 are allowed (`value_size_max`)"
+             1048576 are allowed"
         )
     };
     check(&format!("SET k {large}"), "APPEND k yz", &string(VALUE_SIZE_MAX + 2));
@@ -471,7 +470,7 @@ fn oversized_values_are_rejected_with_the_limit() {
 #[test]
 fn an_oversized_mget_is_rejected_before_values_are_copied() {
     let large = format!("SET k {}", "x".repeat(VALUE_SIZE_MAX));
-    let rejected = "(error) ERR the reply would be more than 15728640 bytes (`reply_size_max`): ask \
+    let rejected = "(error) ERR the reply would be more than 15728640 bytes: ask \
                    for fewer keys at once";
     check(&large, &format!("MGET{}", " k".repeat(15)), rejected);
     check(&large, &format!("MGET{}", " k".repeat(1_000_000)), rejected);

@@ -387,7 +387,7 @@ fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
     for argument in arguments.list(1).iter() {
         if max < argument.len() {
             return Err(Reply::error(format!(
-                "ERR value is {} bytes, the keyspace `default` allows {max} (`value_size_max`)",
+                "ERR value is {} bytes, the keyspace `default` allows {max}",
                 argument.len()
             )));
         }

@@ -178,7 +178,7 @@ fn keys_reply(all: impl Iterator<Item = Reply>) -> Reply {
 
 pub(crate) fn too_many_keys() -> Reply {
     Reply::error(format!(
-        "ERR the keys would take more than {REPLY_SIZE_MAX} bytes (`reply_size_max`): use SCAN, or a pattern \
+        "ERR the keys would take more than {REPLY_SIZE_MAX} bytes: use SCAN, or a pattern \
          that fewer keys match"
     ))
 }

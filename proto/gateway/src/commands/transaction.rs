@@ -58,9 +58,7 @@ pub(super) fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes
     let count_max = limits.transaction_count_max;
     if count_max < session.watches.count + keys.len() {
         session.watches.was_rejected = true;
-        return Outcome::error(format!(
-            "ERR more than {count_max} keys watched (`transaction_count_max`)"
-        ));
+        return Outcome::error(format!("ERR more than {count_max} keys watched"));
     }
     let (count, size) = (keys.len(), keys.iter().map(Bytes::len).sum::<usize>());
     let total = ctx.shared.metrics.query_bytes.get() as usize;
@@ -151,10 +149,10 @@ fn check_limits(
 ) -> Result<(), String> {
     if limits.transaction_count_max <= transaction.commands.len() {
         let max = limits.transaction_count_max;
-        Err(format!("ERR more than {max} commands in a transaction (`transaction_count_max`)"))
+        Err(format!("ERR more than {max} commands in a transaction"))
     } else if limits.transaction_size_max < transaction.size + size {
         let max = limits.transaction_size_max;
-        Err(format!("ERR a transaction is larger than {max} bytes (`transaction_size_max`)"))
+        Err(format!("ERR a transaction is larger than {max} bytes"))
     } else {
         check_total(transaction.size + size, all_size, limits)
     }
@@ -166,7 +164,7 @@ fn check_total(size: usize, all_size: usize, limits: &Limits) -> Result<(), Stri
         let max = limits.query_size_total_max;
         Err(format!(
             "OOM all clients' transactions and unfinished commands together exceed {max} bytes \
-             (`query_size_total_max`), try again later"
+             (a quarter of `limits.client_memory_max`), try again later"
         ))
     } else {
         Ok(())
@@ -217,8 +215,7 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
                 local_size += encoded_size(&reply);
                 if size_max < local_size {
                     return Outcome::error(format!(
-                        "ERR the reply would be more than {size_max} bytes \
-                         (`reply_size_max`): no data command was executed"
+                        "ERR the reply would be more than {size_max} bytes: no data command was executed"
                     ));
                 }
                 local.push((position, reply));

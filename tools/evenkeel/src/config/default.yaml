@@ -90,6 +90,9 @@ limits:
   query_max: 12 MiB
   # Disconnect a client whose unread replies exceed this size. Must be at least 32 MiB.
   output_max: 256 MiB
+  # Maximum memory for the buffers of all clients together: input, transactions and replies. At the
+  # limit, large commands wait and stalled clients are disconnected. Must be at least 64 MiB.
+  client_memory_max: 256 MiB
   # Disconnect a client that sends nothing for this long. 0 disables the timeout.
   idle_ms_max: 0
 

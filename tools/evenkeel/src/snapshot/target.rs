@@ -19,28 +19,28 @@ use crate::input;
 const MODE: u32 = 0o600;
 
 /// A backup being written.
-pub(super) enum Target {
+pub(crate) enum Target {
     File(AtomicFile),
     Stdout(Stream),
 }
 
 impl Target {
     /// Opens `path`, or stdout if it is `-`.
-    pub(super) fn create(path: &Path, may_replace: bool) -> Result<Target, Failure> {
+    pub(crate) fn create(path: &Path, may_replace: bool) -> Result<Target, Failure> {
         match input::is_standard_stream(path) {
             true => Stream::to_stdout().map(Target::Stdout),
             false => AtomicFile::create(path, may_replace).map(Target::File),
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         match self {
             Target::File(file) => &file.path,
             Target::Stdout(_) => Path::new("-"),
         }
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         match self {
             Target::File(file) => file.write(bytes),
             Target::Stdout(stream) => stream.write(bytes),
@@ -48,7 +48,7 @@ impl Target {
     }
 
     /// Returns the number of bytes written.
-    pub(super) fn size(&self) -> Result<u64, Failure> {
+    pub(crate) fn size(&self) -> Result<u64, Failure> {
         match self {
             Target::File(file) => file.size(),
             Target::Stdout(stream) => stream.size(),
@@ -56,7 +56,7 @@ impl Target {
     }
 
     /// Discards the data after the first `size` bytes. Committed data cannot be discarded.
-    pub(super) fn truncate(&mut self, size: u64) -> Result<(), Failure> {
+    pub(crate) fn truncate(&mut self, size: u64) -> Result<(), Failure> {
         match self {
             Target::File(file) => file.truncate(size),
             Target::Stdout(stream) => stream.truncate(size),
@@ -64,14 +64,14 @@ impl Target {
     }
 
     /// Declares that the data written so far will not be truncated.
-    pub(super) fn commit(&mut self) -> Result<(), Failure> {
+    pub(crate) fn commit(&mut self) -> Result<(), Failure> {
         match self {
             Target::File(_) => Ok(()),
             Target::Stdout(stream) => stream.commit(),
         }
     }
 
-    pub(super) fn finish(self) -> Result<(), Failure> {
+    pub(crate) fn finish(self) -> Result<(), Failure> {
         match self {
             Target::File(file) => file.finish(),
             Target::Stdout(stream) => stream.finish(),
@@ -80,7 +80,7 @@ impl Target {
 }
 
 /// A backup file being written. The temporary file is removed on drop unless `finish` renamed it.
-pub(super) struct AtomicFile {
+pub(crate) struct AtomicFile {
     path: PathBuf,
     part: PathBuf,
     file: File,

@@ -104,8 +104,7 @@ impl LocalCache {
             let fetches = self.begin_fetches(&mut remaining, fetched);
             if REPLY_SIZE_MAX < fetched.size() {
                 return Err(Reply::error(format!(
-                    "ERR the values to read from disk exceed {REPLY_SIZE_MAX} bytes \
-                     (`reply_size_max`): request fewer keys at once"
+                    "ERR the values to read from disk exceed {REPLY_SIZE_MAX} bytes: request fewer keys at once"
                 )));
             }
             if fetches.is_empty() {
