@@ -21,7 +21,7 @@ pub enum ErrorKind {
     Rejected,
     /// An admin command is valid, but the cluster's current state does not allow it.
     FailedPrecondition,
-    /// An admin command was begun and did not finish in time. It may still finish.
+    /// An admin command did not finish in time, or only some shards rejected a write.
     Incomplete,
     /// The keys are not all in one hash slot.
     CrossSlot,

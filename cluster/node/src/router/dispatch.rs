@@ -353,7 +353,8 @@ impl Router {
                 for part in parts {
                     replies.push(part.await.unwrap_or_else(stopping_error));
                 }
-                let may_have_changed = writes && !replies.iter().all(had_no_effect);
+                let may_have_changed = writes
+                    && !replies.iter().all(|reply| had_no_effect(reply) || is_rejected(reply));
                 combine_outcome(scatter::merge(&plan, replies), may_have_changed)
             }
             Job::Range(command) => self.range(command, caller).await,
@@ -372,7 +373,19 @@ fn leader_only_caller(order: &PipelineOrder) -> Caller {
 /// Returns the reply for a whole multi-part write, given the reply of one part. If another part may
 /// have taken effect, an error that says "nothing was changed" is replaced by "outcome unknown".
 fn combine_outcome(reply: Reply, may_have_changed: bool) -> Reply {
-    if may_have_changed && had_no_effect(&reply) { timed_out(true) } else { reply }
+    match reply {
+        _ if !may_have_changed => reply,
+        _ if had_no_effect(&reply) => timed_out(true),
+        Reply::Error(ref text) if is_rejected(&reply) => {
+            let cause = text.strip_prefix("ERR ").unwrap_or(text);
+            ErrorKind::Incomplete.reply(format_args!("{cause}; other shards may have changed"))
+        }
+        _ => reply,
+    }
+}
+
+fn is_rejected(reply: &Reply) -> bool {
+    reply.error_kind() == Some(ErrorKind::Rejected)
 }
 
 /// Returns whether the reply is an error that guarantees that the write had no effect.

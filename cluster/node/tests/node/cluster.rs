@@ -13,6 +13,7 @@ use evenkeel_node::config::{ClusterConfig, NodeConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::common::{cluster, config, run, run_in, serving};
@@ -29,6 +30,21 @@ fn a_single_node_serves_commands() {
         assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(2));
         assert_eq!(run(&node, &["FLUSHDB"]).await, Reply::OK);
         assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(0));
+    });
+}
+
+#[test]
+fn a_write_that_only_one_shard_rejects_has_an_unknown_outcome() {
+    runtime::block_on(async {
+        let node = start(&cluster(1, 2), 0, MemoryDisk::new()).await;
+        serving(&[&node]).await;
+        let (value, keys) = ("v".repeat(1 << 20), ["{a}1", "{a}2", "{a}3", "{a}4", "{a}5"]);
+        let mut mset = vec!["MSET"];
+        mset.extend(keys.iter().flat_map(|key| [*key, &value]));
+        assert_eq!(run(&node, &mset).await.error_kind(), Some(ErrorKind::Rejected));
+        mset.extend(["b", "in the other shard"]);
+        assert_eq!(run(&node, &mset).await.error_kind(), Some(ErrorKind::Incomplete));
+        assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(1));
     });
 }
 
