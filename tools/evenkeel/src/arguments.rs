@@ -479,7 +479,7 @@ pub(crate) struct InspectArguments {
     pub records: bool,
 }
 
-fn path() -> impl TypedValueParser<Value = PathBuf> {
+pub(crate) fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(input::path)
 }
 

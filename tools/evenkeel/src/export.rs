@@ -12,27 +12,28 @@ use evenkeel_runtime::{block_on, clock, random_u64};
 use evenkeel_wire::backup::{Header, Writer};
 use serde::Serialize;
 
-use crate::arguments::Output;
+use crate::arguments::{Output, path};
 use crate::failure::{Exit, Failure};
-use crate::key;
 use crate::progress::{Progress, mib};
-use crate::snapshot::show;
 use crate::snapshot::target::Target;
+use crate::snapshot::{show, show_on_stderr};
+use crate::{input, key};
 
 mod warnings;
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
     /// Data directory of a stopped node (`node.dir`). It is not modified.
+    #[arg(value_parser = path())]
     pub dir: PathBuf,
-    /// Backup file to write. It is not encrypted.
-    #[arg(long, value_name = "FILE")]
+    /// Backup file to write, or `-` for standard output. It is not encrypted.
+    #[arg(long, value_name = "FILE", value_parser = path())]
     pub to: PathBuf,
     /// Overwrite the backup file if it exists.
     #[arg(long)]
     pub force: bool,
     /// Root key of an encrypted directory (`storage.encryption_key_file`).
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = path())]
     pub key_file: Option<PathBuf>,
     /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
@@ -66,12 +67,19 @@ pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
     let dir = &arguments.dir;
     let encryption = arguments.key_file.as_deref().map(key::encryption).transpose()?;
     let disk = open_read_only(dir).map_err(|error| open_failure(dir, &error))?;
-    check_outside(&arguments.to, dir)?;
+    let is_streamed = input::is_standard_stream(&arguments.to);
+    if !is_streamed {
+        check_outside(&arguments.to, dir)?;
+    }
     let target = Target::create(&arguments.to, arguments.force)?;
     let report = block_on(async {
         let export = Export::open(disk, encryption).await;
         write_backup(export.map_err(|error| open_failure(dir, &error))?, target).await
     })?;
+    if is_streamed {
+        show_on_stderr(arguments.output, &report, &format_text(&report));
+        return Ok(());
+    }
     show(arguments.output, &report, &format_text(&report))
 }
 
@@ -94,7 +102,9 @@ async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, 
             assert!(writer.part(part, &mut frames), "an export builds valid parts");
             let keys = writer.progress().size.key_count;
             progress.at(|_| format!("{shard} of {} shards, {keys} keys", log.shard_count));
-            target.write(&frames).map(|()| frames.clear())
+            target.write(&frames)?;
+            frames.clear();
+            target.commit()
         };
         let report = export.shard(shard, write_part).await?;
         let taken_ms = if report.time_ms == 0 { header.started_ms } else { report.time_ms };

@@ -28,6 +28,7 @@ fn compare(config: &Config, node_count: u64, limit: &Limit) -> Option<String> {
     let budgets = [
         ("`keyspaces.default.memory_max`", config.keyspaces.default.memory_max),
         ("`keyspaces.cache.memory_max`", config.keyspaces.cache.memory_max),
+        ("`limits.client_memory_max`", config.limits.client_memory_max),
     ];
     let total = budgets.iter().map(|(_, size)| size.0).fold(0, u64::saturating_add);
     let total = total.saturating_mul(node_count);

@@ -19,9 +19,14 @@ use crate::failure::{Exit, Failure};
 type CopyLimit = fn(&mut Limits, &Limits);
 
 /// The client limits that a running node can change.
-const LIMITS: [(&str, CopyLimit); 6] = [
+const LIMITS: [(&str, CopyLimit); 7] = [
     ("limits.argument_count_max", |to, from| to.argument_count_max = from.argument_count_max),
     ("limits.bulk_max", |to, from| to.bulk_size_max = from.bulk_size_max),
+    ("limits.client_memory_max", |to, from| {
+        to.query_size_total_max = from.query_size_total_max;
+        to.output_size_total_max = from.output_size_total_max;
+        to.pipeline_size_total_max = from.pipeline_size_total_max;
+    }),
     ("limits.connection_count_max", |to, from| {
         to.connection_count_max = from.connection_count_max.min(to.connection_count_highest);
     }),
