@@ -57,10 +57,10 @@ pub const TOTAL_SIZE_DEFAULT: usize = 256 * 1024 * 1024;
 /// The smallest `Limits::total_max` that holds the largest command and the largest reply, in bytes.
 pub const TOTAL_SIZE_MIN: usize = 64 * 1024 * 1024;
 /// Time for which a client may hold buffers without progress while other clients wait for memory,
-/// in microseconds.
-pub(crate) const PRESSURE_STALL_MAX_US: u64 = 1_000_000;
-/// The same time while the total is exceeded, in microseconds.
-pub(crate) const EXCESS_STALL_MAX_US: u64 = 100_000;
+/// in multiples of `CLIENT_CHECK_INTERVAL`.
+pub(crate) const PRESSURE_STALL_CHECKS_MAX: usize = 10;
+/// The same time while the total is exceeded.
+pub(crate) const EXCESS_STALL_CHECKS_MAX: usize = 1;
 /// Memory that an argument of a queued command uses in addition to its content, in bytes.
 pub(crate) const ARGUMENT_OVERHEAD: usize = size_of::<bytes::Bytes>();
 /// Memory that a watched key uses in addition to its content, in bytes.

@@ -17,7 +17,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use crate::clients::{Client, Clients, CloseReason};
-use crate::limits::{EXCESS_STALL_MAX_US, Limits, PRESSURE_STALL_MAX_US, RETAINED_BUFFER_SIZE};
+use crate::limits::{
+    EXCESS_STALL_CHECKS_MAX, Limits, PRESSURE_STALL_CHECKS_MAX, RETAINED_BUFFER_SIZE,
+};
 use crate::metrics::Metrics;
 
 /// The connections that wait for memory.
@@ -25,6 +27,9 @@ use crate::metrics::Metrics;
 pub(crate) struct MemoryQueues {
     pub(crate) input: WaitQueue,
     pub(crate) replies: WaitQueue,
+    /// The times of the latest calls of `evict`, newest first. Stalls are measured in these calls,
+    /// so that a pause of the node itself does not count against its clients.
+    checked_us: RefCell<VecDeque<u64>>,
 }
 
 /// Connections in arrival order. Each appears at most once.
@@ -41,6 +46,9 @@ pub(crate) struct QueueEntry<'a> {
 impl MemoryQueues {
     /// Disconnects the clients that hold memory which others need, and are not making progress.
     pub(crate) fn evict(&self, clients: &Clients, metrics: &Metrics, limits: &Limits, now_us: u64) {
+        let mut checked_us = self.checked_us.borrow_mut();
+        checked_us.truncate(PRESSURE_STALL_CHECKS_MAX);
+        checked_us.push_front(now_us);
         let used = metrics.query_bytes.get() as usize + metrics.reply_bytes();
         // Small replies and replies without an estimate do not wait, so they can exceed the total.
         let mut excess = used.saturating_sub(limits.total_max());
@@ -49,21 +57,23 @@ impl MemoryQueues {
         if excess == 0 && !needs_input && !needs_replies {
             return;
         }
-        let lasts = |since_us: u64, duration_us| since_us != 0 && since_us + duration_us < now_us;
+        let lasts = |since_us: u64, checks: usize| {
+            since_us != 0 && checked_us.get(checks).is_some_and(|&then_us| since_us < then_us)
+        };
         let mut all = clients.all();
         all.sort_by_key(|client| client.stalled_us.get()); // The longest stall comes first.
         for client in all.iter().filter(|client| client.close_reason().is_none()) {
             let (input, output) = (client.query_bytes.get(), client.output_allocated_bytes.get());
-            let stall_max_us = match excess {
+            let checks_max = match excess {
                 0 if !needs_input && !needs_replies => break,
-                0 => PRESSURE_STALL_MAX_US,
-                _ => EXCESS_STALL_MAX_US,
+                0 => PRESSURE_STALL_CHECKS_MAX,
+                _ => EXCESS_STALL_CHECKS_MAX,
             };
-            if RETAINED_BUFFER_SIZE <= input + output
-                && lasts(client.stalled_us.get(), stall_max_us)
+            if RETAINED_BUFFER_SIZE <= input + output && lasts(client.stalled_us.get(), checks_max)
             {
                 metrics.connections_output_closed.add(1);
-            } else if !(needs_input && lasts(client.input_stalled_us.get(), PRESSURE_STALL_MAX_US))
+            } else if !(needs_input
+                && lasts(client.input_stalled_us.get(), PRESSURE_STALL_CHECKS_MAX))
             {
                 continue;
             }
