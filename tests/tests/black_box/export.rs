@@ -83,6 +83,21 @@ fn flip_bit(path: &Path, offset: u64) {
     file.write_all_at(&[byte[0] ^ 0x10], offset).unwrap();
 }
 
+/// Damages the header of each chunk from `start` on for which `inspect` prints `words`.
+fn damage_chunks(data: &Path, words: &str, start: (u32, u64)) {
+    let records = run(&["inspect", data.to_str().unwrap(), "--records"]).out;
+    let records = String::from_utf8(records).unwrap();
+    // Each piece has the chunk's `SEGMENT:OFFSET` in its first line, and then its records.
+    for chunk in records.split("chunk ").skip(1).filter(|chunk| chunk.contains(words)) {
+        let fields: Vec<&str> =
+            chunk.split_once("at ").unwrap().1.split([':', ',']).take(2).collect();
+        let (number, offset) = (fields[0].parse().unwrap(), fields[1].parse().unwrap());
+        if start <= (number, offset) {
+            flip_bit(&segment(data, number), offset + 8);
+        }
+    }
+}
+
 /// Returns a hash of each file in a directory.
 fn hashes(dir: &Path) -> BTreeMap<PathBuf, u64> {
     let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
@@ -191,20 +206,20 @@ fn a_corrupt_value_is_named_and_all_other_keys_are_exported() {
 fn keys_are_collected_from_the_records_if_the_checkpoint_is_damaged() {
     let temp = TempDir::new();
     let data = checkpointed_node(&temp);
-    let start = replay_start(&data).unwrap();
-    let records = run(&["inspect", data.to_str().unwrap(), "--records"]).out;
-    let records = String::from_utf8(records).unwrap();
-    // Each piece begins with `N at SEGMENT:OFFSET,` and lists the chunk's records.
-    for chunk in records.split("\nchunk ").skip(1).filter(|chunk| chunk.contains("State of")) {
-        let fields: Vec<&str> = chunk.split([' ', ':', ',']).take(4).collect();
-        let (number, offset) = (fields[2].parse().unwrap(), fields[3].parse().unwrap());
-        if start <= (number, offset) {
-            flip_bit(&segment(&data, number), offset + 8);
-        }
-    }
+    damage_chunks(&data, "State of", replay_start(&data).unwrap());
     let (said, missing) = export_and_restore(&data, &[]);
     assert_eq!(missing, [0; 0], "{said}");
-    assert!(said.contains("the index is lost"), "{said}");
+    assert!(said.contains("the index is corrupt"), "{said}");
+}
+
+#[test]
+fn keys_are_collected_from_the_records_if_index_pages_are_damaged() {
+    let temp = TempDir::new();
+    let data = checkpointed_node(&temp);
+    damage_chunks(&data, "Page of", (0, 0));
+    let (said, missing) = export_and_restore(&data, &[]);
+    assert_eq!(missing, [0; 0], "{said}");
+    assert!(said.contains("the index is corrupt"), "{said}");
 }
 
 #[test]

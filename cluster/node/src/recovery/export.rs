@@ -15,10 +15,11 @@ use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::keys::Encryption;
-use evenkeel_engine::store::{Eviction, Rank, Store, StoreOptions, Tier};
+use evenkeel_engine::store::{Eviction, Rank, Store, StoreOptions, Tier, UnspilledKey};
 use evenkeel_engine::{DamagedRange, EngineError, Identity, Location, ReadOnlyLog};
 use evenkeel_wire::backup::{Entry, PartBuilder};
 
+use self::rebuild::LatestWrites;
 use crate::context::slots_of;
 use crate::maintenance::track_changes;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
@@ -40,8 +41,8 @@ pub struct Export {
     map: Option<PlacementMap>,
     /// The groups that have not been exported yet.
     groups: BTreeMap<u32, RecoveredGroup>,
-    /// The shards whose state is missing from the checkpoint.
-    unindexed: BTreeSet<u32>,
+    /// The result of the scan, for each group whose index is corrupt.
+    rebuilt: BTreeMap<u32, LatestWrites>,
     report: LogReport,
 }
 
@@ -77,7 +78,7 @@ pub struct ShardReport {
     pub uncommitted_count: usize,
     /// The log lacks entries or index pages of this shard.
     pub is_incomplete: bool,
-    /// The index is lost, so the keys were collected from all records on disk.
+    /// The index is corrupt, so the keys were collected from all records on disk.
     pub is_rebuilt: bool,
     /// Number of keys that were left out because their values are corrupt.
     pub unreadable_count: u64,
@@ -88,6 +89,7 @@ pub struct ShardReport {
 /// A key whose value is still to be read.
 struct KeyPointer {
     key: Bytes,
+    version: u64,
     expires_at_ms: u64,
     /// The record, and the index of the operation in it.
     pointer: (Location, u32),
@@ -107,11 +109,14 @@ impl Export {
         let mut store = new_store(shard_count);
         let mut recovery = Recovery::new(&mut store, shard_count, 0);
         let damaged = log.replay(&mut recovery).await?;
-        let unindexed = recovery.shards_without_checkpoint().collect();
+        let mut corrupt: BTreeSet<u32> =
+            recovery.shards_without_checkpoint().map(|shard| shard + 1).collect();
         let Recovery { groups, map, unreadable_record: skipped_record, .. } = recovery;
+        corrupt.extend(groups.keys().filter(|number| groups[number].has_damaged_page(&damaged)));
+        let rebuilt = rebuild::scan(&mut log, corrupt, shard_count).await;
         let (identity, epoch) = (log.identity().clone(), map.as_ref().map(PlacementMap::epoch));
         let report = LogReport { identity, shard_count, epoch, damaged, skipped_record };
-        Ok(Export { log, store, map, groups, unindexed, report })
+        Ok(Export { log, store, map, groups, rebuilt, report })
     }
 
     /// Returns what is known about the log as a whole.
@@ -134,19 +139,21 @@ impl Export {
         let mut report = self.placement_of(shard);
         let group = self.groups.remove(&(shard + 1)).expect("each shard is exported once");
         let slots = slots_of(shard + 1, self.report.shard_count);
-        let mut keys = if self.unindexed.contains(&shard) {
-            rebuild::collect_keys(&mut self.log, slots.clone(), &mut report).await
-        } else {
-            self.load(group, &mut report).await;
-            let indexed = slots.clone().flat_map(|slot| self.store.all_from(slot, Rank::default()));
-            let indexed = indexed.map(|(_, key)| key.expect("an export spills no keys"));
-            let to_pointer = indexed.map(|indexed| KeyPointer {
-                key: Bytes::copy_from_slice(indexed.key),
-                expires_at_ms: indexed.found.expires_at_ms,
-                pointer: indexed.home,
-            });
-            to_pointer.collect()
+        self.load(group, &mut report).await;
+        let indexed = slots.clone().flat_map(|slot| self.store.all_from(slot, Rank::default()));
+        let indexed = indexed.map(|(_, key)| key.expect("an export spills no keys"));
+        let to_pointer = |indexed: UnspilledKey<'_>| KeyPointer {
+            key: Bytes::copy_from_slice(indexed.key),
+            version: indexed.found.version,
+            expires_at_ms: indexed.found.expires_at_ms,
+            pointer: indexed.home,
         };
+        let mut keys: Vec<KeyPointer> = indexed.map(to_pointer).collect();
+        if let Some(writes) = self.rebuilt.remove(&(shard + 1)) {
+            (report.is_rebuilt, report.log_index) =
+                (true, report.log_index.max(writes.log_index()));
+            keys = writes.merge(keys);
+        }
         self.store.clear_slots(slots);
         keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
         keys.sort_unstable_by_key(|key| key.pointer);
@@ -171,7 +178,6 @@ impl Export {
         // An entry in the log of the only voter is committed.
         let is_only_voter = report.is_voter == Some(true) && report.voters.len() == 1;
         report.uncommitted_count = if is_only_voter { 0 } else { group.uncommitted_count() };
-        report.is_incomplete = group.has_damaged_page(&self.report.damaged);
         group.skip_corrupt_ranges();
         loop {
             if let Some(&location) = group.pages_to_read(1).first() {
@@ -204,7 +210,7 @@ impl Export {
             let payload = self.log.read(in_record[0].pointer.0).await;
             let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
             let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
-            for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index) } in in_record {
+            for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index), .. } in in_record {
                 match operations.get(*index as usize) {
                     Some(&Operation::Put { key, value, .. }) if key == wanted => {
                         if !part.has_space(key.len(), value.len()) {

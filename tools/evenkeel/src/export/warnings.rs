@@ -83,7 +83,7 @@ fn about_shards(shards: &[ShardReport]) -> Vec<String> {
     );
     warn(
         |shard| shard.is_rebuilt,
-        "the index is lost and the keys were collected from all records on disk, so deleted keys \
+        "the index is corrupt and the keys were collected from all records on disk, so deleted keys \
          and writes that had no effect may be included",
     );
     warn(
