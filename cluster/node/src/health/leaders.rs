@@ -19,7 +19,7 @@ use evenkeel_wire::peer::messages::{ShardStatus, StatusReply};
 
 use crate::context::NodeContext;
 use crate::diagnostics::counters::count;
-use crate::health::{REPORT_AGE_US_MAX, REPORT_INTERVAL_US};
+use crate::health::{REPORT_AGE_US_MAX, next_report_us};
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::transport::Peers;
@@ -92,6 +92,11 @@ impl LeaderReports {
         self.claims.borrow().0.contains_key(&peer)
     }
 
+    /// Returns the peers from which this node has a current report.
+    pub(super) fn reporting_peers(&self) -> Vec<ReplicaId> {
+        self.claims.borrow().0.keys().copied().collect()
+    }
+
     /// Records a peer's report.
     pub(crate) fn on_report(&self, from: ReplicaId, report: &StatusReply) {
         if self.placement.map().node(from).is_none() {
@@ -125,7 +130,7 @@ impl LeaderReports {
         if is_due || led != *self.reported.borrow() {
             self.send_report(&led);
             self.reported.replace(led);
-            self.next_report_us.set(now_us + REPORT_INTERVAL_US);
+            self.next_report_us.set(next_report_us(now_us));
         }
     }
 
@@ -138,7 +143,13 @@ impl LeaderReports {
         });
         let map_epoch = self.peers.map_epoch();
         let report = StatusReply { id: 0, node, map_epoch, shards: shards.collect() };
-        super::broadcast(&self.placement, &self.peers, &Frame::StatusReply(report));
+        let report = Frame::StatusReply(report);
+        for member in self.placement.map().nodes() {
+            // For an unresponsive member the report would be queued, and be outdated on arrival.
+            if self.peers.is_responsive(member.replica) {
+                self.peers.send(member.replica, &report);
+            }
+        }
     }
 }
 

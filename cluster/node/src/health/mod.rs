@@ -14,11 +14,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_runtime as runtime;
-use evenkeel_wire::peer::Message as Frame;
 
 use crate::diagnostics::conditions::{Condition, ConditionTracker};
-use crate::placement::Placement;
-use crate::transport::Peers;
 
 pub(crate) use self::clock_checks::ClockChecks;
 pub(crate) use self::cluster_checks::ClusterChecks;
@@ -93,10 +90,8 @@ impl Health {
     }
 }
 
-/// Sends a report to every responsive member. For any other member it would only be queued, and be
-/// outdated on arrival.
-fn broadcast(placement: &Placement, peers: &Peers, report: &Frame) {
-    for node in placement.map().nodes().iter().filter(|node| peers.is_responsive(node.replica)) {
-        peers.send(node.replica, report);
-    }
+/// Returns when the next periodic report is due. All reports are due at the same times, so that an
+/// otherwise idle link is silent for long enough in between to send its keepalive `Hello`.
+fn next_report_us(now_us: u64) -> u64 {
+    (now_us + 1).next_multiple_of(REPORT_INTERVAL_US)
 }

@@ -1,8 +1,8 @@
 //! Compares the settings that must be the same on all nodes.
 //!
 //! Once a second, each node sends its peers the command `SETTINGS name value ...` in a `Forward`
-//! frame for the placement group. The command has no reply. Release 0.1.0 rejects it as an invalid
-//! request, and the sender ignores the rejection.
+//! frame for the placement group. The command has no reply. It goes only to peers that report their
+//! leaderships, because release 0.1.0 would reject it as an invalid request.
 //!
 //! **Invariant.** Only names that both nodes know are compared, so a later release can add names.
 
@@ -18,8 +18,7 @@ use crate::config::ClusterMode;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
-use crate::health::{REPORT_AGE_US_MAX, REPORT_INTERVAL_US};
-use crate::placement::Placement;
+use crate::health::{LeaderReports, REPORT_AGE_US_MAX, next_report_us};
 use crate::storage::Storage;
 use crate::transport::Peers;
 
@@ -37,7 +36,7 @@ pub(crate) struct SettingsReports {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     peers: Rc<Peers>,
-    placement: Rc<Placement>,
+    leaders: Rc<LeaderReports>,
     /// For each peer, a description of each setting that differed in its latest report.
     differences: RecentEvents<Vec<String>>,
     next_report_us: Cell<u64>,
@@ -48,13 +47,13 @@ impl SettingsReports {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         peers: &Rc<Peers>,
-        placement: &Rc<Placement>,
+        leaders: &Rc<LeaderReports>,
     ) -> Rc<SettingsReports> {
         Rc::new(SettingsReports {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             peers: Rc::clone(peers),
-            placement: Rc::clone(placement),
+            leaders: Rc::clone(leaders),
             differences: RecentEvents::new(REPORT_AGE_US_MAX),
             next_report_us: Cell::default(),
         })
@@ -76,9 +75,12 @@ impl SettingsReports {
     pub(crate) fn tick(&self) {
         let now_us = runtime::clock::monotonic_us();
         if self.next_report_us.get() <= now_us {
-            self.next_report_us.set(now_us + REPORT_INTERVAL_US);
+            self.next_report_us.set(next_report_us(now_us));
             let report = encode_report(self.settings(), self.peers.map_epoch());
-            super::broadcast(&self.placement, &self.peers, &Frame::Forward(Box::new(report)));
+            let report = Frame::Forward(Box::new(report));
+            for peer in self.leaders.reporting_peers() {
+                self.peers.send(peer, &report);
+            }
         }
     }
 

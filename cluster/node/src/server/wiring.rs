@@ -124,7 +124,7 @@ pub(super) fn assemble(
     let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
     let backup_client = BackupClient::new(&context, &forwarder, &placement, &local, &client);
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
-    let settings_reports = SettingsReports::new(&context, &storage, &peers, &placement);
+    let settings_reports = SettingsReports::new(&context, &storage, &peers, &leader_reports);
     let health = Health::new(
         ClusterChecks::new(&context, &peers, refusals, &placement, &membership, &leader_reports),
         ClockChecks::new(&context, &peers, &groups),
