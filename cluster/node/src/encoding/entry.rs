@@ -263,7 +263,7 @@ pub(crate) const VOTER_COUNT_MAX: usize = 64;
 /// Reads a voter list. Returns `None` if it is empty, too long or not strictly ascending.
 pub(crate) fn voters(reader: &mut Reader<'_>) -> Option<Configuration> {
     let count = reader.u32()? as usize;
-    if count == 0 || VOTER_COUNT_MAX < count as usize {
+    if count == 0 || VOTER_COUNT_MAX < count {
         return None;
     }
     let mut voters = Vec::with_capacity(count);

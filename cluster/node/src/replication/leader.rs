@@ -164,6 +164,17 @@ impl Leader {
             }
             return attempt;
         }
+        self.propose_write(group, request, evaluated, now_ms)
+    }
+
+    /// Proposes an evaluated request that needs a log entry.
+    fn propose_write(
+        &self,
+        group: &mut Group,
+        request: &Request,
+        evaluated: Evaluated,
+        now_ms: u64,
+    ) -> Attempt<LogIndex> {
         let Some(request_id) = request.request_id else {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR write request has no client session"));
