@@ -245,6 +245,7 @@ fn create_directory(path: &Path) -> io::Result<()> {
 fn fill(path: &Path, size: u64) -> io::Result<()> {
     let file =
         open_file(path, OpenOptions::new().read(true).write(true).create(true).truncate(true))?;
+    disable_copy_on_write(&file);
     // Fail early if space is short, so that the attempt does not fill the disk for its other users.
     reserve_space(&file, size)?;
     let zeros = Buffer::zeroed(ZEROS_SIZE);
@@ -257,6 +258,19 @@ fn fill(path: &Path, size: u64) -> io::Result<()> {
     }
     file.sync_all()
 }
+
+/// Makes btrfs overwrite the file in place; the flag takes effect only on an empty file. With
+/// copy-on-write, every write needs new space, so a preallocated file is useless on a full device.
+#[cfg(target_os = "linux")]
+fn disable_copy_on_write(file: &File) {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+    // Other file systems reject or ignore the flag.
+    let _unsupported =
+        ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
+}
+
+#[cfg(not(target_os = "linux"))]
+fn disable_copy_on_write(_: &File) {}
 
 /// Reserves `size` bytes. Fails if the file system reports that it lacks the space; not every file
 /// system can.

@@ -307,3 +307,19 @@ fn inspection_reports_content_and_corruption() {
     let inspected = inspect(&dir.0, &mut |_| drop(fs::remove_file(&path)));
     inspected.expect("a removed file is skipped");
 }
+
+/// Only a copy-on-write file system such as btrfs keeps the flag, so the test skips others.
+#[test]
+fn new_files_are_overwritten_in_place() {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+    let dir = TempDir::new("in-place");
+    block_on(Engine::create(open_disk(&dir.0).unwrap(), options(), identity())).unwrap();
+    let has_flag =
+        |file: &fs::File| ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::NOCOW));
+    let files: Vec<_> = fs::read_dir(&dir.0).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let probe = fs::File::create(dir.0.join("probe")).unwrap();
+    if ioctl_setflags(&probe, IFlags::NOCOW).is_err() || !has_flag(&probe) {
+        return println!("SKIPPED: this file system has no copy-on-write flag");
+    }
+    assert!(files.iter().all(|path| has_flag(&fs::File::open(path).unwrap())), "{files:?}");
+}
