@@ -302,7 +302,12 @@ impl Planner {
         let state = state(engine, store, corrupt, reserved);
         let is_short = state.is_short();
         let may_exceed = is_short && engine.may_exceed_limit() && !planted(Bug::SpaceNotGranted);
-        if may_exceed && let Some(plan) = plan_page_rewrite(&state, store, reserved) {
+        let can_be_granted = |plan: &Plan| {
+            plan.grant + state.segments(HEADROOM_DELETE_SEGMENTS) <= engine.free_space_max()
+        };
+        if may_exceed
+            && let Some(plan) = plan_page_rewrite(&state, store, reserved).filter(can_be_granted)
+        {
             return Some(plan);
         }
         let mut victims = match state.wanted(self.count_futile(&state)) {
@@ -413,6 +418,16 @@ pub fn victims(
     let reserve = HEADROOM_MOVE_SEGMENTS * engine.segment_size();
     let headroom = Headroom::of(engine, store, reserved).to_move;
     choose(&candidates(engine, store, corrupt), wanted, headroom.saturating_sub(reserve))
+}
+
+/// Returns the victims that make up for the two open segments that a restart abandons. They are
+/// the emptiest ones regardless of age, because whole segments must be gained in one cycle.
+pub fn victims_after_restart(engine: &Engine, store: &Store, reserved: u64) -> Vec<u32> {
+    let segment = engine.segment_size();
+    let mut candidates = candidates(engine, store, &BTreeSet::new());
+    candidates.iter_mut().for_each(|candidate| candidate.age = 0);
+    let headroom = Headroom::of(engine, store, reserved).to_move;
+    choose(&candidates, 2 * segment, headroom.saturating_sub(HEADROOM_MOVE_SEGMENTS * segment))
 }
 
 fn candidates(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>) -> Vec<Candidate> {

@@ -45,6 +45,11 @@ pub const PENDING_SIZE_MAX: usize = 256 * 1024 * 1024;
 pub const READ_COUNT_MAX: usize = 64;
 /// Default segment size, in bytes.
 pub const SEGMENT_SIZE_DEFAULT: u64 = 64 * 1024 * 1024;
+/// The `Options::segment_size` of a log without a size limit that manages its own space: segments
+/// grow with the log up to `SEGMENT_SIZE_DEFAULT`, and it preallocates a reserve for a full device.
+pub const SEGMENT_SIZE_AUTO: u64 = 0;
+/// Size of the first segments with `SEGMENT_SIZE_AUTO`, in bytes.
+pub const SEGMENT_SIZE_AUTO_MIN: u64 = 4 * 1024 * 1024;
 /// Minimum segment size, in bytes. Only tests use segments this small.
 pub const SEGMENT_SIZE_MIN: u64 = 2 * BLOCK_SIZE as u64;
 /// Maximum segment size, in bytes.
@@ -69,7 +74,7 @@ const _: () = {
     assert!(CHUNK_HEADER_SIZE <= 512);
     // A chunk fits into any window that starts at its first byte.
     assert!(CHUNK_SIZE_MAX <= WINDOW_SIZE);
-    assert!(CHUNK_SIZE_MAX as u64 <= SEGMENT_SIZE_DEFAULT);
+    assert!(CHUNK_SIZE_MAX as u64 <= SEGMENT_SIZE_AUTO_MIN);
     assert!(SEGMENT_SIZE_MIN <= SEGMENT_SIZE_DEFAULT && SEGMENT_SIZE_DEFAULT <= SEGMENT_SIZE_MAX);
     assert!(SEGMENT_SIZE_MAX <= u32::MAX as u64);
 };

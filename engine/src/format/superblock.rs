@@ -33,7 +33,8 @@
 //!    248     4  high_segment       with high_offset: latest end of the main stream
 //!    252     4  high_offset
 //!    256     4  high_fresh         bit n: segment high_frontier + 1 + n is all zeros
-//!    260     …  zeros
+//!    260     4  provisional        first segment of an unfinished checkpoint to discard, or 0
+//!    264     …  zeros
 //! ```
 //!
 //! The file holds two copies of 4096 bytes, and each write replaces one. All fields are in a copy's
@@ -57,7 +58,8 @@ const CIPHER_OFFSET: usize = START_OFFSET + 16;
 const CIPHER_AES_256_GCM: u8 = 1;
 const WRAP_OFFSET: usize = CIPHER_OFFSET + 8;
 const HIGH_WATER_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
-const FIELDS_SIZE: usize = HIGH_WATER_OFFSET + 16;
+const PROVISIONAL_OFFSET: usize = HIGH_WATER_OFFSET + 16;
+const FIELDS_SIZE: usize = PROVISIONAL_OFFSET + 4;
 
 const _: () = assert!(WRAP_OFFSET == 176 && HIGH_WATER_OFFSET == 244);
 const _: () = assert!(FIELDS_SIZE <= super::SECTOR_SIZE);
@@ -78,6 +80,8 @@ pub(crate) struct Superblock {
     pub(crate) wrap: Option<Wrap>,
     /// Present if the writer maintained a high-water mark.
     pub(crate) high_water: Option<HighWaterMark>,
+    /// Present while this segment and the later ones hold only an unfinished checkpoint.
+    pub(crate) provisional: Option<u32>,
 }
 
 /// An upper bound on what may have been written. Recovery need not read beyond it.
@@ -186,6 +190,7 @@ impl Superblock {
         put(copy, HIGH_WATER_OFFSET + 4, &high_water.segment.to_le_bytes());
         put(copy, HIGH_WATER_OFFSET + 8, &high_water.offset.to_le_bytes());
         put(copy, HIGH_WATER_OFFSET + 12, &high_water.fresh.to_le_bytes());
+        put(copy, PROVISIONAL_OFFSET, &self.provisional.unwrap_or(0).to_le_bytes());
         let checksum = crc32fast::hash(&block[4..]);
         put(block.front(FIELDS_SIZE), 0, &checksum.to_le_bytes());
         block
@@ -250,6 +255,7 @@ impl Superblock {
                 offset,
                 fresh,
             }),
+            provisional: Some(u32_at(copy, PROVISIONAL_OFFSET)).filter(|segment| *segment != 0),
         })
     }
 }
@@ -267,10 +273,16 @@ pub(crate) fn choose(file: &[u8]) -> Result<(Superblock, usize), SuperblockError
         return Err(SuperblockError::Format(format));
     }
     match copies {
-        [Ok(first), Ok(second)] if first.generation < second.generation => Ok((second, 2)),
-        [Ok(first), Ok(_)] => Ok((first, 2)),
+        [Ok(first), Ok(second)] => {
+            // Segments are discarded only if both copies agree, in case a write was lost.
+            let provisional = first.provisional.filter(|_| first.provisional == second.provisional);
+            let newer = if first.generation < second.generation { second } else { first };
+            Ok((Superblock { provisional, ..newer }, 2))
+        }
         // The high-water mark needs both copies: with only one, a lost write would go unnoticed.
-        [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => Ok((Superblock { high_water: None, ..copy }, 1)),
+        [Ok(copy), Err(_)] | [Err(_), Ok(copy)] => {
+            Ok((Superblock { high_water: None, provisional: None, ..copy }, 1))
+        }
         [Err(SuperblockError::Blank), Err(SuperblockError::Blank)] => Err(SuperblockError::Blank),
         [Err(_), Err(_)] => Err(SuperblockError::Damaged),
     }

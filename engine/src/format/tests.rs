@@ -88,6 +88,7 @@ fn superblock_encoding_matches_the_format_table() {
         start: Some(Start { segment: 5, offset: 8192, sequence: 4 }),
         wrap: None,
         high_water: None,
+        provisional: None,
     };
     let copy = superblock.encode();
     let mut expected = b"EVENKEEL\x03\x00\x01\x04".to_vec();
@@ -177,13 +178,15 @@ fn the_superblock_stores_the_wrapped_key_and_the_high_water_mark() {
             offset: 0x0707_0707,
             fresh: 0x0808_0808,
         }),
+        provisional: Some(0x0909_0909),
     };
     let mut copy = superblock.encode().to_vec();
     let mut expected = vec![1, 0, 0, 0, 0, 0, 0, 0];
-    for (byte, count) in [(1, 8), (2, 12), (3, 32), (4, 16), (5, 4), (6, 4), (7, 4), (8, 4)] {
+    for (byte, count) in [(1, 8), (2, 12), (3, 32), (4, 16), (5, 4), (6, 4), (7, 4), (8, 4), (9, 4)]
+    {
         expected.extend_from_slice(&vec![byte; count]);
     }
-    assert_eq!(copy[168..260], expected);
+    assert_eq!(copy[168..264], expected);
     assert_eq!(Superblock::decode(&copy), Ok(superblock.clone()));
     // An unknown cipher ID.
     copy[168] = 2;

@@ -8,7 +8,7 @@ use super::keyring::Keyring;
 use super::recovery::{Recovered, Recovery};
 use super::segments::{Segments, is_full};
 use super::write_buffer::{Cursor, WriteBuffer, WriterInfo};
-use super::{Engine, Opened, Options};
+use super::{Engine, Opened, Options, provisional};
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Disk, Operation};
 use crate::error::{AreaName, EngineError};
@@ -16,7 +16,7 @@ use crate::format::FORMAT;
 use crate::format::pack::Packer;
 use crate::format::superblock::{self, SUPER_SIZE, Superblock, SuperblockError, Tail};
 use crate::keys::{DirectoryKey, Encryption, Salt};
-use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_MAX, SEGMENT_SIZE_MIN};
+use crate::limits::{CHUNK_SIZE_MAX, SEGMENT_SIZE_AUTO, SEGMENT_SIZE_MAX, SEGMENT_SIZE_MIN};
 use crate::record::{Record, Replay, Sequence};
 use crate::{Identity, Location};
 
@@ -61,6 +61,7 @@ pub(super) async fn create(
         start: None,
         wrap,
         high_water: None,
+        provisional: None,
     };
     write_superblock(&mut disk_io, &mut superblock).await?;
     write_superblock(&mut disk_io, &mut superblock).await?;
@@ -102,13 +103,14 @@ async fn open_with(
             Area::Notes(_) => (), // Only the disk tier has tombstone files.
         }
     }
-    let superblock = match super_size {
+    let mut superblock = match super_size {
         Some(size) => read_superblock(&mut disk_io, size, !segments.is_empty()).await?,
         None if segments.is_empty() => return Err(EngineError::Empty),
         None => return Err(EngineError::Superblock { area: AreaName(Area::Super) }),
     };
     check_owner(&options, &superblock.identity)?;
     let keyring = Keyring::open(&superblock, options.encryption.as_ref())?;
+    provisional::discard(&mut disk_io, &mut superblock, &mut segments).await?;
     let readable = block_aligned(&segments).filter(|&(_, size)| size != 0).collect();
     let recovery = Recovery::new(&mut disk_io, &superblock, readable, keyring, replay);
     let mut recovered = recovery.run().await?;
@@ -190,7 +192,8 @@ async fn start_writing(
     let can_resume = cursor.segment <= recovered.used || cursor.offset == 0;
     // Do not continue in a segment larger than the configured size. Writes are refused a few
     // segments before the limit, so such a segment might never be filled or compacted.
-    let can_resume = can_resume && segments.size(cursor.segment) <= options.segment_size;
+    let can_resume = can_resume
+        && (segments.has_reserve() || segments.size(cursor.segment) <= options.segment_size);
     let resumes =
         recovered.clean && can_resume && (options.encryption.is_none() || recovered.used == 0);
     if !resumes && !planted(Bug::IncarnationReusedAfterCrash) {
@@ -217,7 +220,7 @@ async fn start_writing(
     superblock.high_water = Some(mark_ahead_of(cursor, 0, blank_last, &segments));
     write_superblock(&mut disk_io, &mut superblock).await?;
     write_superblock(&mut disk_io, &mut superblock).await?;
-    ensure_segment(&mut disk_io, options, &mut segments, cursor).await?;
+    ensure_segments(&mut disk_io, &mut segments, cursor).await?;
     let mut keyring = recovered.keyring;
     let salt: Option<Salt> = options.encryption.as_ref().map(|Encryption { seed, .. }| {
         seed.draw("salt", superblock.generation, superblock.incarnation)
@@ -241,29 +244,28 @@ async fn start_writing(
     Ok((Engine { replay_weight: recovered.weight, ..engine }, opened))
 }
 
-/// Creates the first segment to write to. If there is no space for it, the engine still opens, to
-/// serve reads.
-async fn ensure_segment(
+/// Creates the first segment to write to, and the reserve. If there is no space for them, the
+/// engine still opens, to serve reads.
+async fn ensure_segments(
     disk_io: &mut DiskIo,
-    options: &Options,
     segments: &mut Segments,
     cursor: Cursor,
 ) -> Result<(), EngineError> {
     let has_current =
         segments.exists(cursor.segment) && cursor.offset < segments.size(cursor.segment);
-    if has_current || segments.has_spare() {
-        return Ok(());
-    }
-    let segment = segments.next_number();
-    let size = options.segment_size;
-    if !segments.may_grow() {
-        segments.mark_exhausted(false);
-        return Ok(());
-    }
-    match disk_io.create(Area::Segment(segment), size).await {
-        Ok(()) => segments.add(segment),
-        Err(error) if is_full(&error) => segments.mark_exhausted(true),
-        Err(error) => return Err(EngineError::disk("create", Area::Segment(segment), error)),
+    while !segments.is_full()
+        && (!has_current && !segments.has_spare() || segments.is_reserve_short())
+    {
+        if !segments.may_grow() {
+            segments.mark_exhausted(false);
+            break;
+        }
+        let segment = segments.next_number();
+        match disk_io.create(Area::Segment(segment), segments.size_new()).await {
+            Ok(()) => segments.add(segment),
+            Err(error) if is_full(&error) => segments.mark_exhausted(true),
+            Err(error) => return Err(EngineError::disk("create", Area::Segment(segment), error)),
+        }
     }
     Ok(())
 }
@@ -305,7 +307,8 @@ pub(super) async fn read_superblock(
 fn check(options: &Options) -> Result<(), EngineError> {
     let Options { segment_size, log_size_max, chunk_size, .. } = *options;
     let invalid = |what, value, rule| Err(EngineError::Option { what, value, rule });
-    if !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&segment_size) {
+    let is_auto = segment_size == SEGMENT_SIZE_AUTO && log_size_max == 0;
+    if !is_auto && !(SEGMENT_SIZE_MIN..=SEGMENT_SIZE_MAX).contains(&segment_size) {
         return invalid("segment_size", segment_size, "8 KiB to 1 GiB");
     }
     if !segment_size.is_multiple_of(BLOCK_SIZE as u64) {

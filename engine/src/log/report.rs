@@ -14,7 +14,7 @@ use crate::record::Sequence;
 /// Configuration of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Size of new segments in bytes, a multiple of 4096.
+    /// Size of new segments in bytes, a multiple of 4096, or `limits::SEGMENT_SIZE_AUTO`.
     pub segment_size: u64,
     /// Open the log even if acknowledged data is corrupt. `Opened::damaged` lists the ranges.
     pub serve_with_holes: bool,

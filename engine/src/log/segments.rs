@@ -16,21 +16,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use super::reserve::Reserve;
 use crate::buggify::{BuggifyPoint, buggify};
 use crate::bugs::{Bug, planted};
-use crate::compaction::{HEADROOM_DELETE_SEGMENTS, HEADROOM_LOW_SEGMENTS, SEGMENT_COUNT_MIN};
+use crate::compaction::HEADROOM_LOW_SEGMENTS;
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
 use crate::error::EngineError;
+use crate::limits::{SEGMENT_SIZE_AUTO, SEGMENT_SIZE_AUTO_MIN};
 
+mod capacity;
 #[cfg(test)]
 mod tests;
 
 /// Without a size limit, the log keeps this many free files or an eighth of its segment count,
 /// whichever is larger. Further free files are removed.
 const FREE_COUNT_MIN: usize = 4;
-/// Maximum number of preallocated reserve segments; the log keeps one per two in use. The disk can
-/// fill up before the log reaches its limit, and compaction then needs the reserve to reclaim
-/// space.
+/// Maximum number of preallocated segments with a fixed segment size; the log keeps one per two in
+/// use. The disk can fill up before the log reaches its limit, and compaction then needs them.
 const RESERVE_COUNT_MAX: u64 = HEADROOM_LOW_SEGMENTS;
 /// Number of `tick` calls between retries on a full disk. Creating a file on a nearly full disk is
 /// expensive.
@@ -60,6 +62,8 @@ pub(super) struct Segments {
     /// The highest allocated segment number.
     frontier: u32,
     size_new: u64,
+    /// Present with `SEGMENT_SIZE_AUTO`. It then determines `size_new`.
+    reserve: Option<Reserve>,
     /// The configured size limit in bytes, or 0 for none.
     size_max: u64,
     /// The effective limit. It exceeds `size_max` while extra space is granted for compaction.
@@ -115,6 +119,9 @@ impl Segments {
         size_max: u64,
     ) -> Segments {
         let bytes = sizes.values().sum();
+        let newest = sizes.values().next_back().copied().unwrap_or(0);
+        let reserve = (size_new == SEGMENT_SIZE_AUTO).then(|| Reserve::new(bytes, newest));
+        let size_new = reserve.as_ref().map_or(size_new, Reserve::segment_size);
         // A free file counts as free space. A file of another size must be removed and recreated,
         // so the limit must allow for that.
         let has_other_size = size_max != 0 && sizes.values().any(|size| *size != size_new);
@@ -133,6 +140,7 @@ impl Segments {
             cold_segments: BTreeSet::new(),
             free: BTreeMap::new(),
             size_new,
+            reserve,
             size_max,
             size_limit: if has_other_size { size_max.max(bytes) } else { size_max },
             reserved: 0,
@@ -152,14 +160,24 @@ impl Segments {
         self.sizes.contains_key(&segment)
     }
 
-    /// Returns the size of a segment, or the size that it will be created with.
+    /// Returns the size of a segment, or a lower bound if its file does not exist yet.
     pub(super) fn size(&self, segment: u32) -> u64 {
-        self.sizes.get(&segment).copied().unwrap_or(self.size_new)
+        self.sizes.get(&segment).copied().unwrap_or(self.size_min())
     }
 
-    /// Returns the size of new segments in bytes, a lower bound for any segment that is written to.
-    pub(super) fn size_min(&self) -> u64 {
+    /// Returns the size of new files in bytes.
+    pub(super) fn size_new(&self) -> u64 {
         self.size_new
+    }
+
+    /// Returns a lower bound for the size of any segment that is written to, in bytes.
+    pub(super) fn size_min(&self) -> u64 {
+        if self.has_reserve() { SEGMENT_SIZE_AUTO_MIN } else { self.size_new }
+    }
+
+    /// Returns whether a file of this size may become a new segment.
+    fn is_usable(&self, size: u64) -> bool {
+        (self.size_min()..=self.size_new).contains(&size)
     }
 
     /// Returns the incarnation that wrote the segment.
@@ -225,83 +243,6 @@ impl Segments {
         self.is_exhausted
     }
 
-    /// Returns the bytes in unallocated segments and in segments that can still be created, or
-    /// `u64::MAX` if no limit is known.
-    pub(super) fn free_space(&self) -> u64 {
-        if self.size_max == 0 && !self.is_exhausted {
-            return u64::MAX;
-        }
-        self.free_space_within(self.size_limit)
-    }
-
-    fn free_space_within(&self, limit: u64) -> u64 {
-        let spare: u64 = self.spares().map(|(_, size)| size).sum();
-        let free = self.free.len() as u64 * self.size_new;
-        let new = if self.is_exhausted { 0 } else { limit.saturating_sub(self.bytes()) };
-        let missing = self.missing_files.len() as u64 * self.size_new;
-        (spare + free + new / self.size_new * self.size_new).saturating_sub(missing)
-    }
-
-    /// Returns the number of bytes by which the configured limit is currently raised.
-    pub(super) fn excess(&self) -> u64 {
-        self.size_limit - self.size_max
-    }
-
-    /// Raises the limit if that is needed to leave compaction enough space, plus `reserved` bytes
-    /// for the next checkpoint. Call it after opening the log and when compaction cannot proceed
-    /// otherwise. Each crash leaves a nearly empty segment, so without this a series of crashes
-    /// could leave no space to compact with.
-    pub(super) fn exceed_limit(&mut self, reserved: u64) {
-        self.idle = None;
-        self.reserved = reserved;
-        let least = HEADROOM_DELETE_SEGMENTS * self.size_new + reserved;
-        let works = self.works_with_limit();
-        // Count the space that the limit allows, ignoring earlier failures.
-        let mut is_exhausted = std::mem::take(&mut self.is_exhausted);
-        let free_space = self.free_space_within(self.size_limit);
-        if works && free_space < least {
-            let shortfall = (least - free_space).next_multiple_of(self.size_new);
-            self.size_limit = self.size_limit.max(self.bytes()) + shortfall;
-            // If only the limit was reached, the next append must see the new space.
-            is_exhausted &= self.is_disk_full;
-            self.retry |= is_exhausted;
-        }
-        self.is_exhausted = is_exhausted;
-    }
-
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.is_disk_full
-    }
-
-    pub(super) fn may_exceed_limit(&self) -> bool {
-        self.works_with_limit() && !self.is_disk_full
-    }
-
-    fn works_with_limit(&self) -> bool {
-        SEGMENT_COUNT_MIN * self.size_new <= self.size_max
-    }
-
-    /// Releases the reservation once the checkpoint is written.
-    pub(super) fn release_reservation(&mut self) {
-        self.idle = None;
-        self.reserved = 0;
-    }
-
-    /// Lowers a raised limit as far as enough free space remains.
-    fn lower_limit(&mut self) {
-        if self.size_limit <= self.size_max {
-            return;
-        }
-        let lower = self.size_max.max(self.bytes());
-        let enough = HEADROOM_LOW_SEGMENTS * self.size_new + self.reserved;
-        if lower < self.size_limit && enough <= self.free_space_within(lower) {
-            self.size_limit = lower;
-            // If no file may be created, nothing could show that the disk has space again, so clear
-            // the flag.
-            self.is_disk_full &= self.may_grow();
-        }
-    }
-
     /// Allocates a segment for `incarnation`. Its file exists or will be provided by `work`.
     ///
     /// # Errors
@@ -311,7 +252,7 @@ impl Segments {
         let spare = self.spares().next();
         let segment = match spare {
             Some((segment, _)) => segment,
-            None if self.free_space() < self.size_new => {
+            None if self.usable_space() < self.size_min() => {
                 let limited = !self.may_grow();
                 self.awaited = true;
                 self.is_exhausted |= limited;
@@ -395,6 +336,8 @@ impl Segments {
             self.removing = None;
             result?;
             self.forget_free(segment);
+            // The reserve may need the space, so take it before another program does.
+            self.retry |= self.is_exhausted && self.has_reserve();
             return Ok(());
         }
         let preparing = self.preparing.take().expect("one segment is prepared at a time");
@@ -472,7 +415,7 @@ impl Segments {
     /// creation or a configuration change. Any record must fit into any segment, and free space is
     /// counted in segments.
     pub(super) fn release_wrong_size(&mut self) {
-        let wrong_size = self.spares().filter(|(_, size)| *size != self.size_new);
+        let wrong_size = self.spares().filter(|(_, size)| !self.is_usable(*size));
         let wrong_size: Vec<u32> = wrong_size.map(|(segment, _)| segment).collect();
         wrong_size.into_iter().for_each(|segment| self.release(segment));
     }
@@ -551,7 +494,7 @@ impl Segments {
         let free = self
             .free
             .iter()
-            .find(|(free, size)| self.size_new == **size && self.removing != Some(**free));
+            .find(|(free, size)| self.is_usable(**size) && self.removing != Some(**free));
         if let Some((&free, &size)) = free.filter(|_| !self.rename_failed || self.retry) {
             return Some(Preparation { segment, size, from: Some(free), step: Step::Naming });
         }
@@ -567,6 +510,9 @@ impl Segments {
     /// Returns whether another reserve file should be created. Space granted beyond the limit is
     /// not used for the reserve.
     fn wants_reserve(&self) -> bool {
+        if let Some(reserve) = &self.reserve {
+            return !self.is_preallocated(reserve.target());
+        }
         let wanted = (self.incarnations.len() / 2).min(RESERVE_COUNT_MAX as usize);
         let is_allowed = self.size_max == 0 || self.bytes() + self.size_new <= self.size_max;
         let spares = || self.sizes.keys().rev().take_while(|&&segment| self.frontier < segment);
@@ -583,10 +529,10 @@ impl Segments {
         let count_max = FREE_COUNT_MIN.max(self.sizes.len() / 8);
         let enough = (HEADROOM_LOW_SEGMENTS + 1) * self.size_new;
         let too_many = match self.size_max {
-            0 => count_max < self.free.len(),
+            0 => count_max < self.free.len() && self.can_spare_a_file(),
             max => max < self.bytes() && enough <= self.free_space_within(self.bytes()),
         };
-        free.find(|(_, size)| too_many || **size != self.size_new).map(|(&free, _)| free)
+        free.find(|(_, size)| too_many || !self.is_usable(**size)).map(|(&free, _)| free)
     }
 }
 

@@ -7,6 +7,7 @@ use crate::disk::BLOCK_SIZE;
 use crate::error::EngineError;
 use crate::limits::{CHUNK_HEADER_SIZE, COLD_PENDING_SIZE_MAX};
 use crate::record::Sequence;
+use crate::store::Store;
 
 /// A position between two records of the main stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,9 +64,39 @@ impl Engine {
     /// Returns the number of bytes that can still be appended, including headers and padding, or
     /// `u64::MAX` if no limit is known.
     pub fn free_space(&self) -> u64 {
+        self.segments.free_space().saturating_add(self.main_free_space())
+    }
+
+    /// Returns the most that `free_space` can be after `grant_space`.
+    pub(crate) fn free_space_max(&self) -> u64 {
+        match self.segments.has_reserve() {
+            true => self.segments.usable_space().saturating_add(self.main_free_space()),
+            false => u64::MAX,
+        }
+    }
+
+    fn main_free_space(&self) -> u64 {
         let cursor = self.log.write_buffer.cursor();
-        let rest = self.segments.size(cursor.segment).saturating_sub(cursor.offset);
-        self.segments.free_space().saturating_add(rest)
+        self.segments.size(cursor.segment).saturating_sub(cursor.offset)
+    }
+
+    /// Returns whether the device is full and the log writes to its reserve. Only a log with
+    /// `SEGMENT_SIZE_AUTO` has one.
+    pub fn is_using_reserve(&self) -> bool {
+        self.segments.has_reserve() && self.segments.is_full()
+    }
+
+    /// Returns whether writes have outrun the creation of files. Optional appends must then wait,
+    /// or the reserve would be gone when the device turns out to be full.
+    pub fn is_reserve_short(&self) -> bool {
+        self.segments.is_reserve_short()
+    }
+
+    /// Sizes the reserve so that, on a full device, compaction can rewrite the index of `store` and
+    /// a restart can append `restart_bytes`.
+    pub fn size_reserve(&mut self, store: &Store, restart_bytes: u64) {
+        let live = store.live_total();
+        self.segments.size_reserve(live.index_bytes.min(live.bytes), restart_bytes);
     }
 
     /// Returns the unused bytes of the cold stream's current segment. `free_space` excludes them,
@@ -86,14 +117,16 @@ impl Engine {
         if !self.segments.is_disk_full() {
             return false;
         }
-        let segment = self.segment_size();
+        let segment = self.segments.size_min();
         let take = |free_space: u64, size: u32| {
             // Add the record's share of the chunk overhead. A record cannot span segments.
             let added = (size as usize).min(BLOCK_SIZE + CHUNK_HEADER_SIZE) as u64;
             let (size, rest) = ((u64::from(size) + added).min(segment), free_space % segment);
             free_space.checked_sub(if size <= rest { size } else { rest + size })
         };
-        sizes.try_fold(self.free_space(), take).is_none()
+        sizes
+            .try_fold(self.segments.usable_space().saturating_add(self.main_free_space()), take)
+            .is_none()
     }
 
     /// Reserves `reserved` bytes for the next checkpoint, raising the size limit if necessary until
@@ -103,8 +136,13 @@ impl Engine {
         self.segments.exceed_limit(reserved);
     }
 
-    /// Returns whether space can be granted beyond the size limit, which is not the case on a full
-    /// disk.
+    /// Grants the part of the reserve that deletes may use.
+    pub fn grant_space_for_deletes(&mut self) {
+        self.segments.grant_for_deletes();
+    }
+
+    /// Returns whether space can be granted: from the reserve, or beyond the size limit unless the
+    /// disk is full.
     pub fn may_exceed_limit(&self) -> bool {
         self.segments.may_exceed_limit()
     }
@@ -190,7 +228,7 @@ impl Engine {
 
     /// Returns the size of a new segment, in bytes.
     pub fn segment_size(&self) -> u64 {
-        self.segments.size_min()
+        self.segments.size_new()
     }
 
     /// Releases the segments before the start of replay that are not `needed`. Call it once, after

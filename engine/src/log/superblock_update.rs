@@ -49,7 +49,7 @@ impl Engine {
         if self.failed {
             return;
         }
-        let new = self.superblock.durable_upto < self.log.durable;
+        let new = self.superblock.durable_upto < self.durable_upto();
         if (new || self.rewrite_superblock)
             && self.log.write_buffer.is_idle()
             && self.superblock_update.is_none()
@@ -60,8 +60,9 @@ impl Engine {
             self.write_super();
             self.wake();
         }
+        let has_new_target = self.segments.adjust_reserve();
         self.segments.tick();
-        if self.segments.is_full() {
+        if self.segments.is_full() || has_new_target {
             self.wake();
         }
     }
@@ -108,6 +109,7 @@ impl Engine {
             durable || planted(Bug::CheckpointAheadOfLog)
         };
         if let Some(Checkpoint { start, victims, .. }) = self.checkpoint.take_if(is_durable) {
+            self.superblock.provisional = None;
             self.superblock.start = Some(Start {
                 segment: start.segment,
                 offset: start.offset,
@@ -126,6 +128,7 @@ impl Engine {
                 self.log.durable == self.log.write_buffer.cursor().sequence,
                 "nothing is left to flush"
             );
+            self.superblock.provisional = None;
             self.superblock.tail = Some(recovery::tail_of(self.log.write_buffer.cursor()));
             self.superblock_update = Some((SuperblockUpdate::Close, COPIES));
             self.write_super();
@@ -160,9 +163,17 @@ impl Engine {
         }
     }
 
+    /// Returns the `durable_upto` of the next superblock generation.
+    fn durable_upto(&self) -> u64 {
+        match self.superblock.provisional {
+            Some(_) => self.superblock.durable_upto,
+            None => self.superblock.durable_upto.max(self.log.durable),
+        }
+    }
+
     /// Submits the write of the next superblock generation.
     fn write_super(&mut self) {
-        self.superblock.durable_upto = self.superblock.durable_upto.max(self.log.durable);
+        self.superblock.durable_upto = self.durable_upto();
         self.superblock.high_water = Some(self.next_high_water());
         self.superblock.generation += 1;
         let memory = self.super_buffer.take().unwrap_or_else(|| Buffer::zeroed(BLOCK_SIZE));

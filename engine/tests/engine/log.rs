@@ -5,5 +5,6 @@ mod directory;
 mod fault_injection;
 mod faults;
 mod formats;
+mod full_device;
 mod transient_reads;
 mod write_amplification;

@@ -1,7 +1,8 @@
 //! Tests of a node at its disk limit: it rejects writes, serves reads and reclaims space.
 
 use std::fs;
-use std::process::Child;
+use std::path::PathBuf;
+use std::process::{Child, Command};
 
 use crate::binary::{TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
@@ -87,8 +88,63 @@ fn a_full_disk_rejects_writes_serves_reads_and_reclaims_space() {
     stop(node);
 }
 
-/// A limit can be added to an existing data directory, even if its segments are as large as the
-/// limit. The node must then accept overwrites of 1.5 times the limit.
+/// A small file system in memory, unmounted on drop.
+struct Mount(PathBuf);
+
+impl Mount {
+    /// Returns `None` without the permission to mount.
+    fn new(path: PathBuf, size: &str) -> Option<Mount> {
+        fs::create_dir_all(&path).unwrap();
+        let options = format!("size={size},mode=700");
+        let mut mount = Command::new("mount");
+        let output = mount.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&path).output();
+        output.is_ok_and(|output| output.status.success()).then(|| Mount(path))
+    }
+}
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        let _ignored = Command::new("umount").arg("--lazy").arg(&self.0).output();
+    }
+}
+
+/// Without a limit, the device is the limit. There are more crashes than segments in the reserve.
+#[test]
+#[expect(clippy::print_stdout, reason = "a skipped test prints a line")]
+fn a_full_device_survives_crashes_and_deletes_make_room() {
+    let temp = TempDir::new();
+    let Some(_mount) = Mount::new(temp.path.join("data"), "64m") else {
+        return println!("skipped: cannot mount a file system");
+    };
+    let port = free_ports(1);
+    let mut node = serve(&temp, port, &[]);
+    wait_until_serving(port);
+    let mut resp = Resp::connect(port).unwrap();
+    let count = (0..700).take_while(|number| set(&mut resp, *number) == ok()).count() as u64;
+    assert!((100..700).contains(&count), "full after {count} values of 100 kB");
+    for _ in 0..14 {
+        node.kill().unwrap();
+        node.wait().unwrap();
+        node = serve(&temp, port, &[]);
+        wait_until("the node serves reads", || {
+            let size = Resp::connect(port).and_then(|mut resp| resp.call(&[b"DBSIZE"]));
+            matches!(size, Ok(Reply::Integer(_)))
+        });
+    }
+    let mut resp = Resp::connect(port).unwrap();
+    check(&mut resp, 0..count);
+    for number in (0..count).step_by(2) {
+        let delete = format!("DEL key-{number}");
+        wait_until("a key is deleted", || matches!(resp.ask(&delete), Reply::Integer(_)));
+    }
+    for number in count..count + count / 4 {
+        wait_until("a write succeeds again", || set(&mut resp, number) == ok());
+    }
+    stop(node);
+}
+
+/// A limit can be added to an existing data directory. The node must then accept overwrites of 1.5
+/// times the limit.
 #[test]
 fn a_disk_limit_added_later_does_not_block_writes_permanently() {
     let temp = TempDir::new();

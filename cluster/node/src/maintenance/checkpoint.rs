@@ -91,6 +91,11 @@ impl Checkpointer {
     /// Takes a checkpoint of all groups, and waits until it is in effect.
     pub(crate) async fn checkpoint(&self, plan: Plan) {
         self.wait_for_quiet().await;
+        self.checkpoint_now(plan).await;
+    }
+
+    /// Like `checkpoint`, without waiting for unapplied entries or incoming snapshots.
+    pub(super) async fn checkpoint_now(&self, plan: Plan) {
         if self.context.is_stopping() {
             return;
         }
@@ -248,6 +253,7 @@ impl Checkpointer {
         if self.storage.engine().device_lacks_space_for(sizes.chain(group.unapplied().sizes())) {
             return None; // The pages may have used the last free segment.
         }
+        self.storage.clear_uncommitted(number);
         let mut upto = None;
         for (index, part) in (0..).zip(&parts) {
             let part =

@@ -39,6 +39,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of polls for pins on retired segments to be released.
 const PIN_POLLS_MAX: u32 = 200;
 
+/// Segments granted for the copies of the first cycle after a restart.
+const RESTART_MOVE_SEGMENTS: u64 = 2;
+
 /// Frees space in the log.
 pub(crate) struct Compactor {
     context: Rc<NodeContext>,
@@ -87,6 +90,7 @@ impl Compactor {
             if self.context.is_stopping() {
                 return;
             }
+            self.quota.size_reserve();
             let corrupt_segments = self.storage.damage().corrupt_segments();
             let plan = self.snapshot_receiver.plan_compaction(&corrupt_segments).or_else(|| {
                 let (engine, store) = (self.storage.engine(), self.storage.store());
@@ -95,6 +99,7 @@ impl Compactor {
             let plan = match plan {
                 Some(plan) => plan,
                 None if self.storage.is_checkpoint_requested() => self.repair_plan(),
+                None if self.quota.is_pressed_by_uncommitted() => Plan::default(),
                 None => {
                     self.quota.set_exhausted(self.quota.is_low_on_space());
                     self.shorten_replay().await;
@@ -107,6 +112,30 @@ impl Compactor {
             self.quota.set_exhausted(EXHAUSTED_AFTER_PAUSE < pause);
             has_cycled = true;
         }
+    }
+
+    /// On a full device, regains the segments that the last stop left partly unused. A crash during
+    /// this cycle uses no space, so no number of crashes exhausts the reserve.
+    ///
+    /// Call it when all shards are loaded and before any other task runs: the cycle's records are
+    /// provisional, so nothing else may be appended.
+    pub(crate) async fn reclaim_before_start(&self) {
+        if !self.storage.engine().is_using_reserve() || self.storage.loading().count() != 0 {
+            return;
+        }
+        self.quota.size_reserve();
+        if !self.quota.is_low_on_space() || self.storage.engine().has_appended() {
+            return;
+        }
+        let Some(plan) = self.plan_after_restart() else { return };
+        let cycle = async {
+            self.log_cycle("started", &plan.victims);
+            self.evacuate_all(&plan.victims).await;
+            self.checkpointer.checkpoint_now(plan).await;
+            self.log_cycle("finished", &[]);
+        };
+        runtime::either(cycle, self.storage.drive_engine()).await;
+        self.quota.grant_checkpoint_space();
     }
 
     /// Fills in this module's fields of the node's status.
@@ -128,14 +157,7 @@ impl Compactor {
         ));
         self.quota.grant(&plan);
         self.log_cycle("started", &plan.victims);
-        for &victim in &plan.victims {
-            if !self.evacuate(victim).await {
-                break; // The checkpoint keeps victims that are not empty.
-            }
-            if self.storage.holds_live_bytes(victim) {
-                self.storage.damage().suspect(victim); // Some data could not be copied.
-            }
-        }
+        self.evacuate_all(&plan.victims).await;
         if self.context.is_stopping() {
             return None; // Nothing may be appended while the log is closing.
         }
@@ -262,6 +284,35 @@ impl Compactor {
         );
     }
 
+    /// Grants the reserve and plans the first cycle after a restart. Returns `None` if not even its
+    /// checkpoint fits.
+    fn plan_after_restart(&self) -> Option<Plan> {
+        let (mut engine, store) = (self.storage.engine_mut(), self.storage.store());
+        let (segment, reserved) = (engine.segment_size(), self.quota.reserved_bytes());
+        let checkpoint = compaction::checkpoint_size(&store, reserved, segment);
+        let grant = checkpoint + RESTART_MOVE_SEGMENTS * segment;
+        engine.grant_space(grant);
+        // Each stream starts a segment, which also holds a small checkpoint. The size of the
+        // checkpoint counts the unapplied entries twice, to be safe.
+        if engine.free_space() < 2 * segment + (checkpoint - reserved).saturating_sub(segment / 2) {
+            return None;
+        }
+        engine.begin_provisional();
+        let victims = compaction::victims_after_restart(&engine, &store, reserved);
+        Some(Plan { victims, grant, ..Plan::default() })
+    }
+
+    async fn evacuate_all(&self, victims: &[u32]) {
+        for &victim in victims {
+            if !self.evacuate(victim).await {
+                break; // The checkpoint keeps victims that are not empty.
+            }
+            if self.storage.holds_live_bytes(victim) {
+                self.storage.damage().suspect(victim); // Some data could not be copied.
+            }
+        }
+    }
+
     /// Copies the live data out of a segment. Returns `false` if it had to stop early, for lack of
     /// space or on shutdown.
     async fn evacuate(&self, victim: u32) -> bool {
@@ -279,6 +330,10 @@ impl Compactor {
                     compaction::HEADROOM_MOVE_SEGMENTS * self.storage.engine().segment_size();
                 if self.quota.headroom().to_move < headroom_min || self.context.is_stopping() {
                     return false;
+                }
+                if self.storage.engine().is_reserve_short() {
+                    runtime::sleep(POLL_INTERVAL).await;
+                    continue;
                 }
                 match self.relocate(&piece) {
                     Ok(bytes) => {

@@ -8,6 +8,7 @@
 //! | `checkpoint` | checkpoint requests |
 //! | `damage` | segments that may be corrupt |
 //! | `loading` | shards that are not loaded yet after a restart |
+//! | `uncommitted` | entries that a restart would append again |
 //!
 //! The engine reports completed I/O as events. `Storage::complete` passes each event to the task
 //! that waits for it.
@@ -16,6 +17,7 @@ use crate::error::FatalError;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_core::consensus::{LogIndex, Micros};
 use evenkeel_engine::limits::PENDING_SIZE_MAX;
@@ -29,6 +31,7 @@ use tokio::sync::oneshot;
 use self::checkpoint::CheckpointFlags;
 use self::damage::Damage;
 use self::read::ReadSender;
+use self::uncommitted::Uncommitted;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, now};
 use crate::diagnostics::counters::{Throttle, quantiles};
@@ -44,6 +47,10 @@ mod key_spill;
 mod loading;
 mod quota;
 mod read;
+mod uncommitted;
+
+/// Interval at which `drive_engine` ticks an idle engine.
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Total size of the unapplied entries of all groups, in bytes.
 pub(crate) type UnappliedBytes = Rc<Cell<u64>>;
@@ -57,6 +64,7 @@ pub(crate) struct Storage {
     loading: Loading,
     damage: Damage,
     unapplied_bytes: UnappliedBytes,
+    uncommitted: RefCell<Uncommitted>,
     durable_waiters: RefCell<Vec<(Sequence, oneshot::Sender<()>)>>,
     /// When the disk last completed a flush.
     last_flush: Cell<Micros>,
@@ -88,6 +96,7 @@ impl Storage {
             loading,
             damage: Damage::default(),
             unapplied_bytes: UnappliedBytes::default(),
+            uncommitted: RefCell::default(),
             durable_waiters: RefCell::default(),
             last_flush: Cell::default(),
             last_read: Cell::default(),
@@ -104,7 +113,10 @@ impl Storage {
     /// longer provide the durability that consensus relies on.
     pub(crate) fn append(&self, record: &Record<'_>) -> (Sequence, evenkeel_engine::Location) {
         match self.engine_mut().append(record) {
-            Ok(appended) => appended,
+            Ok((sequence, location)) => {
+                self.uncommitted.borrow_mut().note(record, location.size);
+                (sequence, location)
+            }
             Err(error) => runtime::process::fail_with(FatalError::Append(error)),
         }
     }
@@ -125,9 +137,10 @@ impl Storage {
     }
 
     /// Returns whether the write backlog is so large that optional appends must wait. Otherwise the
-    /// engine could refuse a mandatory append, which terminates the process.
+    /// engine could refuse a mandatory append, which terminates the process, or use up its reserve.
     pub(crate) fn is_backlogged(&self) -> bool {
-        PENDING_SIZE_MAX / 2 < self.engine().pending_bytes()
+        let engine = self.engine();
+        PENDING_SIZE_MAX / 2 < engine.pending_bytes() || engine.is_reserve_short()
     }
 
     pub(crate) fn engine(&self) -> Ref<'_, Engine> {
@@ -157,6 +170,16 @@ impl Storage {
     /// Returns the total size of the unapplied entries of all groups, in bytes.
     pub(crate) fn unapplied_bytes(&self) -> u64 {
         self.unapplied_bytes.get()
+    }
+
+    /// Returns the total size of the entries that a restart would append again, in bytes.
+    pub(crate) fn uncommitted_bytes(&self) -> u64 {
+        self.uncommitted.borrow().bytes().max(self.unapplied_bytes())
+    }
+
+    /// Notes that a checkpoint supersedes the entries that a group has appended so far.
+    pub(crate) fn clear_uncommitted(&self, group: u32) {
+        self.uncommitted.borrow_mut().clear(group);
     }
 
     /// Returns the counter behind `unapplied_bytes`, which each group keeps up to date.
@@ -211,6 +234,23 @@ impl Storage {
             }
         }
         true
+    }
+
+    /// Drives the engine before the node's tasks run. No consensus group learns of the flushes.
+    pub(crate) async fn drive_engine(&self) {
+        let mut events = Vec::new();
+        loop {
+            let polled =
+                std::future::poll_fn(|context| self.engine_mut().poll(context, &mut events));
+            match runtime::timeout(TICK_INTERVAL, polled).await {
+                Ok(Ok(())) => (),
+                Ok(Err(error)) => runtime::process::fail_with(FatalError::Disk(error)),
+                Err(_) => self.engine_mut().tick(),
+            }
+            for event in events.drain(..) {
+                self.complete(event, |_| ());
+            }
+        }
     }
 
     /// Begins to close the log. The receiver completes when everything appended is durable.

@@ -84,6 +84,20 @@ impl Quota {
         }
     }
 
+    /// Adapts the log's reserve for a full device to the current data.
+    pub(crate) fn size_reserve(&self) {
+        // A restart appends uncommitted entries twice: for its checkpoint and for the election.
+        let restart_bytes = 2 * self.storage.uncommitted_bytes();
+        self.storage.engine_mut().size_reserve(&self.storage.store(), restart_bytes);
+    }
+
+    /// Returns whether a checkpoint would free part of the reserve by recording commits.
+    pub(crate) fn is_pressed_by_uncommitted(&self) -> bool {
+        let applied = self.storage.uncommitted_bytes() - self.storage.unapplied_bytes();
+        let engine = self.storage.engine();
+        engine.is_using_reserve() && engine.segment_size() <= 2 * applied && self.is_low_on_space()
+    }
+
     /// Returns whether puts will soon be refused.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.headroom().to_put
@@ -93,6 +107,12 @@ impl Quota {
     /// Checks whether a write may be proposed now, and returns `None` if so. `puts` is true if the
     /// write stores a value and false if it only deletes.
     pub(crate) fn check_write(&self, puts: bool) -> Option<WriteRefusal> {
+        if self.storage.engine().is_using_reserve() {
+            self.size_reserve();
+            if !puts && self.is_out_of_space() {
+                self.storage.engine_mut().grant_space_for_deletes();
+            }
+        }
         let has_space = if puts { self.has_space_for_put() } else { !self.is_out_of_space() };
         if has_space && puts {
             self.no_space_since_us.set(None);

@@ -57,6 +57,7 @@ impl LogBuilder {
                 start: None,
                 wrap: None,
                 high_water: None,
+                provisional: None,
             },
             writer: WriterInfo {
                 cluster,

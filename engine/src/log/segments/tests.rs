@@ -1,4 +1,5 @@
 use super::*;
+use crate::compaction::HEADROOM_DELETE_SEGMENTS;
 
 /// Segment size in bytes.
 const SIZE: u64 = 100;
