@@ -2,6 +2,8 @@
 //! they are checked against.
 
 pub mod flushdb;
+#[cfg(madsim)]
+pub(crate) mod full_device;
 pub mod history;
 pub mod history_text;
 pub mod invariants;

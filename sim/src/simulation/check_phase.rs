@@ -10,7 +10,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use super::{Host, World, world};
-use crate::checkers::{log_reader, replicas, scrub, topology};
+use crate::checkers::{full_device, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
 use crate::workloads::{clients, flushdb, ranges};
@@ -32,6 +32,7 @@ const RUNS_PER_LOG_CHECK: u64 = 8;
 
 /// Runs the check phase, from healing to the verdict.
 pub(super) async fn finish(world: &Rc<World>) {
+    full_device::check(world).await;
     injector::heal(world);
     check_guarantees(world);
     let answered = world.history.borrow().answered();

@@ -287,7 +287,7 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
 fn segment_size(disk_bytes_max: u64, count: u64) -> u64 {
     let default_size = evenkeel_engine::Options::default().segment_size;
     if disk_bytes_max == 0 {
-        return default_size;
+        return evenkeel_engine::limits::SEGMENT_SIZE_AUTO;
     }
     let share = (disk_bytes_max / count).max(1);
     let power = 1 << share.ilog2();

@@ -100,6 +100,9 @@ impl Node {
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;
+            if damaged.is_empty() {
+                node.compactor.reclaim_before_start().await;
+            }
         }
         if let Some(cache_disk) = cache_disk {
             node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
