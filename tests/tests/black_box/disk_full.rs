@@ -110,7 +110,6 @@ impl Drop for Mount {
 
 /// Without a limit, the device is the limit. There are more crashes than segments in the reserve.
 #[test]
-#[expect(clippy::print_stdout, reason = "a skipped test prints a line")]
 fn a_full_device_survives_crashes_and_deletes_make_room() {
     let temp = TempDir::new();
     let Some(_mount) = Mount::new(temp.path.join("data"), "64m") else {

@@ -21,10 +21,11 @@ fn state(payload: &[u8]) -> Record<'_> {
 /// Returns a crashed log with some records and spare files, and the number of its records.
 fn crashed_log(encoding: Encoding) -> (MemoryDisk, usize) {
     let disk = MemoryDisk::new();
-    let (engine, ..) = open(&disk, options(encoding)).unwrap().unwrap();
+    let (engine, ..) =
+        open(&disk, options(encoding)).expect("the disk has power").expect("an empty disk");
     let (mut run, mut random) = (Run::new(engine, History::default()), Random::new(1));
     while run.engine.log_segment() < 8 {
-        run.work(&mut random, 1).unwrap();
+        run.work(&mut random, 1).expect("no disk faults");
     }
     (disk.process_killed(), run.history.log.len())
 }
@@ -33,34 +34,34 @@ fn crashed_log(encoding: Encoding) -> (MemoryDisk, usize) {
 fn write_provisional(engine: &mut Engine, commits: bool) {
     assert!(engine.begin_provisional(), "there is a segment to write to");
     let start = engine.mark();
-    let (cold_upto, _) = engine.append_cold(&state(&[1; 9_000])).unwrap();
-    engine.append_cold(&state(&[1; 9_000])).unwrap();
+    let (cold_upto, _) = engine.append_cold(&state(&[1; 9_000])).expect("free space");
+    engine.append_cold(&state(&[1; 9_000])).expect("free space");
     let mut upto = Sequence(0);
     for _ in 0..3 {
-        upto = engine.append(&state(b"checkpoint")).unwrap().0;
-        settle(engine).unwrap();
+        upto = engine.append(&state(b"checkpoint")).expect("free space").0;
+        settle(engine).expect("no disk faults");
         engine.tick();
     }
     if commits {
         let victims = Vec::new();
         engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: cold_upto, victims });
     }
-    settle(engine).unwrap();
+    settle(engine).expect("no disk faults");
 }
 
 #[test]
 fn deletes_make_room_after_another_program_fills_the_device_of_a_new_log() {
-    let mut log = ManagedLog::new(SEGMENT_SIZE_AUTO, 0, false, |key| u16::from(key[1]));
+    let mut log = ManagedLog::new(SEGMENT_SIZE_AUTO, 0, false, |key| u16::from(key[0]));
     settle(&mut log.engine).unwrap();
     log.disk.limit_space(Some(size_of(&log.disk)));
     let put = |log: &mut ManagedLog, key: u16| {
         log.maintain();
-        log.put(&key.to_be_bytes(), VALUE_SIZE)
+        log.put(&key.to_le_bytes(), VALUE_SIZE)
     };
     let count = (0..).take_while(|key| put(&mut log, *key)).count() as u16;
     assert!(log.engine.is_using_reserve() && 100 < count, "{count} values; {}", log.state());
     for key in (0..count).step_by(2) {
-        assert!(log.delete(&key.to_be_bytes()), "key {key}; {}", log.state());
+        assert!(log.delete(&key.to_le_bytes()), "key {key}; {}", log.state());
     }
     for key in count..count + count / 4 {
         assert!(put(&mut log, key), "key {key} after {count}; {}", log.state());
