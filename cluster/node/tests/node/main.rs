@@ -12,6 +12,7 @@ mod bootstrap;
 mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
+mod conditions;
 mod disk_tier;
 mod expiry;
 mod follower_reads;

@@ -1,5 +1,6 @@
 //! Scrubbing and repair of corrupt values.
 
+use evenkeel_node::api::ConditionKind;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use crate::common::{cluster, config, run, serving};
+use crate::conditions::wait_for_condition;
 
 const KEY_COUNT: usize = 200;
 const BLOCK_SIZE: usize = 4096;
@@ -154,6 +156,7 @@ fn unrepairable_values_are_reported_and_can_be_overwritten() {
             (first_pass.left, first_pass.damaged),
             "{second_pass:?}"
         );
+        wait_for_condition(&node, ConditionKind::DataDamaged, true).await;
         let mut missing = 0;
         for index in 0..KEY_COUNT {
             let key = format!("key-{index}");
@@ -168,5 +171,6 @@ fn unrepairable_values_are_reported_and_can_be_overwritten() {
         }
         assert_eq!(missing, first_pass.left);
         assert_eq!(scrub(&node).await.left, 0);
+        wait_for_condition(&node, ConditionKind::DataDamaged, false).await;
     });
 }
