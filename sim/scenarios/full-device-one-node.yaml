@@ -1,4 +1,4 @@
-about: Another program fills the device of a new node, which then crashes 60 times; reads and deletes work, and writes resume.
+about: The device of a new node fills up and the node crashes 60 times; reads and deletes still work.
 nodes: 1
 lasts: 2s
 clients: 2

@@ -1,4 +1,4 @@
-about: Other programs fill the devices of three encrypted nodes, which then crash 60 times; reads and deletes work, and writes resume.
+about: The devices of three encrypted nodes fill up, then 60 crashes; reads and deletes still work.
 nodes: 3
 lasts: 3s
 clients: 2

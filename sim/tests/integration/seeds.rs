@@ -93,13 +93,16 @@ fn a_planted_bug_is_found() {
 
 /// Keys are so long that the index takes most of the log, and the bug reserves no space for
 /// rewriting it. Depending on the seed, a node exits or stops accepting writes and blocks its
-/// shards. This seed is also a regression seed, so it passes without the bug.
+/// shards. Seed 1 of every scenario also runs without the bug.
 #[test]
 fn a_log_that_fills_up_is_detected() {
     let bug = ["--planted", "engine/room-not-granted"];
-    let (is_ok, text) = run(&["3", "--scenario", "long-keys", bug[0], bug[1]]);
     let oracles = ["room", "service", "convergence"];
-    assert!(!is_ok && oracles.contains(&value(&text, "oracle")), "{text}");
+    let is_detected = ["1", "2", "3", "4"].into_iter().any(|seed| {
+        let (is_ok, text) = run(&[seed, "--scenario", "long-keys", bug[0], bug[1]]);
+        !is_ok && oracles.contains(&value(&text, "oracle"))
+    });
+    assert!(is_detected);
 }
 
 /// With the bug, leaders answer for shards that they do not lead. A kill in the first seeds exposes

@@ -350,7 +350,7 @@ fn restoring_into_a_non_empty_cluster_requires_merge_or_replace() {
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
-/// In redirect mode, a node without a quorum leads no shards and reports zero keys. A restore must
+/// In redirect mode, a node without a quorum leads no shards and so finds no keys. A restore must
 /// not take that for an empty cluster.
 #[test]
 fn a_cluster_without_leaders_is_not_empty() {
@@ -360,7 +360,7 @@ fn a_cluster_without_leaders_is_not_empty() {
     assert_eq!(run(&["set", "a", "old", "--address", &address(&cluster, 1)]).code, Some(0));
     assert_eq!(json(&create(&cluster, 1, &file))["keys"], 1);
     [2, 3].into_iter().for_each(|node| cluster.kill_node(node));
-    wait_until("DBSIZE is 0", || cluster.connect(1).ask("DBSIZE") == Reply::Integer(0));
+    wait_until("DBSIZE fails", || matches!(cluster.connect(1).ask("DBSIZE"), Reply::Error(_)));
     let result = restore(&cluster, &file, &["--timeout-s", "1"]);
     assert_eq!(result.code, Some(69), "{}", result.err);
     assert!(

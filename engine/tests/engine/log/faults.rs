@@ -368,7 +368,7 @@ fn the_log_stays_within_its_limit() {
         }
         run.settle().expect("no disk faults");
     };
-    assert!(error.contains("log_size_max"), "{error}");
+    assert!(error.contains("storage.disk_bytes_max"), "{error}");
     assert_eq!(run.engine.status().segment_bytes, limit);
 }
 
@@ -439,7 +439,7 @@ fn a_corruption_error_gives_the_position_and_the_remedy() {
     let (disk, _) = intact_log(Encoding::PLAIN, &mut Random::new(10), 1, 4);
     disk.overwrite(Area::Segment(1), 130, &[0xff; 4]);
     let error = open_error(&disk).to_string();
-    for part in ["segment-00000001.log at byte 0", "serve_with_holes", "Restore"] {
+    for part in ["segment-00000001.log at byte 0", "serve_with_holes", "evenkeel export"] {
         assert!(error.contains(part), "{error}");
     }
 }
