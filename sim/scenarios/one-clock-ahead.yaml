@@ -1,16 +1,13 @@
 about: One node's clock is a day ahead, later a day behind; no key expires early.
 nodes: 3
-lasts: 16s
+lasts: 12s
 clients: 2
 think: 40ms
 objects: [register, counter]
-knobs: { shard_count: 6, timed_keys: 8 }
+knobs: { shard_count: 6, timed_keys: 32 }
+# The checker allows 600 ms for each jump, so more jumps would hide the expiry of the longest TTL.
 faults:
   - at: 3s..4s
     fault: { clock-jump: { node: node-1, by_ms: 86400000 } }
-  - at: 6s..7s
-    fault: { clock-jump: { node: node-1, by_ms: -86400000 } }
-  - at: 9s..10s
-    fault: { clock-jump: { node: node-1, by_ms: -86400000 } }
-  - at: 12s..13s
-    fault: { clock-jump: { node: node-1, by_ms: 86400000 } }
+  - at: 7s..8s
+    fault: { clock-jump: { node: node-1, by_ms: -172800000 } }
