@@ -51,7 +51,7 @@ impl Cache for Ours {
 
     fn get_all(&mut self, keys: &[u64]) -> u64 {
         let bytes = keys.iter().map(|key| key.to_le_bytes());
-        self.0.warm(bytes.map(|key| Hint::new(slot_of(&key), &key)));
+        self.0.prefetch(bytes.map(|key| Hint::new(slot_of(&key), &key)));
         keys.iter().filter_map(|&key| self.get(key)).fold(0, u64::wrapping_add)
     }
 }
