@@ -2,8 +2,9 @@
 
 use std::ffi::OsStr;
 use std::io::Write;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -29,6 +30,38 @@ pub(crate) fn evenkeel() -> &'static PathBuf {
             .find_map(|message| message["executable"].as_str().map(PathBuf::from))
             .expect("cargo reports the executable's path")
     })
+}
+
+/// A child process that is killed when dropped, so that a failed test leaves no node running.
+pub(crate) struct Process(Child);
+
+impl Process {
+    /// Starts `command` without stdout. An inherited stdout would keep a pipe that reads the test
+    /// output open.
+    pub(crate) fn spawn(command: &mut Command) -> Process {
+        Process(command.stdout(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Deref for Process {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.0
+    }
+}
+
+impl DerefMut for Process {
+    fn deref_mut(&mut self) -> &mut Child {
+        &mut self.0
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
 }
 
 /// Exit code, stdout and stderr of a finished command.

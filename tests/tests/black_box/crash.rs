@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::binary::{TempDir, command, run, signal};
+use crate::binary::{Process, TempDir, command, run, signal};
 use crate::cluster::{Cluster, wait_until};
 use crate::resp::{Reply, Resp};
 
@@ -129,14 +129,15 @@ fn the_cluster_survives_kill_9_of_any_node_without_losing_acknowledged_writes() 
             "no service for {outage:?} without node-{victim}"
         );
 
-        let node = command()
-            .arg("serve")
-            .arg("--config")
-            .arg(cluster.config_of(victim))
-            .stdin(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        restarted.push(node.unwrap());
+        let node = Process::spawn(
+            command()
+                .arg("serve")
+                .arg("--config")
+                .arg(cluster.config_of(victim))
+                .stdin(Stdio::null())
+                .stderr(Stdio::null()),
+        );
+        restarted.push(node);
         wait_for_writes(cluster.port_of(victim));
         let stderr = cluster.stderr();
         assert!(stderr.contains(&format!("node-{victim} exited (signal 9)")), "{stderr}");

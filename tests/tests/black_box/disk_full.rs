@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 
-use crate::binary::{TempDir, incompressible, signal};
+use crate::binary::{Process, TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -25,7 +25,7 @@ fn ok() -> Reply {
     Reply::Simple("OK".to_owned())
 }
 
-fn stop(mut node: Child) {
+fn stop(mut node: Process) {
     signal(node.id(), "TERM");
     assert_eq!(node.wait().unwrap().code(), Some(0));
 }

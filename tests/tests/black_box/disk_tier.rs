@@ -2,9 +2,8 @@
 //! returns a stale value.
 
 use std::fs;
-use std::process::Child;
 
-use crate::binary::{TempDir, run, signal};
+use crate::binary::{Process, TempDir, run, signal};
 use crate::cluster::{free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -14,7 +13,7 @@ const VALUE_SIZE: usize = 1_000;
 /// Upper bound on the number of values that fit in memory.
 const IN_MEMORY_MAX: usize = (1 << 20) / VALUE_SIZE;
 
-fn start(temp: &TempDir, port: u16, key_file: &str) -> (Child, Resp) {
+fn start(temp: &TempDir, port: u16, key_file: &str) -> (Process, Resp) {
     let settings = [
         ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", "1 MiB"),
         ("EVENKEEL_KEYSPACES_CACHE_DISK_MAX", "64 MiB"),

@@ -3,9 +3,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Child;
 
-use crate::binary::{CommandResult, TempDir, run, signal};
+use crate::binary::{CommandResult, Process, TempDir, run, signal};
 use crate::cluster::free_ports;
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -13,7 +12,7 @@ use crate::serve::{serve, wait_until_serving};
 const KEY_FILE: &str = "EVENKEEL_STORAGE_ENCRYPTION_KEY_FILE";
 const VALUE: &[u8] = b"attack at dawn, attack at dawn, attack at dawn";
 
-fn stop(mut node: Child) {
+fn stop(mut node: Process) {
     signal(node.id(), "TERM");
     assert_eq!(node.wait().unwrap().code(), Some(0));
 }

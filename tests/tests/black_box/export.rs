@@ -6,9 +6,8 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io::{BufRead, Cursor};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 
-use crate::binary::{CommandResult, TempDir, incompressible, run, signal};
+use crate::binary::{CommandResult, Process, TempDir, incompressible, run, signal};
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -31,14 +30,14 @@ fn fill(resp: &mut Resp) {
     assert_eq!(resp.ask("DEL deleted"), Reply::Integer(1));
 }
 
-fn start(temp: &TempDir, environment: &[(&str, &str)]) -> (Child, Resp, u16) {
+fn start(temp: &TempDir, environment: &[(&str, &str)]) -> (Process, Resp, u16) {
     let port = free_ports(1);
     let node = serve(temp, port, &[environment, &[SMALL_LOG]].concat());
     wait_until_serving(port);
     (node, Resp::connect(port).unwrap(), port)
 }
 
-fn stop(mut node: Child, how: &str) {
+fn stop(mut node: Process, how: &str) {
     signal(node.id(), how);
     node.wait().unwrap();
 }

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
-use crate::binary::{CommandResult, TempDir, command, incompressible, run};
+use crate::binary::{CommandResult, Process, TempDir, command, incompressible, run};
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 
@@ -16,9 +16,6 @@ struct Nodes {
     first_port: u16,
     count: u16,
 }
-
-/// A running node. Dropping it kills it.
-struct Process(Child);
 
 impl Nodes {
     fn new(count: u16) -> Nodes {
@@ -50,14 +47,14 @@ impl Nodes {
             config += &format!("  - {{ name: n{member}, peer: {peer:?}, client: {client:?} }}\n");
         }
         fs::write(self.path(node, "yaml"), config).unwrap();
-        let child = command()
-            .args(["serve", "--config"])
-            .arg(self.path(node, "yaml"))
-            .args(settings.iter().flat_map(|setting| ["--set", setting]))
-            .stdin(Stdio::null())
-            .stderr(fs::File::create(self.path(node, "log")).unwrap())
-            .spawn();
-        Process(child.unwrap())
+        Process::spawn(
+            command()
+                .args(["serve", "--config"])
+                .arg(self.path(node, "yaml"))
+                .args(settings.iter().flat_map(|setting| ["--set", setting]))
+                .stdin(Stdio::null())
+                .stderr(fs::File::create(self.path(node, "log")).unwrap()),
+        )
     }
 
     fn status(&self) -> CommandResult {
@@ -88,13 +85,6 @@ impl Nodes {
         wait_until(&format!("n{node} logs {words:?}"), || {
             0 < count_lines(&self.path(node, "log"), words)
         });
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
     }
 }
 

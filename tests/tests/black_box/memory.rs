@@ -2,9 +2,8 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::Child;
 
-use crate::binary::{TempDir, incompressible, signal};
+use crate::binary::{Process, TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -17,14 +16,14 @@ fn ok() -> Reply {
     Reply::Simple("OK".to_owned())
 }
 
-fn start(temp: &TempDir, environment: &[(&str, &str)]) -> (Child, Resp) {
+fn start(temp: &TempDir, environment: &[(&str, &str)]) -> (Process, Resp) {
     let port = free_ports(1);
     let node = serve(temp, port, environment);
     wait_until_serving(port);
     (node, Resp::connect(port).unwrap())
 }
 
-fn stop(mut node: Child) {
+fn stop(mut node: Process) {
     signal(node.id(), "KILL");
     node.wait().unwrap();
 }
@@ -122,7 +121,7 @@ fn mset_is_atomic_in_a_full_cache_without_eviction() {
 }
 
 /// Returns the highest resident set size that a process has had, in MiB.
-fn peak_mib(node: &Child) -> usize {
+fn peak_mib(node: &Process) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.id())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() / 1024

@@ -2,15 +2,15 @@
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::binary::{TempDir, command, evenkeel, run, signal};
+use crate::binary::{Process, TempDir, command, evenkeel, run, signal};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 
 /// Starts a single node configured by flags, with stderr appended to a file.
-pub(crate) fn serve(temp: &TempDir, port: u16, environment: &[(&str, &str)]) -> Child {
+pub(crate) fn serve(temp: &TempDir, port: u16, environment: &[(&str, &str)]) -> Process {
     serve_by(command(), temp, port, environment)
 }
 
@@ -20,7 +20,7 @@ fn serve_by(
     temp: &TempDir,
     port: u16,
     environment: &[(&str, &str)],
-) -> Child {
+) -> Process {
     let log = fs::File::options().create(true).append(true).open(temp.path.join("log")).unwrap();
     let data = temp.path.join("data");
     command
@@ -31,9 +31,8 @@ fn serve_by(
         .envs([LONG_REQUEST_TIMEOUT])
         .envs(environment.iter().copied())
         .stdin(Stdio::null())
-        .stderr(log)
-        .spawn()
-        .unwrap()
+        .stderr(log);
+    Process::spawn(&mut command)
 }
 
 pub(crate) fn wait_until_serving(port: u16) {
