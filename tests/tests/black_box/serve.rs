@@ -113,19 +113,39 @@ fn environment_overrides_apply_and_a_busy_port_or_directory_exits_with_69() {
     assert_eq!(node.wait().unwrap().code(), Some(0));
 }
 
+fn serve_with_open_file_limit(temp: &TempDir, port: u16, limit: u32) -> Process {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("ulimit -n {limit}; exec \"$@\""), "sh"]).arg(evenkeel());
+    serve_by(shell, temp, port, &[])
+}
+
+/// The preallocated log files of an empty node must not take the clients' descriptors.
+#[test]
+fn an_empty_node_with_a_low_open_file_limit_accepts_clients_after_a_restart() {
+    let (temp, port) = (TempDir::new(), free_ports(1));
+    let file_count = || fs::read_dir(temp.path.join("data")).unwrap().count();
+    for _ in 0..2 {
+        let mut node = serve_with_open_file_limit(&temp, port, 64);
+        wait_until_serving(port);
+        wait_until("the log files are preallocated", || 13 <= file_count());
+        signal(node.id(), "TERM");
+        assert_eq!(node.wait().unwrap().code(), Some(0));
+    }
+    let log = fs::read_to_string(temp.path.join("log")).unwrap();
+    assert_eq!(log.matches("allows only 8 client connections").count(), 2, "{log}");
+}
+
 /// With a low open file limit and more connection attempts than descriptors, writes must still
 /// succeed.
 #[test]
 fn clients_leave_the_disk_enough_file_descriptors() {
     let temp = TempDir::new();
     let port = free_ports(1);
-    let mut shell = Command::new("sh");
-    shell.args(["-c", "ulimit -n 64; exec \"$@\"", "sh"]).arg(evenkeel());
-    let mut node = serve_by(shell, &temp, port, &[]);
+    let mut node = serve_with_open_file_limit(&temp, port, 128);
     wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     assert_eq!(resp.ask("PING"), Reply::Simple("PONG".to_owned()));
-    let idle: Vec<Resp> = (0..100).filter_map(|_| Resp::connect(port).ok()).collect();
+    let idle: Vec<Resp> = (0..150).filter_map(|_| Resp::connect(port).ok()).collect();
     let value = vec![b'v'; 1 << 20];
     for _ in 0..150 {
         let set = resp.call(&[b"SET", b"key", &value]).unwrap();
@@ -135,7 +155,7 @@ fn clients_leave_the_disk_enough_file_descriptors() {
     signal(node.id(), "TERM");
     assert_eq!(node.wait().unwrap().code(), Some(0));
     let log = fs::read_to_string(temp.path.join("log")).unwrap();
-    assert!(log.contains("allows only 8 client connections, not 10000"), "{log}");
+    assert!(log.contains("allows only 40 client connections, not 10000"), "{log}");
 }
 
 /// Most containers have a seccomp filter that denies io_uring. Under such a filter, a write must

@@ -14,6 +14,10 @@ use crate::config::Config;
 /// Descriptors reserved for other uses: standard streams, listeners, the disk queue and peers.
 const RESERVED_COUNT: u64 = 48;
 
+/// The number of files that an empty log preallocates, rounded up. A file needs a descriptor only
+/// once it is used.
+const PREALLOCATED_COUNT: u64 = 16;
+
 /// Raises the soft limit on open files to the hard limit.
 pub(crate) fn raise() {
     let maximum = getrlimit(Resource::Nofile).maximum;
@@ -23,7 +27,7 @@ pub(crate) fn raise() {
 }
 
 /// Returns the number of client connections that the descriptor limit allows, regardless of the
-/// configured limit. The log gets half of the descriptors or 125% of its current file count,
+/// configured limit. The log gets half of the descriptors or 125% of its files in use,
 /// whichever is more.
 pub(crate) fn connection_count_max(config: &Config) -> usize {
     let all = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
@@ -43,7 +47,8 @@ pub(crate) fn shortage(config: &Config) -> Option<String> {
 
 fn share_of_clients(all: u64, file_count: u64) -> u64 {
     let left = all.saturating_sub(RESERVED_COUNT);
-    left.saturating_sub((left / 2).max(file_count + file_count / 4))
+    let in_use = file_count.saturating_sub(PREALLOCATED_COUNT);
+    left.saturating_sub((left / 2).max(in_use + in_use / 4))
 }
 
 /// Counts the files under `dir` recursively. Returns 0 if `dir` does not exist.
@@ -65,8 +70,8 @@ mod tests {
     fn clients_get_the_descriptors_not_reserved_for_the_log() {
         assert_eq!(share_of_clients(1 << 20, 100), (1 << 19) - 24);
         assert_eq!(share_of_clients(1048, 0), 500);
-        assert_eq!(share_of_clients(1048, 600), 250);
-        assert_eq!(share_of_clients(64, 3), 8);
+        assert_eq!(share_of_clients(1048, 616), 250);
+        assert_eq!([share_of_clients(64, 0), share_of_clients(64, 14)], [8, 8]);
         assert_eq!([share_of_clients(48, 0), share_of_clients(1048, 900)], [0, 0]);
     }
 }

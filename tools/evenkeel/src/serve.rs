@@ -122,6 +122,8 @@ struct Running {
 }
 
 async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Running, Failure> {
+    // The connection limit depends on the number of log files, so take it before the node adds any.
+    let gateway_config = gateway_config(config);
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
     let cache_disk = cache_disk(config, encryption.as_ref())?;
@@ -133,7 +135,7 @@ async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Runnin
     if config.keyspaces.cache.disk_max.0 == 0 {
         discard_cache(&config.node.dir).await?;
     }
-    let gateway = Gateway::start(Rc::clone(&node), gateway_config(config)).await;
+    let gateway = Gateway::start(Rc::clone(&node), gateway_config).await;
     let gateway = gateway.map_err(|error| {
         let message = format!("cannot listen for clients on {}", config.listen.resp);
         Failure::new(Exit::Unavailable, message).because(&error)
