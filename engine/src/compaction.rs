@@ -25,7 +25,7 @@ use crate::buggify::{BuggifyPoint, buggify};
 use crate::bugs::{Bug, planted};
 pub use crate::compat::compaction::*;
 use crate::error::EngineError;
-use crate::store::{Allowance, Store};
+use crate::store::{Allowance, Store, StoreSet};
 use crate::{Engine, Location, Record, RecordKind};
 
 mod headroom;
@@ -250,8 +250,13 @@ fn shorten(victims: &mut Vec<u32>, candidates: &[Candidate], moves_max: u64) {
 
 /// Builds the planner's view of an engine and its store. Segments in `corrupt` cannot be reclaimed.
 /// See `Headroom::of` for `reserved`.
-fn state(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>, reserved: u64) -> LogState {
-    let lost = corrupt.iter().filter_map(|segment| store.live().get(segment));
+fn state(
+    engine: &Engine,
+    store: &dyn StoreSet,
+    corrupt: &BTreeSet<u32>,
+    reserved: u64,
+) -> LogState {
+    let lost = corrupt.iter().filter_map(|segment| store.live_in(*segment));
     let state = LogState {
         segment_size: engine.segment_size(),
         used: engine.bytes_without(corrupt),
@@ -268,9 +273,8 @@ fn state(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>, reserved: u64)
     };
     // Separate copies of small values take more space than the batch that holds them. That excess
     // must not hide garbage in other segments.
-    let excess = |(segment, size)| {
-        store.live().get(&segment).map_or(0, |live| live.bytes.saturating_sub(size))
-    };
+    let excess =
+        |(segment, size)| store.live_in(segment).map_or(0, |live| live.bytes.saturating_sub(size));
     let intact = engine.segments().filter(|(segment, _)| !corrupt.contains(segment));
     let live = state.live - intact.map(excess).sum::<u64>();
     LogState { live, stale: store.stale_pages(rewrite_max).gain, ..state }
@@ -295,7 +299,7 @@ impl Planner {
     pub fn plan(
         &mut self,
         engine: &Engine,
-        store: &Store,
+        store: &dyn StoreSet,
         corrupt: &BTreeSet<u32>,
         reserved: u64,
     ) -> Option<Plan> {
@@ -353,7 +357,7 @@ impl Planner {
 
 /// Returns a plan with a grant if rewriting index pages would reclaim space but most of them do not
 /// fit into the headroom.
-fn plan_page_rewrite(state: &LogState, store: &Store, reserved: u64) -> Option<Plan> {
+fn plan_page_rewrite(state: &LogState, store: &dyn StoreSet, reserved: u64) -> Option<Plan> {
     let (segment, stale) = (state.segment_size, store.stale_pages(u64::MAX));
     let is_due = segment <= stale.gain && 2 * state.stale < stale.gain;
     let size =
@@ -368,8 +372,8 @@ fn plan_page_rewrite(state: &LogState, store: &Store, reserved: u64) -> Option<P
 /// half the index size. Index pages then cost at most an eighth of the bytes written to the log,
 /// and restart time depends on the number of keys rather than of writes. Replayed records are held
 /// in memory, so the threshold is capped at half the memory budget.
-pub fn is_replay_long(engine: &Engine, store: &Store) -> bool {
-    let index_bytes = store.live_total().index_bytes.min(store.memory_bytes_max());
+pub fn is_replay_long(engine: &Engine, store: &dyn StoreSet) -> bool {
+    let index_bytes = store.live_total().index_bytes.min(store.sum(Store::memory_bytes_max));
     REPLAY_WEIGHT_MAX.max(index_bytes / 2) < engine.replay_weight()
 }
 
@@ -382,7 +386,7 @@ fn plan_single_victim(candidates: &[Candidate], checkpoint: u64) -> Option<Plan>
 }
 
 /// Returns the size in bytes of a checkpoint that also rewrites unreadable index pages.
-pub fn repair_size(store: &Store, reserved: u64, segment_size: u64) -> u64 {
+pub fn repair_size(store: &dyn StoreSet, reserved: u64, segment_size: u64) -> u64 {
     let pages = if store.has_corrupt_pages() { store.bucket_bytes_max() } else { 0 };
     checkpoint_size(store, reserved, segment_size) + headroom::taken_by_pages(pages, segment_size)
 }
@@ -390,7 +394,7 @@ pub fn repair_size(store: &Store, reserved: u64, segment_size: u64) -> u64 {
 /// Returns how much of the index the cycle's checkpoint may rewrite with the current headroom. One
 /// segment is left for compaction, because rewritten pages free nothing until their old segments
 /// are compacted.
-pub fn allowance(engine: &Engine, store: &Store, reserved: u64, plan: &Plan) -> Allowance {
+pub fn allowance(engine: &Engine, store: &dyn StoreSet, reserved: u64, plan: &Plan) -> Allowance {
     let segment = engine.segment_size();
     let headroom = Headroom::of(engine, store, reserved).to_move;
     let headroom = headroom.saturating_sub(HEADROOM_DELETE_SEGMENTS * segment);
@@ -410,7 +414,7 @@ pub fn allowance(engine: &Engine, store: &Store, reserved: u64, plan: &Plan) -> 
 /// `Headroom::of` for `reserved`.
 pub fn victims(
     engine: &Engine,
-    store: &Store,
+    store: &dyn StoreSet,
     corrupt: &BTreeSet<u32>,
     reserved: u64,
     wanted: u64,
@@ -422,7 +426,7 @@ pub fn victims(
 
 /// Returns the victims that make up for the two open segments that a restart abandons. They are
 /// the emptiest ones regardless of age, because whole segments must be gained in one cycle.
-pub fn victims_after_restart(engine: &Engine, store: &Store, reserved: u64) -> Vec<u32> {
+pub fn victims_after_restart(engine: &Engine, store: &dyn StoreSet, reserved: u64) -> Vec<u32> {
     let segment = engine.segment_size();
     let mut candidates = candidates(engine, store, &BTreeSet::new());
     candidates.iter_mut().for_each(|candidate| candidate.age = 0);
@@ -430,7 +434,7 @@ pub fn victims_after_restart(engine: &Engine, store: &Store, reserved: u64) -> V
     choose(&candidates, 2 * segment, headroom.saturating_sub(HEADROOM_MOVE_SEGMENTS * segment))
 }
 
-fn candidates(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>) -> Vec<Candidate> {
+fn candidates(engine: &Engine, store: &dyn StoreSet, corrupt: &BTreeSet<u32>) -> Vec<Candidate> {
     let current = [engine.log_segment(), engine.cold_segment()];
     let newest = engine.segments().last().map_or(0, |(segment, _)| segment);
     engine
@@ -439,7 +443,7 @@ fn candidates(engine: &Engine, store: &Store, corrupt: &BTreeSet<u32>) -> Vec<Ca
         .filter(|(segment, _)| *segment < engine.log_segment() || engine.is_cold(*segment))
         .filter(|(segment, _)| !corrupt.contains(segment))
         .map(|(segment, size)| {
-            let live = store.live().get(&segment).copied().unwrap_or_default();
+            let live = store.live_in(segment).unwrap_or_default();
             let age = u64::from(newest - segment);
             Candidate { segment, size, live: live.bytes, index: headroom::index_of(live), age }
         })

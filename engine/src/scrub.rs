@@ -24,7 +24,7 @@ use crate::bugs::{Bug, planted};
 pub use crate::compat::scrub::*;
 use crate::location::GRANULE_SIZE;
 use crate::log::Piece;
-use crate::store::{Rank, Spilled, Store, UnspilledKey};
+use crate::store::{Rank, Spilled, Store, StoreSet, UnspilledKey};
 use crate::{Engine, Location, Record, RecordKind, Sequence};
 
 /// One scrub pass over the log.
@@ -74,18 +74,18 @@ pub struct Lost {
 
 impl Pass {
     /// Starts a pass over all existing segments and all segments that the index refers to.
-    pub fn begin(engine: &Engine, store: &Store) -> Pass {
+    pub fn begin(engine: &Engine, store: &dyn StoreSet) -> Pass {
         let known = engine.segments().map(|(segment, _)| segment);
-        let left = known.chain(store.live().keys().copied()).collect();
+        let left = known.chain(store.live_segments()).collect();
         let (expected, durable) = (engine.start_sequence(), engine.durable());
         Pass { left, expected, durable }
     }
 
     /// Starts the check of the next segment, if there is one.
-    pub fn next(&mut self, engine: &Engine, store: &Store) -> Option<SegmentCheck> {
+    pub fn next(&mut self, engine: &Engine, store: &dyn StoreSet) -> Option<SegmentCheck> {
         loop {
             let segment = self.left.pop_first()?;
-            let is_needed = store.live().contains_key(&segment);
+            let is_needed = store.live_in(segment).is_some();
             // Skip segments that were released since the pass began.
             let exists = engine.segments().any(|(other, _)| other == segment);
             if (exists || is_needed)
@@ -164,6 +164,18 @@ impl SegmentCheck {
         slots_of: impl Fn(u32) -> Range<u16>,
         slot_of: fn(&[u8]) -> u16,
     ) {
+        self.add_piece_with(piece, |record, location| {
+            live_in(store, record, location, &slots_of(record.stream), slot_of)
+        });
+    }
+
+    /// Like `add_piece`, for a log that several stores share. `count_live` calls `live_in` with the
+    /// store of the record's stream.
+    pub fn add_piece_with(
+        &mut self,
+        piece: &Piece,
+        count_live: impl Fn(&Record<'_>, Location) -> u64,
+    ) {
         assert!(piece.segment == self.segment, "the piece belongs to this segment");
         // Data appended since the check began is left for the next pass.
         self.next = piece.next.filter(|next| *next < self.end);
@@ -180,7 +192,7 @@ impl SegmentCheck {
             self.sequences = Some((first, Sequence(last)));
         }
         piece.records(|record, location| {
-            let live = live_in(store, record, location, &slots_of(record.stream), slot_of);
+            let live = count_live(record, location);
             if live != 0 {
                 self.live += live;
                 self.intact.push(location.offset);
@@ -199,14 +211,16 @@ impl SegmentCheck {
     }
 
     /// Returns whether fewer keys and pages were found than the index refers to.
-    pub fn has_missing_records(&self, store: &Store) -> bool {
-        let live = store.live().get(&self.segment).map_or(0, |live| live.count);
-        let draft_pages = store.draft_pages().iter().filter(|page| page.segment == self.segment);
-        !self.is_open && self.live < live + draft_pages.count() as u64
+    pub fn has_missing_records(&self, store: &dyn StoreSet) -> bool {
+        let live = store.live_in(self.segment).map_or(0, |live| live.count);
+        let draft_pages = store.sum(|store| {
+            store.draft_pages().iter().filter(|page| page.segment == self.segment).count() as u64
+        });
+        !self.is_open && self.live < live + draft_pages
     }
 
     /// Returns whether data may be lost. If so, call `lost_in` for every hash slot.
-    pub fn is_suspect(&self, store: &Store) -> bool {
+    pub fn is_suspect(&self, store: &dyn StoreSet) -> bool {
         (self.has_missing_records(store) || 0 < self.damaged) && !planted(Bug::ScrubBlind)
     }
 
@@ -266,7 +280,7 @@ impl SegmentCheck {
 }
 
 /// Returns the number of keys and pages for which the index refers to this record.
-fn live_in(
+pub fn live_in(
     store: &Store,
     record: &Record<'_>,
     location: Location,

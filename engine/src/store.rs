@@ -38,6 +38,7 @@ pub use self::pages::Append;
 pub use self::policy::Eviction;
 pub use self::prefetch::Hint;
 pub use self::segment_usage::{Allowance, Live, Stale};
+pub use self::set::StoreSet;
 pub use self::spill::Spilled;
 pub use self::walk::{Rank, UnspilledKey};
 
@@ -50,6 +51,7 @@ mod pages;
 pub(crate) mod policy;
 mod prefetch;
 mod segment_usage;
+mod set;
 mod spill;
 mod spill_table;
 mod walk;

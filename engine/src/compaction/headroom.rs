@@ -15,7 +15,7 @@
 
 use super::{HEADROOM_DELETE_SEGMENTS, Plan};
 use crate::Engine;
-use crate::store::{Live, Store};
+use crate::store::{Live, StoreSet};
 
 /// About one key in this many must be deleted before a full log can reclaim space. Each deletion
 /// adds a tombstone to the index pages.
@@ -35,7 +35,7 @@ pub struct Headroom {
 impl Headroom {
     /// Computes the headroom. `reserved` is the number of bytes that the next checkpoint appends in
     /// addition to index pages.
-    pub fn of(engine: &Engine, store: &Store, reserved: u64) -> Headroom {
+    pub fn of(engine: &Engine, store: &dyn StoreSet, reserved: u64) -> Headroom {
         let headroom = engine.free_space();
         if headroom == u64::MAX {
             return Headroom { to_move: headroom, to_put: headroom };
@@ -63,7 +63,7 @@ pub struct WriteReserve {
 
 impl WriteReserve {
     /// Returns the reserve for a cycle that starts now.
-    pub fn of(engine: &Engine, store: &Store, plan: &Plan) -> WriteReserve {
+    pub fn of(engine: &Engine, store: &dyn StoreSet, plan: &Plan) -> WriteReserve {
         // Each put also needs its index entry twice: in the next checkpoint, and in the headroom
         // withheld from puts.
         let segment = engine.segment_size();
@@ -82,7 +82,7 @@ impl WriteReserve {
 
 /// Returns an upper bound on the size of the next checkpoint, in bytes. See `Headroom::of` for
 /// `reserved`.
-pub fn checkpoint_size(store: &Store, reserved: u64, segment_size: u64) -> u64 {
+pub fn checkpoint_size(store: &dyn StoreSet, reserved: u64, segment_size: u64) -> u64 {
     // An entry that does not fit into a segment starts the next one, so any two consecutive
     // segments are more than half full on average.
     2 * reserved + taken_by_pages(store.change_bytes(), segment_size)

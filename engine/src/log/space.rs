@@ -7,7 +7,7 @@ use crate::disk::BLOCK_SIZE;
 use crate::error::EngineError;
 use crate::limits::{CHUNK_HEADER_SIZE, COLD_PENDING_SIZE_MAX};
 use crate::record::Sequence;
-use crate::store::Store;
+use crate::store::StoreSet;
 
 /// A position between two records of the main stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Engine {
 
     /// Sizes the reserve so that, on a full device, compaction can rewrite the index of `store` and
     /// a restart can append `restart_bytes`.
-    pub fn size_reserve(&mut self, store: &Store, restart_bytes: u64) {
+    pub fn size_reserve(&mut self, store: &dyn StoreSet, restart_bytes: u64) {
         let live = store.live_total();
         self.segments.size_reserve(live.index_bytes.min(live.bytes), restart_bytes);
     }

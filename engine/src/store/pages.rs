@@ -99,6 +99,12 @@ impl Store {
         self.segment_usage.choose_bases(allowance);
     }
 
+    /// Returns the size of the bases that `choose_bases` selected and that are not written yet, in
+    /// bytes.
+    pub fn chosen_bytes(&self) -> u64 {
+        self.segment_usage.selected_bytes()
+    }
+
     /// Writes a delta for each changed bucket in these slots and a base for each selected one.
     /// Skips buckets whose estimated size is below `size_min`. Returns the bytes written.
     ///

@@ -232,6 +232,10 @@ impl SegmentUsage {
         self.change_bytes + self.selected_bytes.saturating_sub(self.draft_bytes())
     }
 
+    pub(super) fn selected_bytes(&self) -> u64 {
+        self.selected_bytes
+    }
+
     pub(super) fn bucket_bytes_max(&self) -> u64 {
         self.bucket_bytes_max
     }
