@@ -18,6 +18,7 @@
 //! **Invariant.** Every `PlacementMap` value is valid. `MapError` lists the conditions that are
 //! checked.
 
+pub mod catalog;
 mod codec;
 pub mod plan;
 pub mod slots;
@@ -31,6 +32,7 @@ use core::fmt;
 use core::net::SocketAddr;
 use core::ops::Range;
 
+use self::catalog::{Catalog, CatalogError};
 use self::slots::SLOT_COUNT;
 use crate::consensus::{Configuration, ReplicaId};
 
@@ -40,7 +42,7 @@ pub const NODE_COUNT_MAX: usize = 1_024;
 pub const NAME_SIZE_MAX: usize = 64;
 /// Maximum number of voters of a shard.
 pub const VOTER_COUNT_MAX: usize = 9;
-/// Maximum number of keyspaces in a cluster.
+/// Maximum number of built-in keyspaces. All others are in the `catalog`.
 pub const KEYSPACE_COUNT_MAX: usize = 16;
 /// The target number of voters per shard, if the cluster has enough nodes.
 pub const VOTER_COUNT_WANTED: usize = 3;
@@ -108,6 +110,7 @@ pub struct PlacementMap {
     keyspaces: Vec<Keyspace>,
     /// The sorted names of the pending members: nodes that are allowed to join.
     expected: Vec<String>,
+    catalog: Catalog,
 }
 
 /// A change to the map, as stored in the map's replication log.
@@ -236,6 +239,8 @@ pub enum MapError {
     },
     /// A name is empty or longer than `NAME_SIZE_MAX` bytes.
     Name(String),
+    /// A keyspace or a change to the catalog is invalid.
+    Catalog(CatalogError),
     /// The bytes are not a valid encoding.
     Malformed {
         /// A description of the expected field.
@@ -272,7 +277,8 @@ impl PlacementMap {
                 durability: Durability::None,
             },
         ]);
-        PlacementMap { epoch: 1, nodes, shards, keyspaces, expected: Vec::new() }.validated()
+        let (expected, catalog) = (Vec::new(), Catalog::default());
+        PlacementMap { epoch: 1, nodes, shards, keyspaces, expected, catalog }.validated()
     }
 
     /// Returns the epoch, which increases by one with every change.
@@ -290,7 +296,7 @@ impl PlacementMap {
         &self.shards
     }
 
-    /// Returns all keyspaces, sorted by number.
+    /// Returns the built-in keyspaces, sorted by number.
     pub fn keyspaces(&self) -> &[Keyspace] {
         &self.keyspaces
     }
@@ -320,10 +326,10 @@ impl PlacementMap {
     pub fn only_copies(&self, name: &str) -> usize {
         let Some(node) = self.node_named(name) else { return 0 };
         let is_sole_voter = |shard: &&ShardPlacement| shard.voters.voters == [node.replica];
-        self.shards.iter().filter(is_sole_voter).count()
+        self.shards.iter().filter(is_sole_voter).count() + self.catalog.only_copies(node.replica)
     }
 
-    /// Returns the keyspace with this number.
+    /// Returns the built-in keyspace with this number.
     pub fn keyspace(&self, number: u8) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.number == number)
     }
@@ -361,6 +367,7 @@ impl PlacementMap {
                 node.client_address = *client_address;
                 next.nodes.sort_unstable_by_key(|node| node.replica);
                 next.shards.iter_mut().for_each(|shard| shard.replace(*old, *new));
+                next.catalog.replace_node(*old, *new);
             }
             MapCommand::SetAddresses { at_epoch, node, peer_address, client_address } => {
                 if *at_epoch != 0 {
@@ -420,11 +427,13 @@ impl PlacementMap {
         let node = self.node_named(name).ok_or(MapError::UnknownName(name.to_owned()))?;
         let replica = node.replica;
         let replica_count =
-            self.shards.iter().filter(|shard| shard.voters.contains(replica)).count();
+            self.shards.iter().filter(|shard| shard.voters.contains(replica)).count()
+                + self.catalog.vote_count(replica);
         if replica_count != 0 {
             return Err(MapError::HasVotes { name: name.to_owned(), shards: replica_count });
         }
         self.nodes.retain(|node| node.replica != replica);
+        self.catalog.remove_node(replica, &self.nodes);
         Ok(())
     }
 
@@ -468,6 +477,7 @@ impl PlacementMap {
                 return Err(MapError::Duplicate("a voter of a shard".to_owned()));
             }
         }
+        self.catalog.validate(&self)?;
         Ok(self)
     }
 }
@@ -511,6 +521,7 @@ impl fmt::Display for MapError {
             MapError::Name(name) => {
                 write!(f, "invalid name `{name}`: must be 1 to {NAME_SIZE_MAX} bytes")
             }
+            MapError::Catalog(error) => error.fmt(f),
             MapError::Malformed { expected, offset } => {
                 write!(f, "not a placement map: expected {expected} at byte {offset}")
             }

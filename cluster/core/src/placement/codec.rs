@@ -5,12 +5,13 @@
 //!
 //! | map | bytes |
 //! | --- | --- |
-//! | version: 1, or 2 if there are pending members | 1 |
+//! | version: 1; 2 with pending members; 3 from cluster version 2 on | 1 |
 //! | epoch | 8 |
 //! | nodes | count 2, then each: id 8, name, peer address, client address |
 //! | shards | count 2, then each: voters |
 //! | keyspaces | count 1, then each: number 1, name, replication 1, durability 1 |
-//! | pending members (version 2) | count 2 (nonzero), then each: name |
+//! | pending members (version 2 and 3) | count 2 (nonzero in version 2), then each: name |
+//! | catalog (version 3) | the rest; see `catalog/codec.rs` |
 //!
 //! | part | bytes |
 //! | --- | --- |
@@ -33,6 +34,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::catalog::{self, Catalog};
 use super::{
     Durability, Keyspace, MapCommand, MapError, NodeInfo, PlacementMap, Replication,
     ShardPlacement, VOTER_COUNT_MAX,
@@ -41,6 +43,7 @@ use crate::consensus::{Configuration, ReplicaId};
 
 const VERSION: u8 = 1;
 const VERSION_WITH_EXPECTED: u8 = 2;
+const VERSION_WITH_CATALOG: u8 = 3;
 const REPLACE_NODE: u8 = 1;
 const SET_ADDRESSES: u8 = 2;
 const SET_VOTERS: u8 = 3;
@@ -52,7 +55,11 @@ const SET_ADDRESSES_AT: u8 = 7;
 impl PlacementMap {
     /// Encodes the map.
     pub fn encode(&self) -> Vec<u8> {
-        let version = if self.expected.is_empty() { VERSION } else { VERSION_WITH_EXPECTED };
+        let version = match self.catalog.version() {
+            catalog::VERSION_FIRST if self.expected.is_empty() => VERSION,
+            catalog::VERSION_FIRST => VERSION_WITH_EXPECTED,
+            _ => VERSION_WITH_CATALOG,
+        };
         let mut out = Vec::from([version]);
         out.extend(self.epoch.to_le_bytes());
         out.extend((self.nodes.len() as u16).to_le_bytes());
@@ -79,9 +86,12 @@ impl PlacementMap {
                 Durability::Group => 1,
             });
         }
-        if !self.expected.is_empty() {
+        if version != VERSION {
             out.extend((self.expected.len() as u16).to_le_bytes());
             self.expected.iter().for_each(|name| put_name(&mut out, name));
+        }
+        if version == VERSION_WITH_CATALOG {
+            out.extend(self.catalog.encode());
         }
         out
     }
@@ -90,7 +100,7 @@ impl PlacementMap {
     /// a panic or an unbounded allocation.
     pub fn decode(bytes: &[u8]) -> Result<PlacementMap, MapError> {
         let mut reader = Reader { bytes, offset: 0 };
-        let version = reader.version(VERSION_WITH_EXPECTED)?;
+        let version = reader.version(VERSION_WITH_CATALOG)?;
         let epoch = reader.u64("the epoch")?;
         let mut nodes = Vec::new();
         for _ in 0..reader.u16("the number of nodes")? {
@@ -110,16 +120,18 @@ impl PlacementMap {
             keyspaces.push(reader.keyspace()?);
         }
         let mut expected = Vec::new();
-        if version == VERSION_WITH_EXPECTED {
+        if version != VERSION {
             for _ in 0..reader.u16("the number of pending members")? {
                 expected.push(reader.name()?);
             }
-            if expected.is_empty() {
+            if expected.is_empty() && version == VERSION_WITH_EXPECTED {
                 return Err(reader.expected("a pending member"));
             }
         }
+        let catalog =
+            if version == VERSION_WITH_CATALOG { reader.catalog()? } else { Catalog::default() };
         reader.end()?;
-        PlacementMap { epoch, nodes, shards, keyspaces, expected }.validated()
+        PlacementMap { epoch, nodes, shards, keyspaces, expected, catalog }.validated()
     }
 }
 
@@ -294,7 +306,7 @@ impl Reader<'_> {
     /// Reads a format version and checks that it is between `VERSION` and `highest`.
     fn version(&mut self, highest: u8) -> Result<u8, MapError> {
         let expected =
-            if highest == VERSION { "format version 1" } else { "format version 1 or 2" };
+            if highest == VERSION { "format version 1" } else { "format version 1, 2 or 3" };
         let version = self.u8(expected)?;
         let is_supported = (VERSION..=highest).contains(&version);
         if is_supported { Ok(version) } else { Err(self.expected(expected)) }
@@ -346,6 +358,14 @@ impl Reader<'_> {
                 _ => return Err(self.expected("a durability mode")),
             },
         })
+    }
+
+    fn catalog(&mut self) -> Result<Catalog, MapError> {
+        let catalog = Catalog::decode(&self.bytes[self.offset..]);
+        let catalog = catalog.filter(|catalog| catalog.version() != catalog::VERSION_FIRST);
+        let catalog = catalog.ok_or(self.expected("a catalog"))?;
+        self.offset = self.bytes.len();
+        Ok(catalog)
     }
 
     fn end(&self) -> Result<(), MapError> {

@@ -1,0 +1,412 @@
+//! The keyspace catalog: the part of the placement map that holds the cluster version and the
+//! keyspaces that were created at run time.
+//!
+//! The built-in keyspaces `default` and `cache` are not in the catalog. Their settings are in each
+//! node's configuration.
+//!
+//! **Invariant.** A keyspace id is never reused, so a message or a log record of a dropped keyspace
+//! cannot be mistaken for one of a later keyspace with the same name or number.
+
+use alloc::borrow::ToOwned;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::ops::Range;
+use core::str::FromStr;
+
+pub use self::command::{CatalogCommand, Change};
+pub use self::error::CatalogError;
+pub use self::options::KeyspaceOptions;
+use super::slots::SLOT_COUNT;
+use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
+use crate::consensus::{Configuration, ReplicaId};
+
+mod codec;
+mod command;
+mod error;
+mod options;
+pub mod plan;
+#[cfg(test)]
+mod tests;
+
+/// The cluster version of release 0.1.0, which has only the built-in keyspaces.
+pub const VERSION_FIRST: u32 = 1;
+/// The cluster version that adds the catalog.
+pub const VERSION_KEYSPACES: u32 = 2;
+/// The highest cluster version that this release supports.
+pub const VERSION_SUPPORTED: u32 = VERSION_KEYSPACES;
+
+/// The lowest keyspace number in the catalog. The built-in keyspaces have the lower ones.
+pub const NUMBER_MIN: u8 = 2;
+/// Maximum number of shards of one keyspace.
+pub const SHARD_COUNT_MAX: u16 = 256;
+/// Maximum number of shards of all keyspaces in the catalog together.
+pub const SHARD_TOTAL_MAX: usize = 8_192;
+/// The smallest memory budget of a keyspace, in bytes.
+pub const MEMORY_BYTES_MIN: u64 = 64 * 1024;
+/// The longest default TTL, in milliseconds: 100 years.
+pub const DEFAULT_TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
+/// The name of the primary-replica keyspace that a new cluster starts with.
+pub const SHARED_NAME: &str = "shared";
+
+/// Identifies a keyspace for the lifetime of the cluster. 0 is the keyspace `default`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct KeyspaceId(pub u16);
+
+/// Identifies a shard of a keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ShardId {
+    /// The keyspace.
+    pub keyspace: KeyspaceId,
+    /// The shard's number within the keyspace.
+    pub shard: u16,
+}
+
+/// How a keyspace is replicated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Durable and linearizable: each shard is a Multi-Paxos group.
+    Paxos,
+    /// In memory: each shard has a primary that sends its writes to the other replicas.
+    PrimaryReplica,
+    /// In memory and private to each node.
+    Local,
+}
+
+/// When a primary acknowledges a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
+pub enum Acks {
+    /// After all in-sync replicas have it.
+    #[default]
+    Sync,
+    /// At once. A failover can then bring back an older value.
+    Async,
+}
+
+/// The cluster version and the keyspaces that were created at run time.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Catalog {
+    version: u32,
+    /// The id of the latest keyspace that was created.
+    last_id: KeyspaceId,
+    /// Sorted by id.
+    keyspaces: Vec<KeyspaceEntry>,
+}
+
+/// A keyspace and the placement of its shards.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct KeyspaceEntry {
+    /// The keyspace's id.
+    pub id: KeyspaceId,
+    /// The number passed to `SELECT`.
+    pub number: u8,
+    /// The name, which starts with a letter.
+    pub name: String,
+    /// How the keyspace is replicated.
+    pub mode: Mode,
+    /// The target number of copies of each shard. A cluster with fewer nodes has fewer.
+    pub replicas: u8,
+    /// The memory budget on each node, in bytes.
+    pub memory_bytes_max: u64,
+    /// The name of the eviction policy.
+    pub eviction: String,
+    /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
+    pub default_ttl_ms: u64,
+    /// When a write is acknowledged, in a primary-replica keyspace.
+    pub acks: Acks,
+    /// The shards, in hash slot order. A local keyspace has none.
+    pub shards: Vec<Shard>,
+}
+
+/// The placement of one shard of a keyspace in the catalog.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Shard {
+    /// The nodes that should hold a copy.
+    pub replicas: Configuration,
+    /// In a Paxos keyspace, the voters at creation, which apply until the shard's replication log
+    /// names others. Empty in other keyspaces.
+    pub initial_voters: Configuration,
+    /// In a primary-replica keyspace, the node that serves the shard.
+    pub primary: Option<Primary>,
+}
+
+/// The primary of a shard. It and the in-sync replicas may have left the map since.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Primary {
+    /// The node that serves the shard.
+    pub node: ReplicaId,
+    /// Increases whenever another node or process becomes the primary.
+    pub epoch: u64,
+    /// The other replicas that have every acknowledged write.
+    pub in_sync: Configuration,
+}
+
+impl Default for Catalog {
+    fn default() -> Catalog {
+        Catalog { version: VERSION_FIRST, last_id: KeyspaceId(0), keyspaces: Vec::new() }
+    }
+}
+
+impl Catalog {
+    /// Returns the cluster version. Every member supports it.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Returns the keyspaces, sorted by id.
+    pub fn keyspaces(&self) -> &[KeyspaceEntry] {
+        &self.keyspaces
+    }
+
+    /// Returns the keyspace with this id.
+    pub fn get(&self, id: KeyspaceId) -> Option<&KeyspaceEntry> {
+        self.index_of(id).map(|index| &self.keyspaces[index])
+    }
+
+    /// Returns the keyspace with this name.
+    pub fn named(&self, name: &str) -> Option<&KeyspaceEntry> {
+        self.keyspaces.iter().find(|keyspace| keyspace.name == name)
+    }
+
+    /// Returns the keyspace with this `SELECT` number.
+    pub fn numbered(&self, number: u8) -> Option<&KeyspaceEntry> {
+        self.keyspaces.iter().find(|keyspace| keyspace.number == number)
+    }
+
+    /// Returns a shard's placement.
+    pub fn shard(&self, id: ShardId) -> Option<&Shard> {
+        self.get(id.keyspace)?.shards.get(usize::from(id.shard))
+    }
+
+    /// Iterates over the shards of all keyspaces, each with its keyspace.
+    pub fn shards(&self) -> impl Iterator<Item = (ShardId, &KeyspaceEntry, &Shard)> {
+        self.keyspaces.iter().flat_map(|entry| {
+            let shards = (0..).zip(&entry.shards);
+            shards
+                .map(move |(shard, placed)| (ShardId { keyspace: entry.id, shard }, entry, placed))
+        })
+    }
+
+    /// Returns the number of Paxos shards that `node` should be a voter of.
+    pub fn vote_count(&self, node: ReplicaId) -> usize {
+        self.paxos_shards().filter(|shard| shard.replicas.contains(node)).count()
+    }
+
+    /// Iterates over the shards of the Paxos keyspaces.
+    pub fn paxos_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.keyspaces.iter().filter(|it| it.mode == Mode::Paxos).flat_map(|it| &it.shards)
+    }
+
+    /// Returns the number of Paxos shards whose only voter is `node`.
+    pub(super) fn only_copies(&self, node: ReplicaId) -> usize {
+        self.paxos_shards().filter(|shard| shard.replicas.voters == [node]).count()
+    }
+
+    /// Takes the cache shards away from a removed node. One that has no other replica goes to one
+    /// of the `remaining` nodes. A cache may forget keys, so it does not block a removal.
+    pub(super) fn remove_node(&mut self, node: ReplicaId, remaining: &[NodeInfo]) {
+        let mut successors = remaining.iter().map(|node| node.replica).cycle();
+        for shard in self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards) {
+            shard.replicas.voters.retain(|replica| *replica != node);
+            if shard.replicas.voters.is_empty() {
+                shard.replicas.voters.extend(successors.next());
+            }
+        }
+    }
+
+    /// Assigns the shards of `old` to `new`. The primaries stay, because `new` has no data yet.
+    pub(super) fn replace_node(&mut self, old: ReplicaId, new: ReplicaId) {
+        let shards = self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards);
+        for shard in shards.filter(|shard| shard.replicas.contains(old)) {
+            let others = shard.replicas.voters.iter().copied().filter(|node| *node != old);
+            shard.replicas = Configuration::new(others.chain([new]).collect());
+        }
+    }
+
+    /// Checks the invariants of the catalog of `map`.
+    pub(super) fn validate(&self, map: &PlacementMap) -> Result<(), MapError> {
+        if !(VERSION_FIRST..=VERSION_SUPPORTED).contains(&self.version) {
+            return Err(CatalogError::UnsupportedVersion(self.version).into());
+        }
+        if self.version < VERSION_KEYSPACES && self.last_id != KeyspaceId(0) {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_KEYSPACES }.into());
+        }
+        let mut previous = KeyspaceId(0);
+        for (index, keyspace) in self.keyspaces.iter().enumerate() {
+            if keyspace.id <= previous || self.last_id < keyspace.id {
+                return Err(invalid("keyspace ids must increase"));
+            }
+            previous = keyspace.id;
+            check_unused(map, &self.keyspaces[..index], &keyspace.name, keyspace.number)?;
+            keyspace.validate(map)?;
+        }
+        match self.shards().count() {
+            count if SHARD_TOTAL_MAX < count => Err(invalid(format!(
+                "the keyspaces would have {count} shards in total, but the maximum is \
+                 {SHARD_TOTAL_MAX}: use fewer shards, or drop a keyspace"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn index_of(&self, id: KeyspaceId) -> Option<usize> {
+        self.keyspaces.binary_search_by_key(&id, |keyspace| keyspace.id).ok()
+    }
+}
+
+impl KeyspaceEntry {
+    /// Returns the shard that owns a hash slot. Returns 0 in a local keyspace.
+    pub fn shard_of(&self, slot: u16) -> u16 {
+        (usize::from(slot) * self.shards.len() / usize::from(SLOT_COUNT)) as u16
+    }
+
+    /// Returns the hash slots of a shard. Panics if the shard does not exist.
+    pub fn slots_of(&self, shard: u16) -> Range<u16> {
+        assert!(usize::from(shard) < self.shards.len(), "shard {shard} is out of range");
+        let first =
+            |shard: usize| (shard * usize::from(SLOT_COUNT)).div_ceil(self.shards.len()) as u16;
+        first(usize::from(shard))..first(usize::from(shard) + 1)
+    }
+
+    fn validate(&self, map: &PlacementMap) -> Result<(), MapError> {
+        check_name(&self.name)?;
+        if self.memory_bytes_max < MEMORY_BYTES_MIN {
+            return Err(invalid(format!(
+                "a memory budget of {} bytes is too small: the minimum is 64 KiB",
+                self.memory_bytes_max
+            )));
+        }
+        if DEFAULT_TTL_MS_MAX < self.default_ttl_ms {
+            return Err(invalid("the default TTL must not exceed 100 years"));
+        }
+        if self.eviction.is_empty() || NAME_SIZE_MAX < self.eviction.len() {
+            return Err(invalid("invalid name of an eviction policy"));
+        }
+        if self.shards.is_empty() != (self.mode == Mode::Local)
+            || usize::from(SHARD_COUNT_MAX) < self.shards.len()
+        {
+            return Err(invalid(format!("a keyspace has 1 to {SHARD_COUNT_MAX} shards")));
+        }
+        super::check_count("replicas of a shard", self.replicas.into(), VOTER_COUNT_MAX)?;
+        self.shards.iter().try_for_each(|shard| shard.validate(self.mode, map))
+    }
+}
+
+impl Shard {
+    fn validate(&self, mode: Mode, map: &PlacementMap) -> Result<(), MapError> {
+        let replicas = &self.replicas.voters;
+        super::check_count("replicas of a shard", replicas.len(), VOTER_COUNT_MAX)?;
+        if let Some(unknown) = replicas.iter().find(|node| map.node(**node).is_none()) {
+            return Err(MapError::UnknownNode(*unknown));
+        }
+        let in_sync = self.primary.as_ref().map(|primary| &primary.in_sync);
+        let is_set = |nodes: &Configuration| {
+            nodes.voters.len() <= 2 * VOTER_COUNT_MAX && nodes.voters.is_sorted_by(|a, b| a < b)
+        };
+        let is_valid = [&self.replicas, &self.initial_voters]
+            .into_iter()
+            .chain(in_sync)
+            .all(is_set)
+            && self.initial_voters.voters.is_empty() != (mode == Mode::Paxos)
+            && self.primary.is_some() == (mode == Mode::PrimaryReplica)
+            && self.primary.as_ref().is_none_or(|primary| !primary.in_sync.contains(primary.node));
+        if is_valid { Ok(()) } else { Err(invalid("invalid placement of a shard")) }
+    }
+}
+
+impl Mode {
+    /// All modes.
+    pub const ALL: &[Mode] = &[Mode::Paxos, Mode::PrimaryReplica, Mode::Local];
+
+    /// Returns the mode's name in commands and in the configuration.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mode::Paxos => "paxos",
+            Mode::PrimaryReplica => "primary-replica",
+            Mode::Local => "local",
+        }
+    }
+}
+
+impl Acks {
+    /// Returns the setting's name in commands and in the configuration.
+    pub fn name(self) -> &'static str {
+        match self {
+            Acks::Sync => "sync",
+            Acks::Async => "async",
+        }
+    }
+}
+
+impl FromStr for Mode {
+    type Err = CatalogError;
+
+    fn from_str(text: &str) -> Result<Mode, CatalogError> {
+        let found = Mode::ALL.iter().find(|mode| mode.name().eq_ignore_ascii_case(text));
+        found.copied().ok_or_else(|| {
+            let names: Vec<&str> = Mode::ALL.iter().map(|mode| mode.name()).collect();
+            let (text, names) = (printable(text), names.join(", "));
+            CatalogError::Invalid(format!("unknown replication mode `{text}`: use one of {names}"))
+        })
+    }
+}
+
+impl FromStr for Acks {
+    type Err = CatalogError;
+
+    fn from_str(text: &str) -> Result<Acks, CatalogError> {
+        let mut all = [Acks::Sync, Acks::Async].into_iter();
+        all.find(|acks| acks.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
+            let text = printable(text);
+            CatalogError::Invalid(format!("unknown acks setting `{text}`: use sync or async"))
+        })
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// Checks that a name is valid for a keyspace. A name cannot be confused with a number, and needs no
+/// quoting in `INFO`, a URL or a configuration key.
+pub fn check_name(name: &str) -> Result<(), CatalogError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let is_valid = name.len() <= NAME_SIZE_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.bytes().all(is_allowed);
+    if is_valid { Ok(()) } else { Err(CatalogError::InvalidName(printable(name))) }
+}
+
+/// Shortens a user's text and escapes its control characters, for use in a message.
+pub fn printable(text: &str) -> String {
+    text.chars().take(NAME_SIZE_MAX + 1).flat_map(char::escape_debug).collect()
+}
+
+/// Checks that neither a built-in keyspace nor one of `others` has this name or number.
+fn check_unused(
+    map: &PlacementMap,
+    others: &[KeyspaceEntry],
+    name: &str,
+    number: u8,
+) -> Result<(), CatalogError> {
+    let built_in = map.keyspaces().iter().map(|keyspace| (&*keyspace.name, keyspace.number));
+    let mut taken = built_in.chain(others.iter().map(|other| (&*other.name, other.number)));
+    if taken.clone().any(|(other, _)| other == name) {
+        return Err(CatalogError::NameInUse(name.to_owned()));
+    }
+    match taken.find(|(_, other)| *other == number) {
+        Some((owner, _)) => Err(CatalogError::NumberInUse { number, owner: owner.to_owned() }),
+        None => Ok(()),
+    }
+}
+
+fn invalid(problem: impl Into<String>) -> MapError {
+    CatalogError::Invalid(problem.into()).into()
+}

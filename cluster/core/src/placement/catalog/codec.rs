@@ -1,0 +1,273 @@
+//! The protobuf encoding of the catalog and of its commands.
+//!
+//! The catalog follows the other fields of a map of format version 3. A command is the byte
+//! `COMMAND_FORMAT` followed by a `CommandProto`.
+//!
+//! Decoding rejects unknown fields. A release adds a field only together with a cluster version, and
+//! a node that skipped it would continue with a different map than its peers.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use prost::Message;
+
+use super::{Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, Primary, Shard, ShardId};
+use crate::consensus::{Configuration, ReplicaId};
+use crate::placement::MapError;
+
+/// The first byte of a catalog command. That of a `MapCommand` is 1.
+const COMMAND_FORMAT: u8 = 2;
+
+#[derive(Clone, PartialEq, Message)]
+struct CatalogProto {
+    #[prost(uint32, tag = "1")]
+    version: u32,
+    #[prost(uint32, tag = "2")]
+    last_id: u32,
+    #[prost(message, repeated, tag = "3")]
+    keyspaces: Vec<KeyspaceProto>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct KeyspaceProto {
+    #[prost(uint32, tag = "1")]
+    id: u32,
+    #[prost(uint32, tag = "2")]
+    number: u32,
+    #[prost(string, tag = "3")]
+    name: String,
+    #[prost(string, tag = "4")]
+    mode: String,
+    #[prost(uint32, tag = "5")]
+    replicas: u32,
+    #[prost(uint64, tag = "6")]
+    memory_bytes_max: u64,
+    #[prost(string, tag = "7")]
+    eviction: String,
+    #[prost(uint64, tag = "8")]
+    default_ttl_ms: u64,
+    #[prost(string, tag = "9")]
+    acks: String,
+    #[prost(message, repeated, tag = "10")]
+    shards: Vec<ShardProto>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ShardProto {
+    #[prost(fixed64, repeated, tag = "1")]
+    replicas: Vec<u64>,
+    #[prost(fixed64, repeated, tag = "2")]
+    initial_voters: Vec<u64>,
+    #[prost(message, optional, tag = "3")]
+    primary: Option<PrimaryProto>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PrimaryProto {
+    #[prost(fixed64, tag = "1")]
+    node: u64,
+    #[prost(uint64, tag = "2")]
+    epoch: u64,
+    #[prost(fixed64, repeated, tag = "3")]
+    in_sync: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct CommandProto {
+    #[prost(uint64, tag = "1")]
+    at_epoch: u64,
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7")]
+    change: Option<ChangeProto>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+enum ChangeProto {
+    #[prost(uint32, tag = "2")]
+    RaiseVersion(u32),
+    #[prost(message, tag = "3")]
+    Create(KeyspaceProto),
+    #[prost(message, tag = "4")]
+    Alter(KeyspaceProto),
+    #[prost(uint32, tag = "5")]
+    Drop(u32),
+    #[prost(message, tag = "6")]
+    SetReplicas(UpdatesProto),
+    #[prost(message, tag = "7")]
+    SetPrimaries(UpdatesProto),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct UpdatesProto {
+    #[prost(message, repeated, tag = "1")]
+    shards: Vec<UpdateProto>,
+}
+
+/// The new replicas or the new primary of one shard.
+#[derive(Clone, PartialEq, Message)]
+struct UpdateProto {
+    #[prost(uint32, tag = "1")]
+    keyspace: u32,
+    #[prost(uint32, tag = "2")]
+    shard: u32,
+    #[prost(fixed64, repeated, tag = "3")]
+    replicas: Vec<u64>,
+    #[prost(message, optional, tag = "4")]
+    primary: Option<PrimaryProto>,
+}
+
+impl Catalog {
+    pub(in crate::placement) fn encode(&self) -> Vec<u8> {
+        let keyspaces = self.keyspaces.iter().map(KeyspaceProto::of).collect();
+        CatalogProto { version: self.version, last_id: self.last_id.0.into(), keyspaces }
+            .encode_to_vec()
+    }
+
+    /// Decodes a catalog. The caller validates it.
+    pub(in crate::placement) fn decode(bytes: &[u8]) -> Option<Catalog> {
+        let CatalogProto { version, last_id, keyspaces } = CatalogProto::decode(bytes).ok()?;
+        let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
+        let catalog = Catalog { version, last_id: keyspace_id(last_id)?, keyspaces };
+        (catalog.encode() == bytes).then_some(catalog)
+    }
+}
+
+impl CatalogCommand {
+    /// Returns whether an encoded placement command is a `CatalogCommand` and not a `MapCommand`.
+    pub fn matches(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&COMMAND_FORMAT)
+    }
+
+    /// Encodes the command.
+    pub fn encode(&self) -> Vec<u8> {
+        let change = match &self.change {
+            Change::RaiseVersion(version) => ChangeProto::RaiseVersion(*version),
+            Change::Create(keyspace) => ChangeProto::Create(KeyspaceProto::of(keyspace)),
+            Change::Alter(keyspace) => ChangeProto::Alter(KeyspaceProto::of(keyspace)),
+            Change::Drop(id) => ChangeProto::Drop(id.0.into()),
+            Change::SetReplicas(shards) => {
+                ChangeProto::SetReplicas(UpdatesProto::of(shards, |nodes| (ids(nodes), None)))
+            }
+            Change::SetPrimaries(shards) => {
+                let fields = |primary: &Primary| (Vec::new(), Some(PrimaryProto::of(primary)));
+                ChangeProto::SetPrimaries(UpdatesProto::of(shards, fields))
+            }
+        };
+        let command = CommandProto { at_epoch: self.at_epoch, change: Some(change) };
+        [COMMAND_FORMAT].into_iter().chain(command.encode_to_vec()).collect()
+    }
+
+    /// Decodes a command that occupies all of `bytes`.
+    pub fn decode(bytes: &[u8]) -> Result<CatalogCommand, MapError> {
+        let command = bytes.get(1..).and_then(|body| CommandProto::decode(body).ok()?.parse());
+        let command = command.filter(|command| command.encode() == bytes);
+        command.ok_or(MapError::Malformed { expected: "a catalog command", offset: 0 })
+    }
+}
+
+impl CommandProto {
+    fn parse(self) -> Option<CatalogCommand> {
+        let change = match self.change? {
+            ChangeProto::RaiseVersion(version) => Change::RaiseVersion(version),
+            ChangeProto::Create(keyspace) => Change::Create(keyspace.parse()?),
+            ChangeProto::Alter(keyspace) => Change::Alter(keyspace.parse()?),
+            ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
+            ChangeProto::SetReplicas(updates) => {
+                Change::SetReplicas(updates.parse(|update| Some(nodes(update.replicas)))?)
+            }
+            ChangeProto::SetPrimaries(updates) => {
+                Change::SetPrimaries(updates.parse(|update| Some(update.primary?.parse()))?)
+            }
+        };
+        Some(CatalogCommand { at_epoch: self.at_epoch, change })
+    }
+}
+
+impl UpdatesProto {
+    fn of<T>(
+        shards: &[(ShardId, T)],
+        fields: impl Fn(&T) -> (Vec<u64>, Option<PrimaryProto>),
+    ) -> UpdatesProto {
+        let update = |(id, value): &(ShardId, T)| {
+            let (replicas, primary) = fields(value);
+            UpdateProto {
+                keyspace: id.keyspace.0.into(),
+                shard: id.shard.into(),
+                replicas,
+                primary,
+            }
+        };
+        UpdatesProto { shards: shards.iter().map(update).collect() }
+    }
+
+    fn parse<T>(self, value: impl Fn(UpdateProto) -> Option<T>) -> Option<Vec<(ShardId, T)>> {
+        let parse = |update: UpdateProto| {
+            let (keyspace, shard) = (keyspace_id(update.keyspace)?, update.shard.try_into().ok()?);
+            Some((ShardId { keyspace, shard }, value(update)?))
+        };
+        self.shards.into_iter().map(parse).collect()
+    }
+}
+
+impl KeyspaceProto {
+    fn of(keyspace: &KeyspaceEntry) -> KeyspaceProto {
+        let shard = |shard: &Shard| ShardProto {
+            replicas: ids(&shard.replicas),
+            initial_voters: ids(&shard.initial_voters),
+            primary: shard.primary.as_ref().map(PrimaryProto::of),
+        };
+        KeyspaceProto {
+            id: keyspace.id.0.into(),
+            number: keyspace.number.into(),
+            name: keyspace.name.clone(),
+            mode: keyspace.mode.name().into(),
+            replicas: keyspace.replicas.into(),
+            memory_bytes_max: keyspace.memory_bytes_max,
+            eviction: keyspace.eviction.clone(),
+            default_ttl_ms: keyspace.default_ttl_ms,
+            acks: keyspace.acks.name().into(),
+            shards: keyspace.shards.iter().map(shard).collect(),
+        }
+    }
+
+    fn parse(self) -> Option<KeyspaceEntry> {
+        let shard = |shard: ShardProto| Shard {
+            replicas: nodes(shard.replicas),
+            initial_voters: nodes(shard.initial_voters),
+            primary: shard.primary.map(PrimaryProto::parse),
+        };
+        Some(KeyspaceEntry {
+            id: keyspace_id(self.id)?,
+            number: self.number.try_into().ok()?,
+            name: self.name,
+            mode: self.mode.parse().ok()?,
+            replicas: self.replicas.try_into().ok()?,
+            memory_bytes_max: self.memory_bytes_max,
+            eviction: self.eviction,
+            default_ttl_ms: self.default_ttl_ms,
+            acks: self.acks.parse().ok()?,
+            shards: self.shards.into_iter().map(shard).collect(),
+        })
+    }
+}
+
+impl PrimaryProto {
+    fn of(primary: &Primary) -> PrimaryProto {
+        PrimaryProto { node: primary.node.0, epoch: primary.epoch, in_sync: ids(&primary.in_sync) }
+    }
+
+    fn parse(self) -> Primary {
+        Primary { node: ReplicaId(self.node), epoch: self.epoch, in_sync: nodes(self.in_sync) }
+    }
+}
+
+fn keyspace_id(id: u32) -> Option<KeyspaceId> {
+    id.try_into().ok().map(KeyspaceId)
+}
+
+fn ids(nodes: &Configuration) -> Vec<u64> {
+    nodes.voters.iter().map(|node| node.0).collect()
+}
+
+fn nodes(ids: Vec<u64>) -> Configuration {
+    Configuration { voters: ids.into_iter().map(ReplicaId).collect() }
+}

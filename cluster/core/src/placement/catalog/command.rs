@@ -1,0 +1,115 @@
+//! Changes to the catalog, as stored in the replication log of the placement map.
+//!
+//! A command carries the result of planning, so applying it does not depend on the planner of the
+//! release that applies it.
+
+use alloc::vec::Vec;
+
+use super::{
+    Catalog, CatalogError, KeyspaceEntry, KeyspaceId, Primary, Shard, ShardId, VERSION_KEYSPACES,
+    invalid,
+};
+use crate::consensus::Configuration;
+use crate::placement::{MapError, PlacementMap};
+
+/// A change to the catalog, and the map epoch for which it was planned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CatalogCommand {
+    /// A map at any other epoch rejects the command, which makes retries safe.
+    pub at_epoch: u64,
+    /// The change.
+    pub change: Change,
+}
+
+/// A change to the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// Raises the cluster version. The sender has checked that every member supports it.
+    RaiseVersion(u32),
+    /// Adds a keyspace, whose id must be the next one.
+    Create(KeyspaceEntry),
+    /// Replaces the entry of a keyspace. Its name, number, mode and shard count must be the same.
+    Alter(KeyspaceEntry),
+    /// Removes a keyspace.
+    Drop(KeyspaceId),
+    /// Assigns shards to other nodes.
+    SetReplicas(Vec<(ShardId, Configuration)>),
+    /// Changes the primaries or the in-sync replicas of shards.
+    SetPrimaries(Vec<(ShardId, Primary)>),
+}
+
+impl PlacementMap {
+    /// Returns the cluster version and the keyspaces that were created at run time.
+    pub fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// Applies a catalog command and increments the epoch. On error the map is unchanged.
+    pub fn apply_to_catalog(&mut self, command: &CatalogCommand) -> Result<(), MapError> {
+        self.check_epoch(command.at_epoch)?;
+        let mut next = self.clone();
+        next.catalog.apply(&command.change)?;
+        next.epoch = next.epoch.saturating_add(1);
+        *self = next.validated()?;
+        Ok(())
+    }
+}
+
+impl Catalog {
+    /// Applies a change. The caller validates the result.
+    pub(super) fn apply(&mut self, change: &Change) -> Result<(), MapError> {
+        match change {
+            Change::RaiseVersion(version) => self.version = self.version.max(*version),
+            _ if self.version < VERSION_KEYSPACES => {
+                return Err(CatalogError::VersionTooLow { needed: VERSION_KEYSPACES }.into());
+            }
+            Change::Create(keyspace) => {
+                if Some(keyspace.id.0) != self.last_id.0.checked_add(1) {
+                    return Err(invalid("a new keyspace must have the next id"));
+                }
+                self.last_id = keyspace.id;
+                self.keyspaces.push(keyspace.clone());
+            }
+            Change::Alter(new) => {
+                let old = self.get_mut(new.id)?;
+                let fixed = |it: &KeyspaceEntry| (it.number, it.mode, it.shards.len());
+                if old.name != new.name || fixed(old) != fixed(new) {
+                    return Err(invalid("the name, number, mode and shard count cannot change"));
+                }
+                *old = new.clone();
+            }
+            Change::Drop(id) => {
+                let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;
+                self.keyspaces.remove(index);
+            }
+            Change::SetReplicas(shards) => {
+                for (id, replicas) in shards {
+                    self.shard_mut(*id)?.replicas = replicas.clone();
+                }
+            }
+            Change::SetPrimaries(shards) => {
+                for (id, new) in shards {
+                    let old = self.shard_mut(*id)?.primary.replace(new.clone());
+                    let is_fenced = |old: Primary| {
+                        old.epoch < new.epoch || (old.epoch, old.node) == (new.epoch, new.node)
+                    };
+                    if !old.is_some_and(is_fenced) {
+                        return Err(invalid("a new primary must have a higher epoch"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn get_mut(&mut self, id: KeyspaceId) -> Result<&mut KeyspaceEntry, CatalogError> {
+        let index = self.index_of(id).ok_or(CatalogError::UnknownKeyspace(id))?;
+        Ok(&mut self.keyspaces[index])
+    }
+
+    fn shard_mut(&mut self, id: ShardId) -> Result<&mut Shard, MapError> {
+        let shards = &mut self.get_mut(id.keyspace)?.shards;
+        shards.get_mut(usize::from(id.shard)).ok_or(MapError::UnknownShard(id.shard))
+    }
+}
