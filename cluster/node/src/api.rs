@@ -9,6 +9,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
+pub use self::keyspaces::*;
 pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind};
 pub use crate::diagnostics::status::{
@@ -17,13 +18,15 @@ pub use crate::diagnostics::status::{
 pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;
 
+mod keyspaces;
+
 /// The keyspace of `SELECT 0`: replicated, linearizable and durable.
 pub const KEYSPACE_DEFAULT: u8 = 0;
 
 /// The keyspace of `SELECT 1`: local to this node, not replicated and not durable.
 pub const KEYSPACE_CACHE: u8 = 1;
 
-/// Keyspace names, indexed by keyspace number.
+/// The names of the built-in keyspaces, indexed by keyspace number.
 pub const KEYSPACE_NAMES: [&str; 2] = ["default", "cache"];
 
 /// A future that yields a reply. It borrows nothing. Dropping it discards the reply but does not
@@ -200,7 +203,8 @@ pub struct NodeState {
     pub place: Option<NodePlace>,
     /// Whether the reporting node has recently received a message from this member.
     pub is_connected: bool,
-    /// Number of shards for which the placement map lists this node as a voter.
+    /// Number of shards, of all Paxos keyspaces, for which the placement map lists this node as a
+    /// voter.
     pub votes: usize,
 }
 

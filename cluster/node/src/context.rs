@@ -1,17 +1,21 @@
-//! State that all modules share, and the mapping between hash slots and consensus groups.
+//! State that all modules share: the configuration, the identity, and the open Paxos keyspaces.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
+use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
+pub(crate) use self::shards::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of, shard_of};
+pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::NodeConfig;
 
-/// The consensus group that stores the placement map. Shard `n` is group `n + 1`.
-pub(crate) const PLACEMENT_GROUP: u32 = 0;
+mod shards;
+mod tables;
 
 /// The configuration, identity and shutdown state of this node.
 pub(crate) struct NodeContext {
@@ -21,6 +25,16 @@ pub(crate) struct NodeContext {
     stopping: Cell<bool>,
     /// The log is being closed: nothing may be appended.
     closing: Cell<bool>,
+    /// The Paxos keyspaces of the catalog whose groups this node runs.
+    keyspaces: RefCell<BTreeMap<KeyspaceId, OpenKeyspace>>,
+    /// The number of their groups.
+    catalog_group_count: Cell<usize>,
+}
+
+struct OpenKeyspace {
+    shards: Shards,
+    name: String,
+    default_ttl_ms: u64,
 }
 
 impl NodeContext {
@@ -30,6 +44,8 @@ impl NodeContext {
             replica,
             stopping: Cell::default(),
             closing: Cell::default(),
+            keyspaces: RefCell::default(),
+            catalog_group_count: Cell::default(),
         })
     }
 
@@ -40,17 +56,60 @@ impl NodeContext {
 
     /// Returns the number of entries per group whose disk locations are cached.
     pub(crate) fn cached_locations_max(&self) -> usize {
-        self.config.history_max / self.group_count() as usize
+        let built_in = self.config.cluster.shard_count as usize + 1;
+        self.config.history_max / (built_in + self.catalog_group_count.get())
     }
 
-    /// Returns the hash slots of a shard's group.
+    /// Returns the hash slots of a group. The placement group and a closed group have none.
     pub(crate) fn slots_of(&self, group: u32) -> Range<u16> {
-        slots_of(group, self.config.cluster.shard_count)
+        self.shards(keyspace_of(group)).slots_of(group)
     }
 
-    /// Returns the group that owns a hash slot.
-    pub(crate) fn group_of(&self, slot: u16) -> u32 {
-        group_of(slot, self.config.cluster.shard_count)
+    /// Returns the shards of `default`.
+    pub(crate) fn default_shards(&self) -> Shards {
+        Shards::of_default(self.config.cluster.shard_count)
+    }
+
+    /// Returns the shards of a keyspace. One that is not open has none.
+    pub(crate) fn shards(&self, keyspace: KeyspaceId) -> Shards {
+        if keyspace == DEFAULT_ID {
+            return self.default_shards();
+        }
+        self.keyspaces.borrow().get(&keyspace).map_or(Shards { keyspace, count: 0 }, |it| it.shards)
+    }
+
+    /// Returns the open Paxos keyspaces of the catalog.
+    pub(crate) fn keyspaces(&self) -> Vec<Shards> {
+        self.keyspaces.borrow().values().map(|keyspace| keyspace.shards).collect()
+    }
+
+    pub(crate) fn is_open(&self, keyspace: KeyspaceId) -> bool {
+        self.shards(keyspace).count != 0
+    }
+
+    /// Returns the name of an open keyspace.
+    pub(crate) fn keyspace_name(&self, keyspace: KeyspaceId) -> String {
+        self.keyspaces.borrow().get(&keyspace).map_or("default", |it| &it.name).to_owned()
+    }
+
+    /// Returns the TTL of a key that is written without one, in milliseconds, or 0 for none.
+    pub(crate) fn default_ttl_ms(&self, keyspace: KeyspaceId) -> u64 {
+        self.keyspaces.borrow().get(&keyspace).map_or(0, |it| it.default_ttl_ms)
+    }
+
+    /// Records that a keyspace is open, or updates its settings.
+    pub(crate) fn set_keyspace(&self, entry: &KeyspaceEntry) {
+        self.remove_keyspace(entry.id);
+        let (name, default_ttl_ms) = (entry.name.clone(), entry.default_ttl_ms);
+        let keyspace = OpenKeyspace { shards: Shards::of(entry), name, default_ttl_ms };
+        self.catalog_group_count.update(|count| count + entry.shards.len());
+        self.keyspaces.borrow_mut().insert(entry.id, keyspace);
+    }
+
+    pub(crate) fn remove_keyspace(&self, keyspace: KeyspaceId) {
+        if let Some(removed) = self.keyspaces.borrow_mut().remove(&keyspace) {
+            self.catalog_group_count.update(|count| count - removed.shards.count as usize);
+        }
     }
 
     pub(crate) fn config(&self) -> &NodeConfig {
@@ -62,9 +121,15 @@ impl NodeContext {
         self.replica
     }
 
-    /// Returns the number of groups: the placement group and one for each shard.
-    pub(crate) fn group_count(&self) -> u32 {
-        self.config.cluster.shard_count + 1
+    /// Returns the numbers of all groups that this node runs, in order.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = u32> + Clone + use<> {
+        let others = self.keyspaces().into_iter().flat_map(Shards::groups);
+        (PLACEMENT_GROUP..self.default_shards().groups().end).chain(others)
+    }
+
+    /// Returns whether this node runs a group.
+    pub(crate) fn has_group(&self, group: u32) -> bool {
+        group == PLACEMENT_GROUP || self.shards(keyspace_of(group)).groups().contains(&group)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -91,33 +156,7 @@ pub(crate) fn now() -> Micros {
     Micros(runtime::clock::monotonic_us())
 }
 
-/// Returns the hash slots of a shard's group. Panics for the placement group.
-pub(crate) fn slots_of(group: u32, shard_count: u32) -> Range<u16> {
-    assert!(group != PLACEMENT_GROUP, "the placement group owns no keys");
-    let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(shard_count) as u16;
-    first(group - 1)..first(group)
-}
-
-/// Returns the group that owns a hash slot. Must agree with `PlacementMap::shard_of`.
-pub(crate) fn group_of(slot: u16, shard_count: u32) -> u32 {
-    u32::from(slot) * shard_count / u32::from(SLOT_COUNT) + 1
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_slot_belongs_to_exactly_one_group() {
-        for shard_count in [1, 3, 7, 64, 1000, 4096] {
-            let mut next = 0;
-            for group in 1..=shard_count {
-                let slots = slots_of(group, shard_count);
-                assert_eq!(slots.start, next, "group {group} of {shard_count}");
-                assert!(slots.clone().all(|slot| group_of(slot, shard_count) == group));
-                next = slots.end;
-            }
-            assert_eq!(next, SLOT_COUNT);
-        }
-    }
+/// Returns a keyspace's eviction policy. Its name was checked when the keyspace was created.
+pub(crate) fn eviction_of(entry: &KeyspaceEntry) -> Eviction {
+    Eviction::ALL.iter().copied().find(|it| it.name() == entry.eviction).unwrap_or_default()
 }

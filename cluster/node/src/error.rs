@@ -109,6 +109,11 @@ pub enum FatalError {
         shard: u32,
     },
 
+    /// The placement group committed a change that this release cannot apply. Continuing would leave
+    /// this node with a different map than its peers.
+    #[error("the placement map has a change that this release does not support: upgrade this node")]
+    UnsupportedMapCommand,
+
     /// The placement map no longer has this node. A restart does not help.
     #[error(
         "node `{name}` was removed from the cluster (placement map of epoch {epoch}); to rejoin, \

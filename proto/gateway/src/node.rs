@@ -25,11 +25,7 @@ impl Service for Node {
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let large = match keyspace {
-            KEYSPACE_DEFAULT => self.mget_in_pieces(command, order),
-            _ => None,
-        };
-        large.unwrap_or_else(|| Node::execute(self, keyspace, arguments, command, order))
+        Node::execute(self, keyspace, arguments, command, order)
     }
 
     fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
@@ -46,8 +42,8 @@ impl Service for Node {
         writer: ReplyWriter<'_>,
     ) -> bool {
         match command {
-            Command::Get { key } if keyspace == KEYSPACE_CACHE => self
-                .cache_get(key, order, |value| match value {
+            Command::Get { key } => self
+                .fast_get(keyspace, key, order, |value| match value {
                     Some(value) => write_bulk(value, writer.output),
                     None => write_null(writer.protocol, writer.output),
                 })
@@ -59,12 +55,6 @@ impl Service for Node {
                 }
                 set
             }
-            Command::Get { key } if keyspace == KEYSPACE_DEFAULT => self
-                .get_now(key, order, |value| match value {
-                    Some(value) => write_bulk(value, writer.output),
-                    None => write_null(writer.protocol, writer.output),
-                })
-                .is_some(),
             _ => false,
         }
     }

@@ -24,7 +24,7 @@ use crate::command::{
     self, Access, Outcome, REPLY_SIZE_MAX, Seen, View, Write, check_transaction_reply_size,
 };
 use crate::context::NodeContext;
-use crate::pipeline::PipelineOrder;
+use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::state_machine::{
     ABSENT, Fetched, is_expired, key_scan, no_ordered_index_error, read_range, touch_keys,
 };
@@ -134,6 +134,24 @@ impl LocalCache {
             self.store_mut().remove_expired(slot, key, now_ms);
         }
         self.watch_token(key)
+    }
+
+    /// Returns the token of each key for `WATCH`, after the connection's earlier writes.
+    pub(crate) async fn watch_keys(
+        self: &Rc<Self>,
+        keys: &[Bytes],
+        order: &PipelineOrder,
+    ) -> Vec<u64> {
+        let _permit = match order.enter(Kind::Read, Slots::None) {
+            Entry::Later(receiver) => receiver.await.ok(),
+            Entry::Now(permit) => Some(permit),
+        };
+        let mut tokens = Vec::with_capacity(keys.len());
+        for key in keys {
+            self.promote_for_watch(key).await;
+            tokens.push(self.watch(key));
+        }
+        tokens
     }
 
     /// Removes a batch of expired keys. Returns whether more may remain.

@@ -12,19 +12,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Configuration, LogIndex, ReplicaId};
 use evenkeel_core::placement::plan::{self, Plan, ShardLeader};
-use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
+use evenkeel_core::placement::{MapCommand, MapError, PlacementMap, catalog};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Decided, ShardState};
 use crate::command::Task;
-use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::placement::Placement;
+use crate::context::{NodeContext, PLACEMENT_GROUP, Shards};
+use crate::placement::{Placement, group_of_shard};
 use crate::replication::{Groups, ReadIndex};
 use crate::router::GroupClient;
 use crate::transport::Peers;
 
+mod keyspaces;
 mod nodes;
 
 /// How long to wait for a leader transfer, or for a newer map to reach this node.
@@ -92,19 +93,22 @@ impl Admin {
         shard: u16,
         to: Option<&str>,
     ) -> Result<(), RequestError> {
-        let number = self.placement.group_of_shard(shard)?;
+        self.transfer_group(group_of_shard(self.context.default_shards(), shard)?, to).await
+    }
+
+    async fn transfer_group(&self, number: u32, to: Option<&str>) -> Result<(), RequestError> {
+        let shard = self.placement.describe_group(number);
         let wanted = to.map(|name| self.placement.replica_named(name)).transpose()?;
         let before = self.describe(number).await?;
         let is_voter = |voter: ReplicaId| before.voters.contains(voter);
         if let Some(name) = to.filter(|_| wanted.is_some_and(|to| !is_voter(to))) {
             let voters = self.placement.names(&before.voters.voters).join(", ");
-            return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "`{name}` has no vote on shard {shard}: the voters are {voters}"
-            )));
+            return Err(ErrorKind::FailedPrecondition
+                .error(format_args!("`{name}` has no vote on {shard}: the voters are {voters}")));
         }
         if wanted.is_none() && before.voters.voters.len() == 1 {
             return Err(ErrorKind::FailedPrecondition
-                .error(format_args!("shard {shard} has one voter: nobody else can lead it")));
+                .error(format_args!("{shard} has one voter: nobody else can lead it")));
         }
         let is_done = |leader| wanted.map_or(leader != before.leader, |wanted| leader == wanted);
         let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
@@ -113,7 +117,7 @@ impl Admin {
             if deadline_us <= runtime::clock::monotonic_us() {
                 let name = self.placement.name_of(leader);
                 return Err(ErrorKind::Incomplete.error(format_args!(
-                    "shard {shard} is still led by `{name}`: the transfer timed out; check that \
+                    "{shard} is still led by `{name}`: the transfer timed out; check that \
                      the target is connected and caught up"
                 )));
             }
@@ -134,7 +138,7 @@ impl Admin {
         shard: u16,
         voters: &[String],
     ) -> Result<Decided, RequestError> {
-        self.placement.group_of_shard(shard)?;
+        group_of_shard(self.context.default_shards(), shard)?;
         self.commit_plan(|map| {
             let named = voters.iter().map(|name| self.placement.replica_named(name));
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
@@ -164,6 +168,20 @@ impl Admin {
                 .map_err(|refusal| ErrorKind::Rejected.error(refusal))
         });
         let decided = decided.await?;
+        self.move_catalog_shards(|map| {
+            let moves = catalog::plan::drain(map, self.placement.replica_named(name)?, is_connected_replica);
+            let mut stuck = moves.stuck.iter().filter_map(|id| map.catalog().get(id.keyspace));
+            // If `default` is stuck too, the cluster lacks nodes, and the result says so.
+            match stuck.find(|it| it.mode == catalog::Mode::Paxos && decided.stuck.is_empty()) {
+                None => Ok(moves),
+                Some(keyspace) => Err(ErrorKind::Incomplete.error(format_args!(
+                    "no other node can take the replicas of the keyspace `{}`: lower its `--replicas` \
+                     or add a node, and drain again",
+                    keyspace.name
+                ))),
+            }
+        })
+        .await?;
         for state in self.shard_states().await {
             if state.leader.as_deref() == Some(name) {
                 // If no voter can take over now, leadership moves when this node stops being a
@@ -196,27 +214,38 @@ impl Admin {
             Ok(plan::balance(map, &without))
         });
         let decided = decided.await?;
+        self.move_catalog_shards(|map| {
+            Ok(catalog::plan::balance(map, &named().collect::<Result<Vec<_>, _>>()?))
+        })
+        .await?;
         if decided.shards.is_empty() {
-            self.spread_leaders(without).await?;
+            for shards in self.placement.consensus_keyspaces() {
+                self.spread_leaders(shards, without).await?;
+            }
         }
         Ok(decided)
     }
 
-    /// Returns the state of every shard, as reported by its leader.
+    /// Returns the state of every shard of `default`, as reported by its leader.
     pub(crate) async fn shard_states(self: &Rc<Self>) -> Vec<ShardState> {
-        let shards: Vec<u16> = (0..self.placement.map().shards().len() as u16).collect();
+        self.shard_states_of(self.context.default_shards()).await
+    }
+
+    /// Like `shard_states`, for any Paxos keyspace.
+    pub(crate) async fn shard_states_of(self: &Rc<Self>, shards: Shards) -> Vec<ShardState> {
+        let shards: Vec<(u16, u32)> = (0..).zip(shards.groups()).collect();
         let mut states = Vec::with_capacity(shards.len());
         for batch in shards.chunks(CONCURRENCY_MAX) {
             let requests: Vec<_> = batch
                 .iter()
-                .map(|&shard| {
+                .map(|&(_, number)| {
                     let this = Rc::clone(self);
-                    runtime::spawn(async move { this.describe(u32::from(shard) + 1).await })
+                    runtime::spawn(async move { this.describe(number).await })
                 })
                 .collect();
-            for (&shard, description) in batch.iter().zip(requests) {
+            for (&(shard, number), description) in batch.iter().zip(requests) {
                 let description = description.await.and_then(Result::ok);
-                states.push(self.shard_state(shard, description));
+                states.push(self.shard_state(shard, number, description));
             }
         }
         states
@@ -226,12 +255,9 @@ impl Admin {
     /// voters have caught up.
     pub(crate) async fn confirm_replicated_elsewhere(&self, number: u32) -> Option<LogIndex> {
         let description = self.describe(number).await.ok()?;
-        let is_complete = {
-            let map = self.placement.map();
-            let wanted = &map.shards()[number as usize - 1].voters;
-            let is_settled = description.voters == *wanted && description.learner.is_none();
-            is_settled && description.lag_max <= LAG_MAX
-        };
+        let is_complete = description.voters.voters == self.placement.wanted_voters(number)
+            && description.learner.is_none()
+            && description.lag_max <= LAG_MAX;
         // Request the commit index after the voters, so that it covers their configuration entry.
         let progress =
             self.client.try_call(number, Task::ReadIndex).await.ok().filter(|_| is_complete)?;
@@ -251,7 +277,11 @@ impl Admin {
 
     /// Spreads leaders evenly. A shard accepts no writes during a transfer, so shards with a
     /// lagging voter or a pending change of voters keep their leader.
-    async fn spread_leaders(self: &Rc<Self>, without: &[String]) -> Result<(), RequestError> {
+    async fn spread_leaders(
+        self: &Rc<Self>,
+        shards: Shards,
+        without: &[String],
+    ) -> Result<(), RequestError> {
         let is_eligible = |name: &&String| {
             !without.contains(name)
                 && (**name == self.context.config().name || self.peers.is_connected(name))
@@ -265,7 +295,7 @@ impl Admin {
             Some(((state.shard, leader), ShardLeader { leader, successors }))
         };
         let (before, mut after): (Vec<_>, Vec<_>) =
-            self.shard_states().await.into_iter().filter_map(candidate).unzip();
+            self.shard_states_of(shards).await.into_iter().filter_map(candidate).unzip();
         plan::spread_leaders(&mut after);
         let moves = before
             .into_iter()
@@ -275,7 +305,8 @@ impl Admin {
         for batch in moves.chunks(CONCURRENCY_MAX) {
             let begin = |&(shard, to): &(u16, ReplicaId)| {
                 let (this, to) = (Rc::clone(self), self.placement.name_of(to));
-                runtime::spawn(async move { this.transfer_leader(shard, Some(&to)).await })
+                let number = shards.groups().start + u32::from(shard);
+                runtime::spawn(async move { this.transfer_group(number, Some(&to)).await })
             };
             for transfer in batch.iter().map(begin).collect::<Vec<_>>() {
                 transfer.await.transpose()?;
@@ -284,12 +315,13 @@ impl Admin {
         Ok(())
     }
 
-    fn shard_state(&self, shard: u16, description: Option<GroupDescription>) -> ShardState {
-        let voters_wanted = {
-            let map = self.placement.map();
-            map.shards()[usize::from(shard)].voters.voters.clone()
-        };
-        let voters_wanted = self.placement.names(&voters_wanted);
+    fn shard_state(
+        &self,
+        shard: u16,
+        number: u32,
+        description: Option<GroupDescription>,
+    ) -> ShardState {
+        let voters_wanted = self.placement.names(&self.placement.wanted_voters(number));
         match description {
             None => ShardState { shard, voters_wanted, ..ShardState::default() },
             Some(description) => ShardState {
@@ -374,7 +406,15 @@ impl Admin {
         command: &MapCommand,
         deadline_us: u64,
     ) -> Result<MapChange, RequestError> {
-        let task = Task::ChangePlacement(Bytes::from(command.encode()));
+        self.commit_encoded(command.encode(), deadline_us).await
+    }
+
+    async fn commit_encoded(
+        &self,
+        command: Vec<u8>,
+        deadline_us: u64,
+    ) -> Result<MapChange, RequestError> {
+        let task = Task::ChangePlacement(Bytes::from(command));
         let (epoch, is_applied) =
             match self.client.call(PLACEMENT_GROUP, task).await.into_result() {
                 Ok(Reply::Integer(epoch)) => (epoch as u64, true),

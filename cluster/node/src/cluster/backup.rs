@@ -13,8 +13,8 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::SnapshotBegun;
 use crate::command::{Request, Task};
-use crate::context::NodeContext;
-use crate::placement::Placement;
+use crate::context::{NodeContext, Shards};
+use crate::placement::{Placement, group_of_shard};
 use crate::router::{GroupClient, LocalExecutor};
 use crate::snapshot::snapshot_gone;
 use crate::transport::{ForwardResult, Forwarder};
@@ -34,10 +34,11 @@ pub(crate) struct BackupClient {
     client: Rc<GroupClient>,
 }
 
-/// Identifies a snapshot and the node that holds it. The text form is `shard.holder.id`.
+/// Identifies a snapshot and the node that holds it. The text form is `shard.holder.id`, where
+/// `shard` is the group number minus one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Token {
-    shard: u16,
+    group: u32,
     holder: ReplicaId,
     id: u64,
 }
@@ -61,8 +62,12 @@ impl BackupClient {
 
     /// Asks a shard's leader for a snapshot that includes every write acknowledged before this
     /// call. Fails if the shard does not exist or no leader answers.
-    pub(crate) async fn begin_backup(&self, shard: u16) -> Result<SnapshotBegun, RequestError> {
-        let number = self.placement.group_of_shard(shard)?;
+    pub(crate) async fn begin_backup(
+        &self,
+        shards: Shards,
+        shard: u16,
+    ) -> Result<SnapshotBegun, RequestError> {
+        let number = group_of_shard(shards, shard)?;
         let id = runtime::random_u64() >> 1;
         let Reply::Array(parts) = self.client.try_call(number, Task::BackupBegin { id }).await?
         else {
@@ -74,12 +79,9 @@ impl BackupClient {
             return Err(ErrorKind::InvalidPeerReply.error("a malformed reply"));
         };
         let holder = ReplicaId(holder as u64);
-        let (epoch, shard_count) = {
-            let map = self.placement.map();
-            (map.epoch(), map.shards().len() as u32)
-        };
+        let (epoch, shard_count) = (self.placement.map().epoch(), shards.count);
         Ok(SnapshotBegun {
-            token: Token { shard, holder, id }.to_string(),
+            token: Token { group: number, holder, id }.to_string(),
             shard,
             position: position as u64,
             taken_ms: taken_ms as u64,
@@ -113,7 +115,7 @@ impl BackupClient {
 
     fn parse_token(&self, text: &str) -> Result<Token, RequestError> {
         let token = Token::parse(text);
-        let token = token.filter(|token| self.placement.group_of_shard(token.shard).is_ok());
+        let token = token.filter(|token| !self.placement.wanted_voters(token.group).is_empty());
         token.ok_or_else(|| {
             ErrorKind::Rejected
                 .error("invalid snapshot token: use the token from EVENKEEL SNAPSHOT BEGIN")
@@ -124,7 +126,7 @@ impl BackupClient {
     /// considered lost while it is responsive, because reading values one by one from a slow disk
     /// takes time.
     async fn call_holder(&self, token: Token, task: Task) -> Result<Reply, RequestError> {
-        let request = Request::new(u32::from(token.shard) + 1, task);
+        let request = Request::new(token.group, task);
         let us = |duration: Duration| duration.as_micros() as u64;
         let mut last_seen_us = runtime::clock::monotonic_us();
         let deadline = last_seen_us + us(self.context.config().request_timeout);
@@ -146,15 +148,13 @@ impl BackupClient {
                 last_seen_us = now_us;
             }
             if holder_timeout_us <= now_us.saturating_sub(last_seen_us) {
-                let shard = token.shard;
-                return Err(snapshot_gone(&format!(
-                    "the node that holds shard {shard} is unreachable"
-                )));
+                let shard = self.placement.describe_group(token.group);
+                return Err(snapshot_gone(&format!("the node that holds {shard} is unreachable")));
             }
             if deadline <= now_us {
                 return Err(ErrorKind::Timeout.error(format_args!(
-                    "the node that holds the snapshot of shard {} did not answer in time: retry",
-                    token.shard
+                    "the node that holds the snapshot of {} did not answer in time: retry",
+                    self.placement.describe_group(token.group)
                 )));
             }
             runtime::sleep(RETRY_PAUSE).await;
@@ -165,17 +165,17 @@ impl BackupClient {
 impl Token {
     fn parse(text: &str) -> Option<Token> {
         let mut parts = text.split('.');
-        let shard = parts.next()?.parse().ok()?;
+        let group = parts.next()?.parse::<u32>().ok()?.checked_add(1)?;
         let holder = ReplicaId(u64::from_str_radix(parts.next()?, 16).ok()?);
         let id = u64::from_str_radix(parts.next()?, 16).ok()?;
-        parts.next().is_none().then_some(Token { shard, holder, id })
+        parts.next().is_none().then_some(Token { group, holder, id })
     }
 }
 
 impl std::fmt::Display for Token {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Token { shard, holder, id } = self;
-        write!(formatter, "{shard}.{:x}.{id:x}", holder.0)
+        let Token { group, holder, id } = self;
+        write!(formatter, "{}.{:x}.{id:x}", group - 1, holder.0)
     }
 }
 
@@ -185,9 +185,9 @@ mod tests {
 
     #[test]
     fn token_round_trips_and_malformed_tokens_are_rejected() {
-        let token = Token { shard: 63, holder: ReplicaId(u64::MAX), id: 5 };
+        let token = Token { group: 64, holder: ReplicaId(u64::MAX), id: 5 };
         assert_eq!(Token::parse(&token.to_string()), Some(token));
-        for text in ["", "1", "1.2", "1.2.3.4", "x.1.2", "65536.1.1", "1.g.1", "-1.1.1"] {
+        for text in ["", "1", "1.2", "1.2.3.4", "x.1.2", "4294967295.1.1", "1.g.1", "-1.1.1"] {
             assert_eq!(Token::parse(text), None, "{text}");
         }
     }

@@ -25,7 +25,7 @@ use crate::config::{ClusterConfig, Endpoint, Lookup, Member, NodeConfig};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::conditions::{ConditionKind, ConditionTracker, Finding, quoted};
 use crate::error::NodeError;
-use crate::placement::{bootstrap_token, initial_map, initial_replica_id};
+use crate::placement::{bootstrap_token, initial_map, initial_map_at, initial_replica_id};
 use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, Refusals, encode, next_frame};
 
 /// Timeout of a request to one member.
@@ -125,7 +125,10 @@ async fn determine_identity(
                 // updates its address through the placement group.
                 let map = match earliest_map {
                     Some(first) if first.epoch() == INITIAL_EPOCH => first,
-                    Some(later) => initial_map(&with_addresses_from(cluster, &later))?,
+                    Some(later) => initial_map_at(
+                        &with_addresses_from(cluster, &later),
+                        later.catalog().version(),
+                    )?,
                     None => initial_map(cluster)?,
                 };
                 let known_members = vec![bootstrap_token::generate(&config.name)];

@@ -60,7 +60,7 @@ impl ReplicaGc {
 
     /// Starts a round that discards each moved shard once its new voters have caught up.
     pub(crate) fn collect_moved_shards(self: &Rc<Self>) {
-        let shard_groups = 1..self.context.group_count();
+        let shard_groups = self.context.groups();
         if planted(Bug::MovedShardKept)
             || !shard_groups.clone().any(|number| self.has_moved_away(number))
         {
@@ -87,7 +87,7 @@ impl ReplicaGc {
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        let moved = (1..self.context.group_count()).filter(|number| self.has_moved_away(*number));
+        let moved = self.context.groups().filter(|number| self.has_moved_away(*number));
         status.shards_left_over = moved.count();
     }
 
@@ -97,5 +97,6 @@ impl ReplicaGc {
         !group.is_leader()
             && LogIndex(0) < group.machine().applied
             && !self.placement.is_voter(number)
+            && !self.placement.is_dropped(number)
     }
 }

@@ -19,10 +19,10 @@ use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store;
 use evenkeel_wire::arguments::{List, Pairs};
 use evenkeel_wire::command::{Command, Deadline, Expiry};
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 
-use crate::api::KEYSPACE_NAMES;
 use crate::diagnostics::observe::digest;
 
 pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size, returns_values};
@@ -61,6 +61,11 @@ pub trait View {
 
     /// Returns the maximum percentage by which a requested TTL is shortened.
     fn ttl_jitter_percent(&self) -> u8 {
+        0
+    }
+
+    /// Returns the TTL of a key that is written without one, in milliseconds, or 0 for none.
+    fn default_ttl_ms(&self) -> u64 {
         0
     }
 }
@@ -267,12 +272,20 @@ pub fn is_use(command: &Command<'_>) -> bool {
     )
 }
 
-/// Returns the error for an unknown keyspace number. The text lists the valid keyspaces.
+/// Returns the error for an unknown keyspace number. The text says how to create the keyspace.
 pub fn unknown_keyspace(number: i64) -> Reply {
-    Reply::error(format!(
-        "ERR DB index is out of range: there is no keyspace {number}; 0 is `{}`, 1 is `{}`",
-        KEYSPACE_NAMES[0], KEYSPACE_NAMES[1]
-    ))
+    unknown_keyspace_error(number).into()
+}
+
+pub(crate) fn unknown_keyspace_error(number: i64) -> RequestError {
+    let remedy = match u8::try_from(number) {
+        Ok(_) => format!(
+            "create it with `evenkeel keyspace create NAME --number {number} --replication MODE`"
+        ),
+        Err(_) => "keyspaces are numbered 0 to 255".to_owned(),
+    };
+    ErrorKind::Rejected
+        .error(format_args!("DB index is out of range: there is no keyspace {number}; {remedy}"))
 }
 
 /// Returns whether a command may modify data. Such a command needs a client session.
@@ -329,6 +342,14 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
         let jitter_ms = (u128::from(digest(self.now_ms, key)) * (jitter_max_ms + 1)) >> 64;
         at_ms - jitter_ms as u64
+    }
+
+    /// Returns the expiry time of a key that is written without a TTL, or 0 for no expiry.
+    fn default_expiry(&self, key: &[u8]) -> u64 {
+        match self.view.default_ttl_ms() {
+            0 => 0,
+            ttl_ms => self.at_ms(key, Deadline::InMs(ttl_ms as i64)),
+        }
     }
 
     fn run(&mut self, command: &Command<'a>) -> EvalResult<'a> {

@@ -41,8 +41,8 @@ impl<'a> Evaluation<'_, 'a> {
             return Ok(old);
         }
         let expires_at_ms = match options.expiry {
-            Expiry::Clear => 0,
-            Expiry::Keep => present.unwrap_or(0),
+            Expiry::Clear => self.default_expiry(key),
+            Expiry::Keep => present.unwrap_or_else(|| self.default_expiry(key)),
             Expiry::At(deadline) => self.at_ms(key, deadline),
         };
         self.put(key, value, expires_at_ms);
@@ -52,7 +52,7 @@ impl<'a> Evaluation<'_, 'a> {
     pub(super) fn set_nx(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
         let absent = self.lookup(key).is_none();
         if absent {
-            self.put(key, value, 0);
+            self.put(key, value, self.default_expiry(key));
         }
         Ok(Reply::Integer(i64::from(absent)))
     }
@@ -80,7 +80,7 @@ impl<'a> Evaluation<'_, 'a> {
 
     pub(super) fn append(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
         let Some(loaded) = self.lookup_value(key)? else {
-            self.put(key, value, 0);
+            self.put(key, value, self.default_expiry(key));
             return Ok(integer(value.len()));
         };
         let size = loaded.value.len() + value.len();
@@ -115,7 +115,7 @@ impl<'a> Evaluation<'_, 'a> {
         check_size(end)?;
         let (mut bytes, expires_at_ms) = match self.lookup_value(key)? {
             Some(loaded) => (loaded.value.to_vec(), loaded.expires_at_ms),
-            None => (Vec::new(), 0),
+            None => (Vec::new(), self.default_expiry(key)),
         };
         bytes.resize(bytes.len().max(end), 0);
         bytes[offset..end].copy_from_slice(value);
@@ -127,7 +127,7 @@ impl<'a> Evaluation<'_, 'a> {
     pub(super) fn incr_by(&mut self, key: &'a [u8], delta: i64) -> EvalResult<'a> {
         let (old, expires_at_ms) = match self.lookup_value(key)? {
             Some(loaded) => (parse_integer(loaded.value), loaded.expires_at_ms),
-            None => (Some(0), 0),
+            None => (Some(0), self.default_expiry(key)),
         };
         let old = old.ok_or_else(|| rejected("ERR value is not an integer or out of range"))?;
         let new = old
@@ -140,7 +140,7 @@ impl<'a> Evaluation<'_, 'a> {
     pub(super) fn incr_by_float(&mut self, key: &'a [u8], delta: &[u8]) -> EvalResult<'a> {
         let (old, expires_at_ms) = match self.lookup_value(key)? {
             Some(loaded) => (loaded.value, loaded.expires_at_ms),
-            None => (&b"0"[..], 0),
+            None => (&b"0"[..], self.default_expiry(key)),
         };
         let new = number::add_float(old, delta).map_err(rejected)?;
         let reply = Reply::bulk(&new);
@@ -175,7 +175,7 @@ impl<'a> Evaluation<'_, 'a> {
 
     pub(super) fn m_set(&mut self, pairs: Pairs<'a>) -> EvalResult<'a> {
         for (key, value) in pairs.iter() {
-            self.put(key, value, 0);
+            self.put(key, value, self.default_expiry(key));
         }
         Ok(Reply::OK)
     }

@@ -26,7 +26,7 @@ pub struct NodeStatus {
     pub lag_max: u64,
     /// Leaderships that this node gained or lost.
     pub leader_changes: u64,
-    /// The status of each keyspace, indexed by keyspace number.
+    /// The status of each built-in keyspace, indexed by keyspace number. `Node::keyspaces` has all.
     pub keyspaces: Vec<KeyspaceStatus>,
     /// Bytes in the log.
     pub log_bytes: u64,

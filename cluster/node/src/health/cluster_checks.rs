@@ -6,10 +6,10 @@ use std::rc::Rc;
 use evenkeel_core::consensus::ReplicaId;
 
 use crate::cluster::Membership;
-use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, keyspace_of, shard_of};
 use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
 use crate::health::LeaderReports;
-use crate::placement::{Placement, placement_voters};
+use crate::placement::Placement;
 use crate::transport::{Peers, Refusals};
 
 /// Maximum number of shards that a message lists.
@@ -91,11 +91,11 @@ impl ClusterChecks {
     /// Finds the groups that have no leader.
     fn check_leaders(&self) -> Option<Finding> {
         let (mut leaderless, mut down) = (Vec::new(), BTreeSet::new());
-        for number in 0..self.context.group_count() {
-            if self.leaders.leader_of(number).is_some() {
+        for number in self.context.groups() {
+            if self.leaders.leader_of(number).is_some() || self.placement.is_dropped(number) {
                 continue;
             }
-            let voters = self.voters_of(number);
+            let voters = self.placement.wanted_voters(number);
             // A node of release 0.1.0 does not report its leaderships, so it may be the leader.
             let may_lead = |voter: &ReplicaId| {
                 self.peers.is_responsive(*voter) && !self.leaders.has_report_from(*voter)
@@ -117,24 +117,23 @@ impl ClusterChecks {
             let names = self.placement.names(&Vec::from_iter(down));
             format!("the unreachable voters are {}", quoted(names))
         };
-        let message = format!("no leader for {}: {cause}", describe_groups(&leaderless));
+        let by_keyspace =
+            leaderless.chunk_by(|one, other| keyspace_of(*one) == keyspace_of(*other));
+        let described = by_keyspace.map(|numbers| match keyspace_of(numbers[0]) {
+            DEFAULT_ID => describe_groups(numbers),
+            id => format!("{} of `{}`", describe_groups(numbers), self.context.keyspace_name(id)),
+        });
+        let described: Vec<String> = described.take(LISTED_SHARD_COUNT_MAX).collect();
+        let message = format!("no leader for {}: {cause}", described.join(" and "));
         Some(Finding::new(ConditionKind::NoLeader, message))
-    }
-
-    fn voters_of(&self, number: u32) -> Vec<ReplicaId> {
-        let map = self.placement.map();
-        match number {
-            PLACEMENT_GROUP => placement_voters(&map).voters,
-            _ => map.shards()[number as usize - 1].voters.voters.clone(),
-        }
     }
 }
 
-/// Names the groups with these numbers, which are sorted.
+/// Names the groups with these numbers, which are sorted and of one keyspace.
 fn describe_groups(numbers: &[u32]) -> String {
-    let shards: Vec<u32> = numbers.iter().filter_map(|number| number.checked_sub(1)).collect();
+    let shards: Vec<u16> = numbers.iter().filter_map(|it| Some(shard_of(*it)?.shard)).collect();
     let listed: Vec<String> =
-        shards.iter().take(LISTED_SHARD_COUNT_MAX).map(u32::to_string).collect();
+        shards.iter().take(LISTED_SHARD_COUNT_MAX).map(u16::to_string).collect();
     let mut parts = Vec::new();
     if numbers.contains(&PLACEMENT_GROUP) {
         parts.push("the placement group".to_owned());

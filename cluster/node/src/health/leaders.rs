@@ -103,7 +103,7 @@ impl LeaderReports {
             return;
         }
         let is_valid = |group: &&ShardStatus| {
-            group.leader == Some(from.0) && group.shard < self.context.group_count()
+            group.leader == Some(from.0) && self.context.has_group(group.shard)
         };
         let led = report.shards.iter().filter(is_valid).filter_map(|group| {
             let wire::Ballot { round, replica } = group.promised?;

@@ -9,7 +9,7 @@ use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::maintenance::Scrubber;
 use crate::recovery::LogRepair;
 use crate::replication::Groups;
-use crate::storage::{Quota, Storage};
+use crate::storage::{Quota, Storage, budget_setting};
 
 /// A condition lasts at least this long after a refused write. Near a limit, the node alternates
 /// between accepting and refusing writes, and that is one condition.
@@ -94,16 +94,21 @@ impl StorageChecks {
 
     /// The condition begins with a refused write, and lasts until the keys fit in the budget.
     fn check_memory(&self, has_refused: bool) -> Option<Finding> {
-        let store = self.storage.store();
-        let (used, max) = (store.bytes_used(), store.memory_bytes_max());
+        let stores = self.storage.stores();
+        let usage = |id| (id, stores.get(id).bytes_used(), stores.get(id).memory_bytes_max());
+        let (keyspace, used, max) = stores
+            .ids()
+            .map(usage)
+            .max_by_key(|(id, used, max)| (used.saturating_sub(*max), std::cmp::Reverse(*id)))?;
         let is_full = has_refused || self.was_memory_full.get() && max < used;
         self.was_memory_full.set(is_full);
         is_full.then(|| {
             let message = format!(
-                "the memory of `{}` is full and writes are refused: the keys of `default` use \
-                 {used} bytes of {max} (`keyspaces.default.memory_max`); delete keys, or raise \
-                 the limit",
-                self.context.config().name
+                "the memory of `{}` is full and writes are refused: the keys of `{}` use {used} \
+                 bytes of {max} ({}); delete keys, or raise the limit",
+                self.context.config().name,
+                self.context.keyspace_name(keyspace),
+                budget_setting(keyspace),
             );
             Finding::new(ConditionKind::MemoryFull, message).immediate()
         })

@@ -17,15 +17,17 @@ use evenkeel_core::consensus::Consensus;
 use evenkeel_engine::compaction::{self, Plan};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::store::{Append, Store};
-use evenkeel_engine::{Checkpoint, Engine, EngineError, Location, Record, RecordKind, Sequence};
+use evenkeel_engine::{
+    Checkpoint, Engine, EngineError, Location, Mark, Record, RecordKind, Sequence,
+};
 use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
-use crate::context::{NodeContext, PLACEMENT_GROUP, slots_of};
+use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, Shards};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
-use crate::replication::Groups;
+use crate::replication::{Groups, PaxosKeyspaces};
 use crate::snapshot::SnapshotReceiver;
 use crate::state_machine::{CheckpointState, MetaRecord, meta_record};
 use crate::storage::{Hold, KeySpill, Quota, Storage, to_log_record};
@@ -58,6 +60,7 @@ pub(crate) struct Checkpointer {
     placement: Rc<Placement>,
     members: Rc<KnownMembers>,
     groups: Rc<Groups>,
+    keyspaces: Rc<PaxosKeyspaces>,
     snapshot_receiver: Rc<SnapshotReceiver>,
     /// Bytes of index pages written.
     page_bytes: Cell<u64>,
@@ -73,6 +76,7 @@ impl Checkpointer {
         placement: &Rc<Placement>,
         members: &Rc<KnownMembers>,
         groups: &Rc<Groups>,
+        keyspaces: &Rc<PaxosKeyspaces>,
         snapshot_receiver: &Rc<SnapshotReceiver>,
     ) -> Rc<Checkpointer> {
         Rc::new(Checkpointer {
@@ -83,6 +87,7 @@ impl Checkpointer {
             placement: Rc::clone(placement),
             members: Rc::clone(members),
             groups: Rc::clone(groups),
+            keyspaces: Rc::clone(keyspaces),
             snapshot_receiver: Rc::clone(snapshot_receiver),
             page_bytes: Cell::default(),
         })
@@ -116,17 +121,15 @@ impl Checkpointer {
 
     async fn write_checkpoint(&self, plan: Plan) {
         self.quota.grant(&plan); // An earlier grant may have ended during the wait.
-        let mut start = self.storage.engine_mut().mark();
+        let Some((mut start, keyspaces)) = self.mark().await else { return };
         let mut upto = Sequence(0);
-        {
-            let mut store = self.storage.store_mut();
-            let engine = self.storage.engine();
-            let allowance =
-                compaction::allowance(&engine, &store, self.quota.reserved_bytes(), &plan);
-            store.choose_bases(allowance);
-        }
+        let (stores, reserved) = (self.storage.stores(), self.quota.reserved_bytes());
+        let allowance = compaction::allowance(&self.storage.engine(), stores, reserved, &plan);
+        let ids = keyspaces.iter().map(|shards| shards.keyspace);
+        stores.choose_bases([DEFAULT_ID].into_iter().chain(ids).collect(), allowance);
         let mut victims = plan.victims;
-        for number in 0..self.context.group_count() {
+        let built_in = PLACEMENT_GROUP..self.context.default_shards().groups().end;
+        for number in built_in.chain(keyspaces.into_iter().flat_map(Shards::groups)) {
             loop {
                 self.write_ahead(number).await;
                 if self.context.is_stopping() {
@@ -135,7 +138,8 @@ impl Checkpointer {
                 // A group may have many unapplied entries, and the log's write backlog is limited.
                 let must_wait = self.groups.get(number).is_installing()
                     || self.storage.is_backlogged()
-                    || !self.groups.can_reappend_unapplied(number);
+                    || !self.groups.can_reappend_unapplied(number)
+                    || number == PLACEMENT_GROUP && !self.keyspaces.open_lost();
                 let weight = self.storage.engine().replay_weight();
                 match if must_wait { None } else { self.checkpoint_group(number) } {
                     Some(sequence) => {
@@ -176,6 +180,24 @@ impl Checkpointer {
         }
     }
 
+    /// Marks the start of replay, and announces the keyspaces of the catalog that the checkpoint
+    /// covers. One that is opened later has all of its records after the mark. Returns `None` if the
+    /// node is stopping.
+    async fn mark(&self) -> Option<(Mark, Vec<Shards>)> {
+        while !self.context.is_stopping() {
+            let record = self.keyspaces.checkpoint_record();
+            let keyspaces: Vec<Shards> = record.keyspaces.iter().map(|it| it.shards).collect();
+            let record = (!keyspaces.is_empty()).then_some(MetaRecord::Keyspaces(record));
+            if record.as_ref().is_none_or(|record| self.keyspaces.reserve_space(record)) {
+                let start = self.storage.engine_mut().mark();
+                record.map(|record| record.append(&self.storage, PLACEMENT_GROUP));
+                return Some((start, keyspaces));
+            }
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        None
+    }
+
     /// Waits until few entries are unapplied and no snapshot is being received, within limits.
     async fn wait_for_quiet(&self) {
         let is_hasty = buggify(BuggifyPoint::HastyCheckpoint);
@@ -209,8 +231,8 @@ impl Checkpointer {
     }
 
     fn page_segments(&self, number: u32) -> BTreeSet<u32> {
-        let slots = if number == PLACEMENT_GROUP { 0..0 } else { self.context.slots_of(number) };
-        self.storage.store().page_segments(&slots).collect()
+        let slots = self.context.slots_of(number);
+        self.storage.store_of(number).page_segments(&slots).collect()
     }
 
     /// Appends a group's current state, remaining pages and unapplied entries. Returns the sequence
@@ -225,7 +247,7 @@ impl Checkpointer {
             let slots = self.context.slots_of(number);
             let size_min = if planted(Bug::SmallChangesLeftOut) { AHEAD_SIZE_MIN } else { 0 };
             self.write_pages(number, |store, append| store.write_pages(&slots, size_min, append))?;
-            pages = self.storage.store().page_list(&slots);
+            pages = self.storage.store_of(number).page_list(&slots);
         }
         let applied = group.machine().applied;
         let configuration = group.core().configuration_at(applied)?.clone();
@@ -287,7 +309,7 @@ impl Checkpointer {
             let step_slots =
                 slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
             // A bucket that is selected for a new base is not spilled again, so this loop ends.
-            let spilled_slot = self.storage.store().base_needing_reload(&step_slots);
+            let spilled_slot = self.storage.store_of(number).base_needing_reload(&step_slots);
             if let Some(slot) = spilled_slot {
                 self.spill.reload_bucket(slot, &mut Hold::default()).await;
                 continue;
@@ -320,7 +342,7 @@ impl Checkpointer {
             return None;
         }
         let mut append = |page: &[u8]| append_page(&mut self.storage.engine_mut(), number, page);
-        let written = write(&mut self.storage.store_mut(), &mut append);
+        let written = write(&mut self.storage.store_of_mut(number), &mut append);
         match written {
             Ok(bytes) => {
                 self.page_bytes.set(self.page_bytes.get() + bytes);
@@ -347,12 +369,6 @@ fn append_page(engine: &mut Engine, number: u32, page: &[u8]) -> Result<Location
         payload: page,
     };
     engine.append_cold(&record).map(|(_, location)| location)
-}
-
-/// Tells the store the slot range of each shard, so that it tracks changes for checkpoints.
-pub(crate) fn track_changes(store: &mut Store, shard_count: u32) {
-    let shards: Vec<_> = (1..=shard_count).map(|group| slots_of(group, shard_count)).collect();
-    store.track_changes(&shards);
 }
 
 #[cfg(test)]

@@ -93,8 +93,8 @@ impl Compactor {
             self.quota.size_reserve();
             let corrupt_segments = self.storage.damage().corrupt_segments();
             let plan = self.snapshot_receiver.plan_compaction(&corrupt_segments).or_else(|| {
-                let (engine, store) = (self.storage.engine(), self.storage.store());
-                planner.plan(&engine, &store, &corrupt_segments, self.quota.reserved_bytes())
+                let (engine, store) = (self.storage.engine(), self.storage.all_stores());
+                planner.plan(&engine, store, &corrupt_segments, self.quota.reserved_bytes())
             });
             let plan = match plan {
                 Some(plan) => plan,
@@ -152,7 +152,7 @@ impl Compactor {
         let written_before = written();
         self.quota.set_write_reserve(WriteReserve::of(
             &self.storage.engine(),
-            &self.storage.store(),
+            self.storage.all_stores(),
             &plan,
         ));
         self.quota.grant(&plan);
@@ -205,9 +205,9 @@ impl Compactor {
     /// a quiet moment, or if space is low and compaction needs it.
     async fn shorten_replay(&self) {
         let is_needed = {
-            let store = self.storage.store();
-            compaction::is_replay_long(&self.storage.engine(), &store)
-                || store.wants_pages()
+            let store = self.storage.all_stores();
+            compaction::is_replay_long(&self.storage.engine(), store)
+                || self.storage.store().wants_pages()
                 || store.change_count() != 0 && buggify_sometimes(BuggifyPoint::SpillAll)
         };
         if is_needed && self.checkpointer.is_quiet() && !self.quota.is_low_on_space() {
@@ -229,9 +229,9 @@ impl Compactor {
 
     /// Returns the plan for a requested checkpoint: no victims, and space for repairs.
     fn repair_plan(&self) -> Plan {
-        let (engine, store) = (self.storage.engine(), self.storage.store());
+        let (engine, store) = (self.storage.engine(), self.storage.all_stores());
         let grant =
-            compaction::repair_size(&store, self.quota.reserved_bytes(), engine.segment_size());
+            compaction::repair_size(store, self.quota.reserved_bytes(), engine.segment_size());
         Plan { grant, ..Plan::default() }
     }
 
@@ -265,7 +265,7 @@ impl Compactor {
 
     fn log_cycle(&self, event: &str, victims: &[u32]) {
         let (headroom, engine, store) =
-            (self.quota.headroom(), self.storage.engine(), self.storage.store());
+            (self.quota.headroom(), self.storage.engine(), self.storage.all_stores());
         tracing::debug!(
             node = self.context.config().name,
             ?victims,
@@ -287,9 +287,9 @@ impl Compactor {
     /// Grants the reserve and plans the first cycle after a restart. Returns `None` if not even its
     /// checkpoint fits.
     fn plan_after_restart(&self) -> Option<Plan> {
-        let (mut engine, store) = (self.storage.engine_mut(), self.storage.store());
+        let (mut engine, store) = (self.storage.engine_mut(), self.storage.all_stores());
         let (segment, reserved) = (engine.segment_size(), self.quota.reserved_bytes());
-        let checkpoint = compaction::checkpoint_size(&store, reserved, segment);
+        let checkpoint = compaction::checkpoint_size(store, reserved, segment);
         let grant = checkpoint + RESTART_MOVE_SEGMENTS * segment;
         engine.grant_space(grant);
         // Each stream starts a segment, which also holds a small checkpoint. The size of the
@@ -298,7 +298,7 @@ impl Compactor {
             return None;
         }
         engine.begin_provisional();
-        let victims = compaction::victims_after_restart(&engine, &store, reserved);
+        let victims = compaction::victims_after_restart(&engine, store, reserved);
         Some(Plan { victims, grant, ..Plan::default() })
     }
 
@@ -349,22 +349,15 @@ impl Compactor {
     }
 
     fn relocate(&self, piece: &Piece) -> Result<u64, EngineError> {
-        let (mut engine, mut store) = (self.storage.engine_mut(), self.storage.store_mut());
-        let mut result = Ok(0);
+        let (mut engine, mut result) = (self.storage.engine_mut(), Ok(0));
         piece.records(|record, location| {
-            let is_shard = (1..self.context.group_count()).contains(&record.stream);
+            let slots = self.context.slots_of(record.stream);
             let Ok(so_far) = result.as_ref().copied() else { return };
-            if is_shard {
-                let slots = self.context.slots_of(record.stream);
+            if !slots.is_empty() {
+                let store = &mut self.storage.store_of_mut(record.stream);
                 let slot_of = evenkeel_core::placement::slots::slot;
-                let moved = compaction::relocate(
-                    &mut engine,
-                    &mut store,
-                    record,
-                    location,
-                    &slots,
-                    slot_of,
-                );
+                let moved =
+                    compaction::relocate(&mut engine, store, record, location, &slots, slot_of);
                 result = moved.map(|bytes| so_far + bytes);
             }
         });

@@ -17,7 +17,7 @@ use evenkeel_engine::store::{Rank, Spilled};
 use evenkeel_runtime as runtime;
 
 use crate::api::ScrubStatus;
-use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::context::{NodeContext, Shards};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::replication::{RepairOutcome, ValueFetcher};
 use crate::storage::{Hold, KeySpill, Storage};
@@ -158,7 +158,7 @@ impl Scrubber {
     async fn pass(&self) {
         let (is_fast, request_count) =
             (self.is_requested.replace(false), self.status.borrow().asked);
-        let mut pass = Pass::begin(&self.storage.engine(), &self.storage.store());
+        let mut pass = Pass::begin(&self.storage.engine(), self.storage.all_stores());
         let bytes = pass.bytes_left(&self.storage.engine());
         self.update_status(|status| {
             status.is_running = true;
@@ -169,7 +169,7 @@ impl Scrubber {
         self.harmless.borrow_mut().retain(|segment, _| existing.contains(segment));
         let (mut bytes_read, started_us) = (0, runtime::clock::monotonic_us());
         loop {
-            let next = pass.next(&self.storage.engine(), &self.storage.store());
+            let next = pass.next(&self.storage.engine(), self.storage.all_stores());
             let Some(mut check) = next else { break };
             let rate = if is_fast { FAST_BYTES_PER_SECOND } else { SLOW_BYTES_PER_SECOND };
             while let Some(size) = self.check_next_piece(&mut check).await {
@@ -224,7 +224,7 @@ impl Scrubber {
 
     async fn check_suspect(&self, segment: u32) {
         let check = SegmentCheck::begin(&self.storage.engine(), segment);
-        let is_needed = self.storage.store().live().contains_key(&segment);
+        let is_needed = self.storage.holds_live_bytes(segment);
         let Some(mut check) = check.filter(|_| is_needed || self.segment_exists(segment)) else {
             self.storage.damage().set_unrepaired(segment, 0);
             return;
@@ -249,11 +249,11 @@ impl Scrubber {
             return None;
         }
         let piece = self.storage.begin_scan(check.segment(), offset).await.ok()?;
-        let slots_of = |stream: u32| {
-            let is_shard = stream != PLACEMENT_GROUP && stream < self.context.group_count();
-            if is_shard { self.context.slots_of(stream) } else { 0..0 }
-        };
-        check.add_piece(&piece, &self.storage.store(), slots_of, slots::slot);
+        check.add_piece_with(&piece, |record, location| {
+            let (store, slots) =
+                (self.storage.store_of(record.stream), self.context.slots_of(record.stream));
+            evenkeel_engine::scrub::live_in(&store, record, location, &slots, slots::slot)
+        });
         Some(piece.size() as u64)
     }
 
@@ -261,15 +261,27 @@ impl Scrubber {
     async fn repair_segment(&self, check: &SegmentCheck) {
         let segment = check.segment();
         let is_known_harmless = {
-            let (store, harmless) = (self.storage.store(), self.harmless.borrow());
-            harmless.get(&segment) == Some(&check.damaged()) && !check.has_missing_records(&store)
+            let (store, harmless) = (self.storage.all_stores(), self.harmless.borrow());
+            harmless.get(&segment) == Some(&check.damaged()) && !check.has_missing_records(store)
         };
-        if check.next().is_some() || is_known_harmless || !check.is_suspect(&self.storage.store()) {
+        if check.next().is_some()
+            || is_known_harmless
+            || !check.is_suspect(self.storage.all_stores())
+        {
             self.storage.damage().set_unrepaired(segment, 0);
             return;
         }
-        let pages = self.storage.store_mut().replace_pages(segment, |page| check.has(page));
-        let Some((intact, repaired, unrepaired)) = self.repair_values(check).await else { return };
+        let stores = self.storage.stores();
+        let replace = |id| stores.get_mut(id).replace_pages(segment, |page| check.has(page));
+        let pages: usize = stores.ids().map(replace).sum();
+        let (mut intact, mut repaired, mut unrepaired) = (0, 0, 0);
+        for id in stores.ids().filter(|id| stores.get(*id).live().contains_key(&segment)) {
+            let Some(counts) = self.repair_values(self.context.shards(id), check).await else {
+                return;
+            };
+            (intact, repaired, unrepaired) =
+                (intact + counts.0, repaired + counts.1, unrepaired + counts.2);
+        }
         if 0 < repaired + unrepaired {
             tracing::warn!(segment, repaired, unrepaired, "found damaged values in a segment");
         }
@@ -293,15 +305,15 @@ impl Scrubber {
         }
     }
 
-    /// Repairs the values that the check did not find. Returns the numbers of intact, repaired and
+    /// Repairs the values of a keyspace that the check did not find. Returns the numbers of intact, repaired and
     /// unrepaired values, or `None` if the node is stopping.
-    async fn repair_values(&self, check: &SegmentCheck) -> Option<(u64, u64, u64)> {
+    async fn repair_values(&self, shards: Shards, check: &SegmentCheck) -> Option<(u64, u64, u64)> {
         let (mut intact, mut repaired, mut unrepaired, mut keys) = (0, 0, 0, 0);
         let mut consecutive_failures = 0;
         let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
         while next.0 < SLOT_COUNT {
             let found = {
-                let store = self.storage.store();
+                let store = self.storage.stores().get(shards.keyspace);
                 keys += store.len_in(next.0);
                 let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { KEYS_PER_YIELD };
                 check.lost_in(&store, next, count)
@@ -322,7 +334,11 @@ impl Scrubber {
 
                 match self
                     .fetcher
-                    .repair_value(&lost, consecutive_failures < CONSECUTIVE_FAILURES_MAX)
+                    .repair_value(
+                        shards.group_of(lost.slot),
+                        &lost,
+                        consecutive_failures < CONSECUTIVE_FAILURES_MAX,
+                    )
                     .await
                 {
                     RepairOutcome::Intact => intact += 1,

@@ -4,6 +4,7 @@
 //! values.
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
+use evenkeel_core::placement::catalog::{VERSION_KEYSPACES, VERSION_SUPPORTED};
 use evenkeel_core::placement::{NodeInfo, PlacementMap};
 
 use crate::config::ClusterConfig;
@@ -22,6 +23,14 @@ pub(crate) fn initial_replica_id(cluster: u64, name: &str) -> ReplicaId {
 
 /// Builds the placement map with which every initial member starts.
 pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeError> {
+    initial_map_at(cluster, VERSION_SUPPORTED)
+}
+
+/// Like `initial_map`, for a cluster that was bootstrapped at this cluster version.
+pub(crate) fn initial_map_at(
+    cluster: &ClusterConfig,
+    version: u32,
+) -> Result<PlacementMap, NodeError> {
     let nodes = cluster.members.iter().map(|member| NodeInfo {
         replica: initial_replica_id(cluster.id, &member.name),
         name: member.name.clone(),
@@ -32,6 +41,9 @@ pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeE
         problem: format!("{} shards exceed the number of hash slots", cluster.shard_count),
     })?;
     PlacementMap::initial(nodes.collect(), shard_count)
+        .and_then(
+            |map| if version < VERSION_KEYSPACES { Ok(map) } else { map.with_shared_keyspace() },
+        )
         .map_err(|error| NodeError::Config { problem: error.to_string() })
 }
 
@@ -40,7 +52,7 @@ pub(crate) fn placement_voters(map: &PlacementMap) -> Configuration {
     Configuration { voters: map.nodes().iter().map(|node| node.replica).collect() }
 }
 
-/// Returns the voters that this node assumes for a group until its replication log names others.
+/// Returns the voters that this node assumes for a built-in group until its replication log names others.
 pub(crate) fn first_voters(
     bootstrap_map: &PlacementMap,
     is_initial_member: bool,

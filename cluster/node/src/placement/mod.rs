@@ -8,29 +8,36 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, Mode, VERSION_SUPPORTED};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
+use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{MapReply, MapRequest};
 use evenkeel_wire::reply::Reply;
 
 use self::initial::first_voters;
-use crate::context::NodeContext;
+use self::route::Routes;
+use crate::context::{DEFAULT_ID, NodeContext, Shards, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::error::FatalError;
 use crate::transport::Peers;
 
-pub(crate) use self::initial::{initial_map, initial_replica_id, placement_voters};
+pub(crate) use self::initial::{initial_map, initial_map_at, initial_replica_id, placement_voters};
 pub(crate) use self::members::KnownMembers;
+pub(crate) use self::route::Route;
 
 pub(crate) mod bootstrap_token;
 mod initial;
 mod members;
+mod route;
 
 /// This node's copy of the placement map.
 pub(crate) struct Placement {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,
     map: RefCell<PlacementMap>,
+    routes: Routes,
     /// The map with which this node was bootstrapped.
     bootstrap_map: PlacementMap,
     /// Whether this node is an initial member of the cluster.
@@ -48,6 +55,7 @@ impl Placement {
         Rc::new(Placement {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
+            routes: Routes::new(&map),
             map: RefCell::new(map),
             bootstrap_map,
             is_initial_member,
@@ -61,12 +69,17 @@ impl Placement {
         self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
     }
 
-    /// Applies a committed placement command. Replies with the new epoch or an error.
+    /// Applies a committed placement command. Replies with the new epoch or an error. Ends the
+    /// process if the command is from a later release.
     pub(crate) fn apply_command(&self, command: &[u8]) -> Reply {
+        if !is_supported(command) {
+            runtime::process::give_up_with(FatalError::UnsupportedMapCommand);
+        }
         let mut map = self.map.borrow_mut();
         match apply(&mut map, command) {
             Ok(()) => {
                 self.peers.update(&map);
+                self.routes.update(&map);
                 Reply::Integer(map.epoch() as i64)
             }
             Err(MapError::StaleEpoch { now, .. }) => stale_epoch_reply(now),
@@ -84,6 +97,7 @@ impl Placement {
         {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
             self.peers.update(&newer);
+            self.routes.update(&newer);
             *map = newer;
         }
     }
@@ -110,6 +124,7 @@ impl Placement {
     /// Handles the map epoch that a peer reported: requests its map if that is newer, and sends
     /// this node's map if the peer was removed.
     pub(crate) fn compare_maps(&self, from: ReplicaId, name: &str, peer_epoch: u64) {
+        self.peers.note_map_epoch(name, peer_epoch);
         let epoch = self.peers.map_epoch();
         if epoch < peer_epoch {
             // Address the peer by name: an incarnation that joined while this node was down is only
@@ -142,16 +157,41 @@ impl Placement {
         }
     }
 
-    /// Returns the group number of a shard. Fails if the shard does not exist.
-    pub(crate) fn group_of_shard(&self, shard: u16) -> Result<u32, RequestError> {
-        let count = self.map().shards().len();
-        if usize::from(shard) < count {
-            Ok(u32::from(shard) + 1)
-        } else {
-            Err(ErrorKind::Rejected.error(format_args!(
-                "there is no shard {shard}: the shards are numbered 0 to {}",
-                count - 1
-            )))
+    /// Returns how the keyspace with this number is served, or `None` if there is none.
+    #[inline]
+    pub(crate) fn route(&self, keyspace: u8) -> Option<Route> {
+        self.routes.get(keyspace)
+    }
+
+    /// Returns the shards of `default` and of each Paxos keyspace in the map.
+    pub(crate) fn consensus_keyspaces(&self) -> Vec<Shards> {
+        let map = self.map();
+        let others = map.catalog().keyspaces().iter().filter(|entry| entry.mode == Mode::Paxos);
+        std::iter::once(self.context.default_shards()).chain(others.map(Shards::of)).collect()
+    }
+
+    /// Returns whether a group's keyspace is missing from the map.
+    pub(crate) fn is_dropped(&self, number: u32) -> bool {
+        keyspace_of(number) != DEFAULT_ID && self.map().catalog().get(keyspace_of(number)).is_none()
+    }
+
+    /// Names a group in a message.
+    pub(crate) fn describe_group(&self, number: u32) -> String {
+        let Some(id) = shard_of(number) else { return "the placement group".to_owned() };
+        match self.map().catalog().get(id.keyspace) {
+            Some(entry) => format!("shard {} of `{}`", id.shard, entry.name),
+            None if id.keyspace == DEFAULT_ID => format!("shard {}", id.shard),
+            None => format!("shard {} of a dropped keyspace", id.shard),
+        }
+    }
+
+    /// Returns the voters of a group according to the map. A dropped keyspace has none.
+    pub(crate) fn wanted_voters(&self, number: u32) -> Vec<ReplicaId> {
+        let map = self.map();
+        match shard_voters(&map, number) {
+            Some(voters) => voters.voters.clone(),
+            None if shard_of(number).is_none() => placement_voters(&map).voters,
+            None => Vec::new(),
         }
     }
 
@@ -190,8 +230,8 @@ impl Placement {
     /// Returns whether the map lists this node as a voter of a group.
     pub(crate) fn is_voter(&self, number: u32) -> bool {
         let map = self.map();
-        let shard = map.shards().get((number as usize).wrapping_sub(1));
-        shard.is_none_or(|shard| shard.voters.voters.contains(&self.context.replica()))
+        let is_listed = |voters: &Configuration| voters.contains(self.context.replica());
+        shard_of(number).is_none() || shard_voters(&map, number).is_some_and(is_listed)
     }
 
     /// Returns a responsive peer that may know a group's leader, a different one for each value of
@@ -201,9 +241,8 @@ impl Placement {
     /// because a voter in the map may still be waiting to become a learner and know no leader.
     pub(crate) fn node_to_ask(&self, number: u32, tries: usize) -> Option<ReplicaId> {
         let map = self.map();
-        let shard = (number as usize).checked_sub(1).and_then(|shard| map.shards().get(shard));
-        let is_voter =
-            |replica: &ReplicaId| shard.is_none_or(|shard| shard.voters.contains(*replica));
+        let listed = shard_voters(&map, number);
+        let is_voter = |replica: &ReplicaId| listed.is_none_or(|voters| voters.contains(*replica));
         let members = map.nodes().iter().map(|node| node.replica);
         let responsive = members.filter(|replica| {
             !self.context.is_self(*replica) && self.peers.is_responsive(*replica)
@@ -229,14 +268,52 @@ impl Placement {
 
     /// Returns the voters of a group until its replication log names others.
     pub(crate) fn first_voters(&self, number: u32) -> Configuration {
-        first_voters(&self.bootstrap_map, self.is_initial_member, self.context.replica(), number)
+        if keyspace_of(number) == DEFAULT_ID {
+            let replica = self.context.replica();
+            return first_voters(&self.bootstrap_map, self.is_initial_member, replica, number);
+        }
+        // A dropped keyspace is about to be closed. No node has the id 0, so none becomes its leader.
+        let map = self.map();
+        let shard = shard_of(number).and_then(|id| map.catalog().shard(id));
+        shard.map_or(Configuration::new(vec![ReplicaId(0)]), |shard| shard.initial_voters.clone())
     }
+}
+
+/// Returns the group number of a shard. Fails if the shard does not exist.
+pub(crate) fn group_of_shard(shards: Shards, shard: u16) -> Result<u32, RequestError> {
+    shards.groups().nth(shard.into()).ok_or_else(|| {
+        ErrorKind::Rejected.error(format_args!(
+            "there is no shard {shard}: the shards are numbered 0 to {}",
+            shards.count - 1
+        ))
+    })
+}
+
+/// Returns the voters that `map` assigns to a shard's group.
+pub(crate) fn shard_voters(map: &PlacementMap, number: u32) -> Option<&Configuration> {
+    match shard_of(number)? {
+        id if id.keyspace == DEFAULT_ID => Some(&map.shards().get(usize::from(id.shard))?.voters),
+        id => Some(&map.catalog().shard(id)?.replicas),
+    }
+}
+
+/// Returns whether this release knows what a placement command means. Release 0.1.0 could commit a
+/// `MapCommand` that does not decode, and every release rejects those alike.
+pub(crate) fn is_supported(command: &[u8]) -> bool {
+    const MAP_COMMAND_FORMAT: u8 = 1;
+    command.first() == Some(&MAP_COMMAND_FORMAT)
+        || CatalogCommand::decode(command).is_ok_and(|command| {
+            !matches!(command.change, Change::RaiseVersion(version) if VERSION_SUPPORTED < version)
+        })
 }
 
 /// Applies a committed command to `map`. An invalid command changes nothing, and every replica
 /// rejects it in the same way.
 pub(crate) fn apply(map: &mut PlacementMap, command: &[u8]) -> Result<(), MapError> {
-    let applied = MapCommand::decode(command).and_then(|command| map.apply(&command));
+    let applied = match CatalogCommand::matches(command) {
+        true => CatalogCommand::decode(command).and_then(|command| map.apply_to_catalog(&command)),
+        false => MapCommand::decode(command).and_then(|command| map.apply(&command)),
+    };
     match &applied {
         Ok(()) => tracing::info!(epoch = map.epoch(), "the placement map has changed"),
         Err(refusal) => tracing::info!(%refusal, "a placement command was rejected"),

@@ -11,19 +11,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::{PlacementMap, slots};
+use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::keys::Encryption;
-use evenkeel_engine::store::{Eviction, Rank, Store, StoreOptions, Tier, UnspilledKey};
+use evenkeel_engine::store::{Eviction, Rank, Store, UnspilledKey};
 use evenkeel_engine::{DamagedRange, EngineError, Identity, Location, ReadOnlyLog};
 use evenkeel_wire::backup::{Entry, PartBuilder};
 
 use self::rebuild::LatestWrites;
-use crate::context::slots_of;
-use crate::maintenance::track_changes;
+use crate::context::{DEFAULT_ID, Shards, keyspace_of};
+use crate::placement::shard_voters;
+use crate::recovery::KeyspaceStores;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
 use crate::state_machine::is_expired;
+use crate::storage;
 
 mod rebuild;
 mod shard_count;
@@ -37,7 +40,8 @@ const NAMED_KEY_COUNT_MAX: usize = 10;
 /// An export in progress.
 pub struct Export {
     log: ReadOnlyLog,
-    store: Store,
+    /// The store of each Paxos keyspace, including `default`.
+    stores: KeyspaceStores,
     map: Option<PlacementMap>,
     /// The groups that have not been exported yet.
     groups: BTreeMap<u32, RecoveredGroup>,
@@ -109,14 +113,17 @@ impl Export {
         let mut store = new_store(shard_count);
         let mut recovery = Recovery::new(&mut store, shard_count, 0);
         let damaged = log.replay(&mut recovery).await?;
-        let mut corrupt: BTreeSet<u32> =
-            recovery.shards_without_checkpoint().map(|shard| shard + 1).collect();
-        let Recovery { groups, map, unreadable_record: skipped_record, .. } = recovery;
+        recovery.discard_dropped();
+        let mut corrupt: BTreeSet<u32> = recovery.groups_without_checkpoint().collect();
+        let Recovery { groups, map, stores, unreadable_record: skipped_record, .. } = recovery;
+        let mut stores = stores.others;
+        stores.values_mut().for_each(|(_, store)| store.set_memory_bytes_max(STORE_BYTES_MAX));
+        stores.insert(DEFAULT_ID, (Shards::of_default(shard_count), store));
         corrupt.extend(groups.keys().filter(|number| groups[number].has_damaged_page(&damaged)));
-        let rebuilt = rebuild::scan(&mut log, corrupt, shard_count).await;
+        let rebuilt = rebuild::scan(&mut log, corrupt).await;
         let (identity, epoch) = (log.identity().clone(), map.as_ref().map(PlacementMap::epoch));
         let report = LogReport { identity, shard_count, epoch, damaged, skipped_record };
-        Ok(Export { log, store, map, groups, rebuilt, report })
+        Ok(Export { log, stores, map, groups, rebuilt, report })
     }
 
     /// Returns what is known about the log as a whole.
@@ -124,7 +131,13 @@ impl Export {
         &self.report
     }
 
-    /// Passes the keys of a shard to `write`, as parts of a backup.
+    /// Returns the keyspaces of the placement map's catalog. Only a Paxos keyspace has keys in the
+    /// log.
+    pub fn keyspaces(&self) -> &[KeyspaceEntry] {
+        self.map.as_ref().map_or(&[], |map| map.catalog().keyspaces())
+    }
+
+    /// Passes the keys of a shard of `default` to `write`, as parts of a backup.
     ///
     /// # Errors
     /// The first error of `write`.
@@ -134,13 +147,29 @@ impl Export {
     pub async fn shard<E>(
         &mut self,
         shard: u32,
+        write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<ShardReport, E> {
+        self.keyspace_shard(DEFAULT_ID, shard, write).await
+    }
+
+    /// Like `shard`, for any Paxos keyspace. The shards of a keyspace that this node has not opened
+    /// yet are empty.
+    pub async fn keyspace_shard<E>(
+        &mut self,
+        keyspace: KeyspaceId,
+        shard: u32,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<ShardReport, E> {
-        let mut report = self.placement_of(shard);
-        let group = self.groups.remove(&(shard + 1)).expect("each shard is exported once");
-        let slots = slots_of(shard + 1, self.report.shard_count);
-        self.load(group, &mut report).await;
-        let indexed = slots.clone().flat_map(|slot| self.store.all_from(slot, Rank::default()));
+        let number = Shards { keyspace, count: 0 }.groups().start + shard;
+        let mut report = self.placement_of(number);
+        if !self.stores.contains_key(&keyspace) {
+            return Ok(report);
+        }
+        let group = self.groups.remove(&number).expect("each shard is exported once");
+        self.load(number, group, &mut report).await;
+        let (shards, store) = self.stores.get_mut(&keyspace).expect("checked above");
+        let slots = shards.slots_of(number);
+        let indexed = slots.clone().flat_map(|slot| store.all_from(slot, Rank::default()));
         let indexed = indexed.map(|(_, key)| key.expect("an export spills no keys"));
         let to_pointer = |indexed: UnspilledKey<'_>| KeyPointer {
             key: Bytes::copy_from_slice(indexed.key),
@@ -149,12 +178,12 @@ impl Export {
             pointer: indexed.home,
         };
         let mut keys: Vec<KeyPointer> = indexed.map(to_pointer).collect();
-        if let Some(writes) = self.rebuilt.remove(&(shard + 1)) {
+        if let Some(writes) = self.rebuilt.remove(&number) {
             (report.is_rebuilt, report.log_index) =
                 (true, report.log_index.max(writes.log_index()));
             keys = writes.merge(keys);
         }
-        self.store.clear_slots(slots);
+        store.clear_slots(slots);
         keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
         keys.sort_unstable_by_key(|key| key.pointer);
         self.copy_values(shard, &keys, &mut report, &mut write).await?;
@@ -162,9 +191,9 @@ impl Export {
     }
 
     /// Returns a report that holds only the shard's voters.
-    fn placement_of(&self, shard: u32) -> ShardReport {
+    fn placement_of(&self, number: u32) -> ShardReport {
         let Some(map) = &self.map else { return ShardReport::default() };
-        let voters = &map.shards()[shard as usize].voters.voters;
+        let voters = &shard_voters(map, number).expect("the shard exists").voters;
         let nodes = voters.iter().filter_map(|voter| map.node(*voter));
         ShardReport {
             voters: nodes.map(|node| node.name.clone()).collect(),
@@ -174,7 +203,8 @@ impl Export {
     }
 
     /// Loads a shard's index pages into the store and applies all of its entries.
-    async fn load(&mut self, mut group: RecoveredGroup, report: &mut ShardReport) {
+    async fn load(&mut self, number: u32, mut group: RecoveredGroup, report: &mut ShardReport) {
+        let (_, store) = self.stores.get_mut(&keyspace_of(number)).expect("the keyspace is open");
         // An entry in the log of the only voter is committed.
         let is_only_voter = report.is_voter == Some(true) && report.voters.len() == 1;
         report.uncommitted_count = if is_only_voter { 0 } else { group.uncommitted_count() };
@@ -185,7 +215,7 @@ impl Export {
                 report.is_incomplete |= page.is_none();
                 group.set_page_contents(vec![page.unwrap_or_default()]);
             }
-            match group.load_step(&mut self.store, 0) {
+            match group.load_step(store, 0) {
                 Ok(true) => (),
                 Ok(false) => break,
                 Err(_) => report.is_incomplete = true,
@@ -242,12 +272,5 @@ impl ShardReport {
 }
 
 fn new_store(shard_count: u32) -> Store {
-    let mut store = Store::new(StoreOptions {
-        tier: Tier::BackedByLog,
-        memory_bytes_max: STORE_BYTES_MAX,
-        eviction: Eviction::Lru,
-        slot_of: slots::slot,
-    });
-    track_changes(&mut store, shard_count); // Page lists are stored by bucket.
-    store
+    storage::new_store(Shards::of_default(shard_count), STORE_BYTES_MAX, Eviction::Lru)
 }

@@ -19,7 +19,7 @@ use evenkeel_engine::Location;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
-use crate::context::NodeContext;
+use crate::context::{NodeContext, shard_of};
 use crate::error::NodeError;
 use crate::placement::Placement;
 use crate::recovery::replay::RecoveredGroup;
@@ -110,15 +110,17 @@ impl Loader {
             }
             let loaded = self.pending_shards.step(
                 number,
-                &mut self.storage.store_mut(),
+                &mut self.storage.store_of_mut(number),
                 self.context.cached_locations_max(),
             );
             match loaded {
                 Some(loaded) => {
                     self.storage.loading().finish(number);
                     self.activate_group(number, loaded);
-                    let key_counts =
-                        self.context.slots_of(number).map(|slot| self.storage.store().len_in(slot));
+                    let key_counts = self
+                        .context
+                        .slots_of(number)
+                        .map(|slot| self.storage.store_of(number).len_in(slot));
                     self.spill.spill_up_to(2 * key_counts.sum::<usize>()).await;
                 }
                 None => runtime::yield_now().await,
@@ -128,15 +130,14 @@ impl Loader {
             }
         }
         let Some(needed_segments) = self.pending_shards.needed_segments.take() else { return };
-        let store = self.storage.store();
         self.storage.engine_mut().release_unneeded(|segment| {
-            needed_segments.contains(&segment) || store.live().contains_key(&segment)
+            needed_segments.contains(&segment) || self.storage.holds_live_bytes(segment)
         });
         if 0 < count {
             let ms = (runtime::clock::monotonic_us() - started_us) / 1_000;
-            tracing::info!(keys = store.len(), ms, "all shards are loaded");
+            let keys = self.storage.all_stores().sum(|store| store.len() as u64);
+            tracing::info!(keys, ms, "all shards are loaded");
         }
-        drop(store);
         self.quota.grant_checkpoint_space();
     }
 
@@ -169,7 +170,7 @@ impl Loader {
             }
             runtime::sleep(RETRY_PAUSE).await;
         }
-        let shard = number - 1;
+        let shard = shard_of(number).map_or(0, |id| id.shard.into());
         runtime::process::fail_with(FatalError::UnreadableIndex { shard });
     }
 

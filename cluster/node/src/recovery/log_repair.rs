@@ -90,7 +90,7 @@ impl LogRepair {
 
     /// Queries the leader of each group whose repair can advance to the next stage.
     pub(crate) fn query_leaders(self: &Rc<Self>) {
-        for number in 0..self.context.group_count() {
+        for number in self.context.groups() {
             if !self.groups.get_mut(number).begin_repair_query() {
                 continue;
             }

@@ -10,10 +10,12 @@
 pub(crate) use self::lazy_load::{Loader, PendingShards};
 pub(crate) use self::log_repair::LogRepair;
 pub(crate) use self::replay::{RecoveredGroup, Recovery};
+pub(crate) use self::replay_stores::KeyspaceStores;
 pub(crate) use self::restore::restore_groups;
 
 pub(crate) mod export;
 mod lazy_load;
 pub(crate) mod log_repair;
 mod replay;
+mod replay_stores;
 mod restore;

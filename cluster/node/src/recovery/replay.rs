@@ -14,17 +14,19 @@ use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, HardState, LogIndex, Recovered, ReplicaId, SnapshotMark,
 };
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::Mode;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
 
-use crate::context::{PLACEMENT_GROUP, slots_of};
+use crate::context::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::placement;
+use crate::recovery::replay_stores::ReplayStores;
 use crate::replication::{EntryLocations, RETAINED_BYTES_MAX, fencing};
 use crate::state_machine::{
-    CheckpointState, MetaRecord, Outcome, Parts, SnapshotItems, StateMachine,
+    CheckpointState, MetaRecord, OpenedKeyspace, Outcome, Parts, SnapshotItems, Start, StateMachine,
 };
 
 /// Maximum number of applied entries that a group keeps in memory, so that a slightly lagging
@@ -59,8 +61,7 @@ pub(crate) struct Recovery<'a> {
     pub(crate) map: Option<PlacementMap>,
     /// The names and replica ids of the incarnations that this node has seen.
     pub(crate) known_members: Vec<(String, ReplicaId)>,
-    pub(crate) store: &'a mut Store,
-    shard_count: u32,
+    pub(crate) stores: ReplayStores<'a>,
     /// Number of entries per group whose disk locations are cached.
     cached_locations_max: usize,
     /// Whether replay began at a checkpoint. If so, a group's records before its checkpoint state
@@ -139,8 +140,11 @@ impl<'a> Recovery<'a> {
             bootstrap_map: None,
             map: None,
             known_members: Vec::new(),
-            store,
-            shard_count,
+            stores: ReplayStores {
+                default: store,
+                default_shards: Shards::of_default(shard_count),
+                others: BTreeMap::new(),
+            },
             cached_locations_max: history_max / (shard_count as usize + 1),
             from_checkpoint: false,
             pages_to_fetch: BTreeMap::new(),
@@ -159,23 +163,72 @@ impl<'a> Recovery<'a> {
     /// Returns the shard count in the log if it differs from the configured one.
     pub(crate) fn mismatched_shard_count(&self) -> Option<usize> {
         let count = self.map.as_ref()?.shards().len();
-        (count != self.shard_count as usize).then_some(count)
+        (count != self.stores.default_shards.count as usize).then_some(count)
     }
 
-    /// Returns the shards whose state is missing from the checkpoint.
-    pub(crate) fn shards_without_checkpoint(&self) -> impl Iterator<Item = u32> {
+    /// Returns the groups of the shards whose state is missing from the checkpoint.
+    pub(crate) fn groups_without_checkpoint(&self) -> impl Iterator<Item = u32> {
         let missing =
             self.groups.iter().filter(|(_, group)| self.from_checkpoint && !group.has_checkpoint);
-        missing.filter_map(|(number, _)| number.checked_sub(1))
+        missing.map(|(number, _)| *number).filter(|number| *number != PLACEMENT_GROUP)
+    }
+
+    /// Discards the keyspaces that the recovered map no longer has. Call it after replay.
+    pub(crate) fn discard_dropped(&mut self) {
+        let Some(map) = &self.map else { return };
+        let exists = |id| id == DEFAULT_ID || map.catalog().get(id).is_some();
+        self.stores.others.retain(|id, _| exists(*id));
+        self.groups.retain(|number, _| exists(keyspace_of(*number)));
+    }
+
+    /// Replaces the map unless it is newer, as one that came from a peer may be.
+    fn adopt_map(&mut self, encoded: &[u8]) -> Option<()> {
+        let map = PlacementMap::decode(encoded).ok()?;
+        if self.map.as_ref().is_none_or(|known| known.epoch() <= map.epoch()) {
+            self.map = Some(map);
+        }
+        Some(())
+    }
+
+    /// Creates the store and the groups of a keyspace, unless they exist.
+    fn open_keyspace(&mut self, opened: &OpenedKeyspace) {
+        let OpenedKeyspace { shards, start, .. } = *opened;
+        if self.stores.others.contains_key(&shards.keyspace) {
+            return;
+        }
+        self.stores.others.insert(shards.keyspace, (shards, opened.new_store()));
+        for number in shards.groups() {
+            // A keyspace that starts here needs no checkpoint state.
+            let has_checkpoint = start != Start::Checkpoint;
+            let mut group = RecoveredGroup { has_checkpoint, ..RecoveredGroup::default() };
+            if start == Start::Lost {
+                group.machine.discarded_upto = fencing::UNKNOWN_LOSS;
+            }
+            self.checkpointed_count += usize::from(has_checkpoint);
+            self.groups.insert(number, group);
+        }
+    }
+
+    /// Returns whether the records of a stream belong to a group. Those of a dropped keyspace do
+    /// not. If corruption has erased the record that announced a keyspace, the map replaces it.
+    fn has_group(&mut self, stream: u32) -> bool {
+        if keyspace_of(stream) == DEFAULT_ID || self.groups.contains_key(&stream) {
+            return true;
+        }
+        let entry = self.map.as_ref().and_then(|map| map.catalog().get(keyspace_of(stream)));
+        if let Some(entry) = entry.filter(|entry| entry.mode == Mode::Paxos) {
+            self.open_keyspace(&OpenedKeyspace::of(entry, Start::Checkpoint));
+        }
+        self.groups.contains_key(&stream)
     }
 
     /// Marks every group as having lost an unknown amount of state. A group with a corrupt index
     /// page keeps only its promise.
     pub(crate) fn mark_unknown_loss(&mut self, damaged: &[DamagedRange]) {
-        self.has_incomplete_index = self.shards_without_checkpoint().count() != 0;
+        self.has_incomplete_index = self.groups_without_checkpoint().count() != 0;
         for (&number, group) in &mut self.groups {
             if group.has_damaged_page(damaged) {
-                self.store.clear_slots(slots_of(number, self.shard_count));
+                self.stores.clear(number);
                 self.has_incomplete_index = true;
                 *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
             }
@@ -255,10 +308,10 @@ impl<'a> Recovery<'a> {
                 (group.checkpoint_pages, group.pages) = Default::default(); // The snapshot replaces them.
                 self.pages_to_fetch.remove(&stream);
                 if stream != PLACEMENT_GROUP {
-                    self.store.clear_slots(slots_of(stream, self.shard_count));
+                    self.stores.clear(stream);
                 }
                 if group.snapshot_id == id {
-                    while items.install_chunk(self.store) {}
+                    while items.install_chunk(self.stores.of(stream).0) {}
                 }
                 if machine.applied == LogIndex(0) {
                     // This replica discarded its data. See `cluster/replica_gc.rs`.
@@ -271,8 +324,14 @@ impl<'a> Recovery<'a> {
                 group.applied_bytes = 0;
                 group.machine = machine;
                 if let Some(map) = map {
-                    self.map = Some(PlacementMap::decode(&map).ok()?);
+                    self.adopt_map(&map)?;
                 }
+            }
+            MetaRecord::Keyspaces(record) => {
+                if !record.map.is_empty() {
+                    self.adopt_map(&record.map)?;
+                }
+                record.keyspaces.iter().for_each(|opened| self.open_keyspace(opened));
             }
         }
         Some(())
@@ -298,11 +357,11 @@ impl<'a> Recovery<'a> {
         if stream == PLACEMENT_GROUP {
             let bootstrap_map = PlacementMap::decode(&state.bootstrap_map).ok()?;
             self.bootstrap_map = Some((state.is_initial_member, bootstrap_map));
-            self.map = Some(PlacementMap::decode(&state.map).ok()?);
+            self.adopt_map(&state.map)?;
             self.known_members = state.known_members;
         } else {
-            let slots = slots_of(stream, self.shard_count);
-            let pages = self.store.adopt_pages(&slots, &state.pages)?;
+            let (store, slots) = self.stores.of(stream);
+            let pages = store.adopt_pages(&slots, &state.pages)?;
             self.page_segments.extend(pages.iter().map(|page| page.segment));
             let size: usize = pages.iter().map(|page| page.size as usize).sum();
             self.waiting_bytes_max += WAITING_BYTES_PER_PAGE_BYTE * size;
@@ -316,7 +375,7 @@ impl<'a> Recovery<'a> {
 
     /// Raises a group's commit index. Entries of the placement group are applied immediately,
     /// because startup needs the map. Entries of shards are deferred while they fit in memory.
-    fn advance_commit(&mut self, stream: u32, commit: LogIndex) {
+    fn advance_commit(&mut self, stream: u32, commit: LogIndex, location: Location) {
         let Some(group) = self.groups.get_mut(&stream) else { return };
         group.commit = group.commit.max(commit);
         if stream != PLACEMENT_GROUP && self.waiting_bytes <= self.waiting_bytes_max {
@@ -334,15 +393,19 @@ impl<'a> Recovery<'a> {
             return;
         }
         self.waiting_bytes -= std::mem::take(&mut group.waiting_bytes);
+        let (store, _) = self.stores.of(stream);
         while let Some((location, page)) = group.pages.pop_front() {
-            if page.and_then(|page| restore_page(self.store, page)).is_none() {
+            if page.and_then(|page| restore_page(store, page)).is_none() {
                 self.unreadable_record.get_or_insert(location);
             }
         }
-        while let Some(outcome) = group.apply_next(self.store, self.cached_locations_max) {
+        while let Some(outcome) = group.apply_next(store, self.cached_locations_max) {
             if let Outcome::Placement(command) = outcome
                 && let Some(map) = &mut self.map
             {
+                if !placement::is_supported(&command) {
+                    self.unreadable_record.get_or_insert(location);
+                }
                 let _rejected_on_all_replicas = placement::apply(map, &command);
             }
         }
@@ -360,7 +423,9 @@ impl Replay for Recovery<'_> {
 
     fn has_copies(&self) -> bool {
         let has_enough_voters = |map: &PlacementMap| {
-            map.shards().iter().all(|shard| REPAIR_VOTERS_MIN <= shard.voters.voters.len())
+            let built_in = map.shards().iter().map(|shard| &shard.voters);
+            let mut all = built_in.chain(map.catalog().paxos_shards().map(|shard| &shard.replicas));
+            all.all(|voters| REPAIR_VOTERS_MIN <= voters.voters.len())
         };
         let is_readable =
             self.unreadable_record.is_none() && self.mismatched_shard_count().is_none();
@@ -403,6 +468,9 @@ impl Replay for Recovery<'_> {
         if self.is_after_corruption {
             return self.replay_after_corruption(record);
         }
+        if !self.has_group(record.stream) {
+            return;
+        }
         let has_checkpoint =
             self.groups.get(&record.stream).is_some_and(|group| group.has_checkpoint);
         if self.from_checkpoint && !has_checkpoint && record.kind != RecordKind::State {
@@ -424,7 +492,7 @@ impl Replay for Recovery<'_> {
         if replayed.is_none() {
             self.unreadable_record.get_or_insert(location);
         }
-        self.advance_commit(record.stream, LogIndex(record.commit));
+        self.advance_commit(record.stream, LogIndex(record.commit), location);
     }
 }
 

@@ -31,13 +31,13 @@ pub(crate) fn restore_groups(
         match recovered.contains_key(&number) {
             true => Group::placeholder(
                 number,
-                build_core(replica, voters, config, 0, None),
+                build_core(number, replica, voters, config, 0, None),
                 unapplied_bytes,
             ),
             false => restore_group(number, replica, voters, config, state, unapplied_bytes),
         }
     };
-    (0..context.group_count()).map(restore).collect()
+    context.groups().map(restore).collect()
 }
 
 /// Builds one group from its recovered state, or a new group if `recovered` is `None`.
@@ -59,7 +59,7 @@ pub(super) fn restore_group(
         }
         None => (None, StateMachine::default(), BTreeMap::new()),
     };
-    let mut core = build_core(replica, voters, config, seed, recovered);
+    let mut core = build_core(number, replica, voters, config, seed, recovered);
     let applied = machine.applied;
     let mut effects = Vec::new();
     core.step(now(), Input::Applied(applied), &mut effects);

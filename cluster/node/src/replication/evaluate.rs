@@ -19,7 +19,7 @@ use evenkeel_wire::reply::Reply;
 use crate::command::{
     self, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
 };
-use crate::context::NodeContext;
+use crate::context::{DEFAULT_ID, NodeContext, keyspace_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext};
@@ -109,10 +109,13 @@ impl Evaluator {
         fetched: &Fetched,
         now_ms: u64,
     ) -> Result<Evaluated, Missing> {
-        let store = self.storage.store();
+        let store = self.storage.store_of(group.number);
         let overlay = request.request_id.is_some().then_some(&group.overlay);
         let view = GroupView::new(&store, overlay, fetched);
-        let view = view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent);
+        let view = match keyspace_of(group.number) {
+            DEFAULT_ID => view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent),
+            keyspace => view.with_default_ttl(self.context.default_ttl_ms(keyspace)),
+        };
         let mut view = view.at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
         let time_mapping = group.time_mapping(now_ms);
@@ -218,7 +221,7 @@ impl Evaluator {
             && let Ok(command) = parse(&owned.arguments())
             && command::is_use(&command)
         {
-            touch_keys(&mut self.storage.store_mut(), &command);
+            touch_keys(&mut self.storage.store_of_mut(request.group), &command);
         }
     }
 }

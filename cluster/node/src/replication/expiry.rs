@@ -1,7 +1,7 @@
 //! Deletes expired keys to free their space. Reads hide an expired key even before it is deleted
 //! (see `state_machine::clock`).
 //!
-//! The store has one expiry index for all shards, ordered by deadline. Two cursors scan it:
+//! A keyspace has one expiry index for all shards, ordered by deadline. Two cursors scan it:
 //!
 //! ```text
 //!  ├── overdue, led elsewhere ──┼─ newly due ─┼── due only in a shard whose time is ahead ──┤
@@ -15,16 +15,17 @@
 //! this node must skip, and skipping them must neither delay newly expired keys nor keep the CPU
 //! busy.
 
-use std::cell::Ref;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Due;
 
-use crate::context::{NodeContext, group_of};
+use crate::context::{NodeContext, Shards};
 use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
@@ -49,6 +50,8 @@ pub(crate) struct Expiry {
     quota: Rc<Quota>,
     groups: Rc<Groups>,
     leader: Rc<Leader>,
+    /// The cursors of the keyspaces in the catalog.
+    cursors: RefCell<BTreeMap<KeyspaceId, ExpiryCursor>>,
 }
 
 /// The positions in the expiry index after which the next scans start. Both stay at the start while
@@ -95,19 +98,30 @@ impl Expiry {
             quota: Rc::clone(quota),
             groups: Rc::clone(groups),
             leader: Rc::clone(leader),
+            cursors: RefCell::default(),
         })
     }
 
     /// Runs one step: scans for expired keys and proposes their deletion. Returns whether the next
-    /// step should run without waiting for a tick.
+    /// step should run without waiting for a tick. `cursor` is that of `default`.
     pub(crate) fn expire_keys(&self, cursor: &mut ExpiryCursor) -> bool {
-        let times_ms = self.led_group_times();
+        let mut has_more = self.expire_in(self.context.default_shards(), cursor);
+        let mut cursors = self.cursors.borrow_mut();
+        cursors.retain(|keyspace, _| self.context.is_open(*keyspace));
+        for shards in self.context.keyspaces() {
+            has_more |= self.expire_in(shards, cursors.entry(shards.keyspace).or_default());
+        }
+        has_more
+    }
+
+    fn expire_in(&self, shards: Shards, cursor: &mut ExpiryCursor) -> bool {
+        let times_ms = self.led_group_times(shards);
         let led = || times_ms.iter().flatten().copied();
         let Some((earliest_ms, latest_ms)) = led().min().zip(led().max()) else { return false };
         if self.quota.is_out_of_space() {
             return false;
         }
-        let mut scan = self.scan_deadlines(cursor.rescan, latest_ms, &times_ms);
+        let mut scan = self.scan_deadlines(shards, cursor.rescan, latest_ms, &times_ms);
         let has_backlog = cursor.rescan != Due::default() || scan.is_full;
         if !scan.is_full {
             cursor.rescan = Due::default(); // Wrap around: leadership may have changed.
@@ -118,7 +132,7 @@ impl Expiry {
             if earliest_ms < cursor.recent.time_ms() {
                 cursor.recent = Due::default(); // The cursor was advanced by a time that was ahead.
             }
-            scan = self.scan_deadlines(cursor.recent, earliest_ms, &times_ms);
+            scan = self.scan_deadlines(shards, cursor.recent, earliest_ms, &times_ms);
             if scan.expired.is_empty() {
                 cursor.recent = scan.last;
                 return scan.is_full;
@@ -126,31 +140,39 @@ impl Expiry {
         }
         let mut has_more = false;
         for (number, batch) in scan.expired {
-            let time_ms = times_ms[number as usize].expect("the scan returns only led groups");
+            let time_ms = times_ms[(number - shards.groups().start) as usize]
+                .expect("the scan returns only led groups");
             let is_in_flight = self.delete(number, &batch.keys, time_ms);
             has_more |= is_in_flight && (scan.is_full || batch.is_full);
         }
         has_more
     }
 
-    /// Returns the time of each group that this node leads, indexed by group number.
-    fn led_group_times(&self) -> Vec<Option<u64>> {
+    /// Returns the time of each shard that this node leads, indexed by shard number.
+    fn led_group_times(&self, shards: Shards) -> Vec<Option<u64>> {
         let now = Moment::now();
-        let time_ms = |group: Ref<'_, Group>| {
+        let time_ms = |number| {
+            let group = self.groups.get(number);
             // No lease is needed, because a deposed leader's proposal has no effect.
             group.is_leader().then(|| group.time_ms_at(now))
         };
-        self.groups.iter().map(time_ms).collect()
+        shards.groups().map(time_ms).collect()
     }
 
     /// Collects the expired keys among the deadlines after `after` that are due at `until_ms`.
-    fn scan_deadlines(&self, after: Due, until_ms: u64, times_ms: &[Option<u64>]) -> Scan {
-        let store = self.storage.store();
+    fn scan_deadlines(
+        &self,
+        shards: Shards,
+        after: Due,
+        until_ms: u64,
+        times_ms: &[Option<u64>],
+    ) -> Scan {
+        let store = self.storage.stores().get(shards.keyspace);
         let mut scan = Scan { last: after, ..Scan::default() };
         for (count, due) in (1..=SCAN_COUNT_MAX).zip(store.due(after, until_ms)) {
             (scan.last, scan.is_full) = (due, count == SCAN_COUNT_MAX);
-            let number = group_of(due.slot(), self.context.config().cluster.shard_count);
-            if times_ms[number as usize] < Some(due.time_ms()) {
+            let number = shards.group_of(due.slot());
+            if times_ms[(number - shards.groups().start) as usize] < Some(due.time_ms()) {
                 continue; // Led by another node, or not expired by this shard's time.
             }
             let (batch, group) = (scan.expired.entry(number).or_default(), self.groups.get(number));

@@ -17,7 +17,7 @@ use evenkeel_runtime::Either;
 use self::repair::PeerValue;
 use crate::api::NodeStatus;
 use crate::command::Unserved;
-use crate::context::{NodeContext, group_of};
+use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::replication::groups::Groups;
 use crate::state_machine::{Fetched, Missing, SnapshotView, ViewEntry};
@@ -85,7 +85,7 @@ impl ValueFetcher {
             .filter(|group| group.is_leader())
             .map(|group| Rc::clone(&group.deposed));
         let deposed = deposed.ok_or(Unserved::NotLeader(None))?;
-        match runtime::either(self.fetch(missing, fetched), deposed.notified()).await {
+        match runtime::either(self.fetch(number, missing, fetched), deposed.notified()).await {
             Either::Left(result) => result,
             Either::Right(()) => Err(Unserved::NotLeader(None)),
         }
@@ -94,13 +94,14 @@ impl ValueFetcher {
     /// Reads the data that a request is missing from the log into `fetched`.
     pub(super) async fn fetch(
         &self,
+        number: u32,
         missing: Missing,
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
         let mut bytes = fetched.bytes();
         let Fetched { values, hold, random: saved_random } = fetched;
         let mut take = |key: &[u8], version, value: &[u8]| {
-            self.storage.store_mut().fill(slots::slot(key), key, version, value);
+            self.storage.store_of_mut(number).fill(slots::slot(key), key, version, value);
             bytes += value.len();
             if bytes <= RELOADED_VALUE_BYTES_MAX {
                 values
@@ -108,7 +109,7 @@ impl ValueFetcher {
             }
         };
         let reloaded = match missing {
-            Missing::Values(keys) => return self.fetch_values(keys, fetched).await,
+            Missing::Values(keys) => return self.fetch_values(number, keys, fetched).await,
             Missing::Keys(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
             Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
             Missing::RandomKey { random, slot, rank } => {
@@ -125,17 +126,18 @@ impl ValueFetcher {
     /// spilled keys. Returns `None` if the view is invalid or the node is shutting down.
     pub(crate) async fn next_view_keys(
         &self,
+        number: u32,
         view: &SnapshotView,
         bytes_max: usize,
     ) -> Option<Vec<ViewEntry>> {
-        let spilled_slot = view.spilled_slot(&self.storage.store());
+        let spilled_slot = view.spilled_slot(&self.storage.store_of(number));
         if let Some(slot) = spilled_slot {
             view.set_hold(Hold::default());
             let mut hold = Hold::default();
             self.spill.reload_bucket(slot, &mut hold).await?;
             view.set_hold(hold);
         }
-        view.next(&self.storage.store(), bytes_max)
+        view.next(&self.storage.store_of(number), bytes_max)
     }
 
     /// Passes the value of each entry to `take`, in no particular order. A value comes from memory
@@ -147,12 +149,13 @@ impl ValueFetcher {
     /// also happens when the node is shutting down.
     pub(crate) async fn read_view_values(
         &self,
+        number: u32,
         entries: Vec<ViewEntry>,
         mut take: impl FnMut(&ViewEntry, &[u8]),
     ) -> Result<(), Bytes> {
         let mut on_disk = Vec::new();
         {
-            let store = self.storage.store();
+            let store = self.storage.store_of(number);
             for entry in entries {
                 match store.peek_unspilled(entry.slot, &entry.key) {
                     Some(Found { version, value: Value::Memory(value), .. })
@@ -171,7 +174,7 @@ impl ValueFetcher {
                 for (entry, value) in read.values().await {
                     let value = match value {
                         Some(value) => value,
-                        None => match self.fetch_from_replicas(entry.to_lost()).await {
+                        None => match self.fetch_from_replicas(number, entry.to_lost()).await {
                             PeerValue::Value(value) => value,
                             PeerValue::AllCorrupt | PeerValue::Inconclusive => {
                                 return Err(entry.key.clone());
@@ -187,10 +190,8 @@ impl ValueFetcher {
 
     /// Handles a value that is corrupt here and that no other replica has supplied. One of them may
     /// still have it, so leadership is transferred.
-    pub(crate) fn transfer_after_corruption(&self, key: &[u8]) -> Unserved {
-        let slot = slots::slot(key);
-        let group = group_of(slot, self.context.config().cluster.shard_count);
-        self.groups.step(group, Input::Transfer(None));
+    pub(crate) fn transfer_after_corruption(&self, number: u32) -> Unserved {
+        self.groups.step(number, Input::Transfer(None));
         Unserved::Damaged
     }
 
@@ -202,14 +203,17 @@ impl ValueFetcher {
     /// Reads the values of `keys` in concurrent batches. Skips those that are in memory by now.
     async fn fetch_values(
         &self,
+        number: u32,
         mut keys: Vec<Bytes>,
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
-        keys.sort_by_cached_key(|key| self.storage.store().value_pointer(slots::slot(key), key));
+        keys.sort_by_cached_key(|key| {
+            self.storage.store_of(number).value_pointer(slots::slot(key), key)
+        });
         // Look each key up just before its read, because compaction may move it while earlier
         // batches are read.
         let mut on_disk =
-            keys.iter().filter_map(|key| self.locate(key)).map(|lost| (lost.home, lost));
+            keys.iter().filter_map(|key| self.locate(number, key)).map(|lost| (lost.home, lost));
         loop {
             let reads = self.storage.begin_reads(&mut on_disk, REQUEST_READ_COUNT_MAX);
             if reads.is_empty() {
@@ -221,9 +225,14 @@ impl ValueFetcher {
                     let value = match value {
                         Some(value) => value,
                         // Boxed, so that this rare path does not enlarge every request's future.
-                        None => Box::pin(self.fetch_corrupt_value(lost)).await?,
+                        None => Box::pin(self.fetch_corrupt_value(number, lost)).await?,
                     };
-                    self.storage.store_mut().fill(slots::slot(&key), &key, version, &value);
+                    self.storage.store_of_mut(number).fill(
+                        slots::slot(&key),
+                        &key,
+                        version,
+                        &value,
+                    );
                     fetched.values.insert(key, (version, value));
                 }
             }
@@ -232,8 +241,8 @@ impl ValueFetcher {
 
     /// Returns where the log has the key's value. `None` if the value is in memory, or the key is
     /// absent or spilled.
-    fn locate(&self, key: &[u8]) -> Option<Lost> {
-        let (slot, store) = (slots::slot(key), self.storage.store());
+    fn locate(&self, number: u32, key: &[u8]) -> Option<Lost> {
+        let (slot, store) = (slots::slot(key), self.storage.store_of(number));
         let found = store.peek_unspilled(slot, key)?;
         let Value::Log(location, index) = found.value else { return None };
         Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
@@ -241,16 +250,15 @@ impl ValueFetcher {
 
     /// Fetches a value that is unreadable here from another replica, and maps a failure to the
     /// request's error.
-    async fn fetch_corrupt_value(&self, lost: Lost) -> Result<Bytes, Unserved> {
-        let key = lost.key.clone();
-        match self.fetch_from_replicas(lost).await {
+    async fn fetch_corrupt_value(&self, number: u32, lost: Lost) -> Result<Bytes, Unserved> {
+        match self.fetch_from_replicas(number, lost).await {
             PeerValue::Value(value) => Ok(value),
             PeerValue::AllCorrupt if self.placement.map().nodes().len() == 1 => {
                 Err(Unserved::ValueLost)
             }
             // Read errors can be transient even on several disks, so allow a retry.
             PeerValue::AllCorrupt => Err(Unserved::Damaged),
-            PeerValue::Inconclusive => Err(self.transfer_after_corruption(&key)),
+            PeerValue::Inconclusive => Err(self.transfer_after_corruption(number)),
         }
     }
 }

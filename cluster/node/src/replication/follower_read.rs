@@ -182,7 +182,7 @@ impl FollowerReads {
                     Err(missing) => missing,
                 }
             };
-            self.fetcher.fetch(missing, &mut fetched).await.ok()?;
+            self.fetcher.fetch(request.group, missing, &mut fetched).await.ok()?;
         };
         self.evaluator.record_access(request, &fetched);
         if fresh_time_ms.is_some() {

@@ -13,18 +13,20 @@ use std::time::Duration;
 use evenkeel_core::consensus::{
     Configuration, Consensus, Effect, Input, LogIndex, Micros, ReplicaId,
 };
+use evenkeel_core::placement::catalog::SHARD_TOTAL_MAX;
 use evenkeel_engine::Histogram;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
 use self::driver::Unflushed;
 use crate::api::NodeStatus;
-use crate::context::NodeContext;
+use crate::context::{CellMap, DEFAULT_ID, NodeContext, Shards, keyspace_of};
 use crate::diagnostics::counters::quantiles;
 use crate::diagnostics::observe::Fact;
 use crate::placement::Placement;
-use crate::replication::group::Group;
+use crate::replication::group::{Group, ProposalResult};
 use crate::replication::lagging::LaggingFollower;
+use crate::replication::restore::build_core;
 use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Forwarder, Peers};
 
@@ -45,8 +47,14 @@ pub(crate) struct Groups {
     peers: Rc<Peers>,
     forwarder: Rc<Forwarder>,
     placement: Rc<Placement>,
-    /// Indexed by group number.
-    groups: Vec<RefCell<Group>>,
+    /// The placement group and the groups of `default`, indexed by group number.
+    built_in: Vec<RefCell<Group>>,
+    /// The groups of the open keyspaces in the catalog, including dropped ones that are not closed
+    /// yet.
+    others: CellMap<u32, Group>,
+    /// Stands in for a group that is not open, which tasks in flight may still look up. It ignores
+    /// all input and never leads.
+    closed: OnceCell<RefCell<Group>>,
     /// Buffers that `step_group` reuses; empty between steps.
     scratch: Cell<(Vec<Effect>, VecDeque<Input>)>,
     /// Appended batches that are not durable yet, oldest first.
@@ -78,9 +86,14 @@ impl Groups {
         placement: &Rc<Placement>,
         groups: Vec<Group>,
     ) -> Rc<Groups> {
-        let adopt = |group| {
-            RefCell::new(Group { majority_clock: Rc::clone(peers.majority_clock()), ..group })
-        };
+        let (mut built_in, others) = (Vec::new(), CellMap::new(2 * SHARD_TOTAL_MAX));
+        for group in groups {
+            let group = Group { majority_clock: Rc::clone(peers.majority_clock()), ..group };
+            match keyspace_of(group.number) {
+                DEFAULT_ID => built_in.push(RefCell::new(group)),
+                _ => others.insert(group.number, group),
+            }
+        }
         Rc::new(Groups {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
@@ -89,7 +102,9 @@ impl Groups {
             peers: Rc::clone(peers),
             forwarder: Rc::clone(forwarder),
             placement: Rc::clone(placement),
-            groups: groups.into_iter().map(adopt).collect(),
+            built_in,
+            others,
+            closed: OnceCell::new(),
             scratch: Cell::default(),
             unflushed: RefCell::default(),
             unflushed_facts: RefCell::default(),
@@ -103,11 +118,47 @@ impl Groups {
     }
 
     pub(crate) fn get(&self, number: u32) -> Ref<'_, Group> {
-        self.groups[number as usize].borrow()
+        match self.built_in.get(number as usize) {
+            Some(group) => group.borrow(),
+            None => self.others.get(number).unwrap_or_else(|| self.closed().borrow()),
+        }
     }
 
     pub(crate) fn get_mut(&self, number: u32) -> RefMut<'_, Group> {
-        self.groups[number as usize].borrow_mut()
+        match self.built_in.get(number as usize) {
+            Some(group) => group.borrow_mut(),
+            None => self.others.get_mut(number).unwrap_or_else(|| self.closed().borrow_mut()),
+        }
+    }
+
+    pub(super) fn has_room(&self, shards: Shards) -> bool {
+        shards.count as usize <= self.others.room()
+    }
+
+    /// Adds a group of a keyspace that is being opened.
+    pub(super) fn insert(&self, group: Group) {
+        let majority_clock = Rc::clone(self.peers.majority_clock());
+        self.others.insert(group.number, Group { majority_clock, ..group });
+    }
+
+    /// Removes a group of a keyspace that is being closed, and ends the requests that wait for it.
+    pub(super) fn remove(&self, number: u32) {
+        let Some(mut group) = self.others.remove(number) else { return };
+        group.invalidate_views();
+        group.unapplied.clear();
+        self.storage.clear_uncommitted(number);
+        for waiter in group.abandon_waiters().into_values() {
+            waiter.recipient.deliver(ProposalResult::Unknown);
+        }
+    }
+
+    fn closed(&self) -> &RefCell<Group> {
+        self.closed.get_or_init(|| {
+            let (number, voters) = (u32::MAX, Configuration::new(vec![ReplicaId(0)]));
+            let (replica, config) = (self.context.replica(), self.context.config());
+            let core = build_core(number, replica, voters, config, 0, None);
+            RefCell::new(Group::placeholder(number, core, Rc::default()))
+        })
     }
 
     /// Replaces the placeholder of a group.
@@ -124,7 +175,11 @@ impl Groups {
 
     /// Iterates over the groups by number. Each is borrowed only while it is visited.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
-        self.groups.iter().map(RefCell::borrow)
+        self.built_in.iter().map(RefCell::borrow).chain(self.others.values())
+    }
+
+    fn numbers(&self) -> impl Iterator<Item = u32> {
+        (0..self.built_in.len() as u32).chain(self.others.keys())
     }
 
     pub(crate) fn leader_of(&self, number: u32) -> Option<ReplicaId> {
@@ -192,11 +247,13 @@ impl Groups {
     /// group a little would be worse: a follower cannot catch up from the log without the oldest
     /// entry that it needs.
     pub(crate) fn limit_entry_locations(&self, count_max: usize) {
-        let lagging =
-            || self.groups.iter().filter(|group| !group.borrow().lagging_followers.is_empty());
-        let len = |group: &&RefCell<Group>| group.borrow().entry_locations.len();
-        if count_max < lagging().map(|group| len(&group)).sum() {
-            let mut group = lagging().max_by_key(len).expect("the sum is not zero").borrow_mut();
+        let lengths = || {
+            let lagging = self.iter().filter(|group| !group.lagging_followers.is_empty());
+            lagging.map(|group| (group.entry_locations.len(), group.number))
+        };
+        if count_max < lengths().map(|(length, _)| length).sum() {
+            let (_, number) = lengths().max().expect("the sum is not zero");
+            let mut group = self.get_mut(number);
             group
                 .lagging_followers
                 .values()
@@ -208,7 +265,7 @@ impl Groups {
     /// Returns the segments that hold an unapplied entry of any group.
     pub(crate) fn unapplied_segments(&self) -> BTreeSet<u32> {
         let mut segments = BTreeSet::new();
-        self.groups.iter().for_each(|group| segments.extend(group.borrow().unapplied.segments()));
+        self.iter().for_each(|group| segments.extend(group.unapplied.segments()));
         segments
     }
 
@@ -224,13 +281,14 @@ impl Groups {
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.shard_count = self.groups.len() - 1;
+        status.shard_count = self.built_in.len() - 1;
         status.leader_changes = self.leader_changes.get();
         status.shelving.stalls = self.stalls.get();
         status.commit_us = quantiles(&self.commit_us.borrow());
         for group in self.iter().skip(1) {
             let core = group.core.status();
-            status.shards_led += usize::from(group.is_leader());
+            status.shards_led +=
+                usize::from(group.is_leader() && keyspace_of(group.number) == DEFAULT_ID);
             for (_, match_index) in &core.progress {
                 status.lag_max = status.lag_max.max(core.last.0.saturating_sub(match_index.0));
             }

@@ -14,17 +14,19 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Consensus, Input, LogIndex, ReplicaId};
 use evenkeel_engine::batch::BatchBuilder;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::command::{Request, Task, Unserved};
-use crate::context::{NodeContext, now};
+use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
+use crate::placement;
 use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
 use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome, Recipient, Waiter};
@@ -179,7 +181,7 @@ impl Leader {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR write request has no client session"));
         };
-        if let Some(refusal) = self.check_quota(&evaluated.writes) {
+        if let Some(refusal) = self.check_quota(group.number, &evaluated.writes) {
             return refusal;
         }
         match self.evaluator.write_proposal(
@@ -249,6 +251,11 @@ impl Leader {
             Task::OpenSession { nonce } => {
                 let payload = entry::open_session(group.time_ms(), *nonce);
                 Some(self.propose(group, Proposal::from_payload(payload)))
+            }
+            Task::ChangePlacement(command) if !placement::is_supported(command) => {
+                Some(Attempt::Answered(
+                    ErrorKind::Rejected.reply("the placement leader does not support this change"),
+                ))
             }
             Task::ChangePlacement(command) => {
                 Some(self.propose(group, Proposal::from_payload(entry::placement(command))))
@@ -397,7 +404,7 @@ impl Leader {
 
     /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
     /// now.
-    fn check_quota(&self, writes: &[Write]) -> Option<Attempt<LogIndex>> {
+    fn check_quota(&self, number: u32, writes: &[Write]) -> Option<Attempt<LogIndex>> {
         if writes.is_empty() && self.quota.is_out_of_space() {
             // The entry would hold only a reply, whose size depends on what was read. Wait instead:
             // once the pending writes are applied, the request may need no entry.
@@ -408,7 +415,7 @@ impl Leader {
             return None;
         }
         let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        self.quota.check_write(puts).map(|refusal| match refusal {
+        self.quota.check_write(keyspace_of(number), puts).map(|refusal| match refusal {
             WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
             WriteRefusal::Error(error) => Attempt::Answered(error),
         })

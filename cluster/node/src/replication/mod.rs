@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `groups` | drives the consensus cores: persists, sends, and applies committed entries |
 //! | `group` | the state of one replica, extended by `stall` and `fencing` |
+//! | `keyspaces` | opens and closes the groups of the Paxos keyspaces in the catalog |
 //! | `leader` | serves reads and proposes writes on the leader |
 //! | `evaluate` | turns a request into a reply, writes and conditions |
 //! | `follower_read` | serves reads on followers (ReadIndex and bounded staleness) |
@@ -13,8 +14,7 @@
 //! | `lagging` | passes a lagging follower's requests to its catch-up task |
 //! | `restore` | builds a consensus core with this node's memory limits |
 //!
-//! A parameter called `number` is a group number. Group 0 is the placement group, and shard `n` is
-//! group `n + 1`.
+//! A parameter called `number` is a group number. See `context::shards`.
 
 pub(crate) use self::entry_locations::{EntryLocations, RETAINED_LOCATIONS_MAX};
 pub(crate) use self::evaluate::Evaluator;
@@ -25,6 +25,7 @@ pub(crate) use self::fetch::repair::RepairOutcome;
 pub(crate) use self::follower_read::{FollowerReads, ReadIndex};
 pub(crate) use self::group::{Group, ProposalResult, ReadOutcome, Recipient};
 pub(crate) use self::groups::Groups;
+pub(crate) use self::keyspaces::PaxosKeyspaces;
 pub(crate) use self::lagging::LaggingFollower;
 pub(crate) use self::leader::{Attempt, AttemptState, Leader, to_response};
 pub(crate) use self::restore::{RETAINED_BYTES_MAX, build_core};
@@ -38,6 +39,7 @@ mod fetch;
 mod follower_read;
 mod group;
 mod groups;
+mod keyspaces;
 mod lagging;
 mod leader;
 mod restore;

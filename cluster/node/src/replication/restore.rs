@@ -5,7 +5,7 @@ use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Limits;
 
 use crate::config::NodeConfig;
-use crate::context::now;
+use crate::context::{DEFAULT_ID, keyspace_of, now};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 
@@ -13,18 +13,25 @@ use crate::diagnostics::bugs::{Bug, planted};
 /// slightly.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
 
-/// Maximum size of the applied entries that all shards together keep in memory.
+/// Maximum size of the applied entries that all shards of `default` together keep in memory.
 const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
+
+/// The share of a shard in the catalog, which may have thousands.
+const RETAINED_BYTES_CATALOG_MAX: u64 = 64 * 1024;
 
 /// Builds a group's core with its share of this node's memory limits.
 pub(crate) fn build_core(
+    number: u32,
     replica: ReplicaId,
     voters: Configuration,
     config: &NodeConfig,
     seed: u64,
     recovered: Option<Recovered>,
 ) -> Paxos {
-    let share = RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count);
+    let share = match keyspace_of(number) {
+        DEFAULT_ID => RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count),
+        _ => RETAINED_BYTES_CATALOG_MAX,
+    };
     let retained_count_max = match config.retained_max {
         _ if planted(Bug::TailKeptForEver) => u64::MAX,
         max if buggify(BuggifyPoint::ShortTail) => max.min(64),

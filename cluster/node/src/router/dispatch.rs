@@ -1,4 +1,4 @@
-//! Dispatches client commands: selects the keyspace, splits the command by shard, acquires its
+//! Dispatches the client commands of a Paxos keyspace: splits a command by shard, acquires its
 //! pipeline permit and merges the replies.
 //!
 //! **Invariant.** An error says that nothing was changed only if that holds for every part of the
@@ -18,15 +18,14 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use self::all_keys::Sweep;
-use crate::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Watched};
+use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
-use crate::command::{
-    self, Access, Request, Task, is_capacity_error, is_write, key_slots, scan, unknown_keyspace,
-};
+use crate::command::{self, Access, Request, Task, is_capacity_error, is_write, key_slots, scan};
 use crate::config::ClusterMode;
-use crate::context::NodeContext;
+use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
+use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
@@ -42,10 +41,11 @@ mod range;
 /// The same text as in Redis. Cluster clients match on the error code in front of it.
 const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
 
-/// Dispatches the commands of clients by keyspace and shard.
+/// Dispatches the commands of clients by shard.
 pub(crate) struct Router {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
+    placement: Rc<Placement>,
     cache: Rc<LocalCache>,
     groups: Rc<Groups>,
     leader: Rc<Leader>,
@@ -63,11 +63,13 @@ enum Job {
     /// `KEYRANGE`, across all shards.
     Range(OwnedCommand),
     /// `SCAN` from a hash slot whose shard this node may have to skip.
-    Scan(OwnedCommand, u16),
+    Scan(Shards, OwnedCommand, u16),
     /// `KEYS`, with its pattern.
-    Keys(Bytes),
+    Keys(Shards, Bytes),
     /// A command that visits the shards one after the other.
-    Sweep(OwnedCommand, Sweep),
+    Sweep(Shards, OwnedCommand, Sweep),
+    /// `FLUSHALL`, across all keyspaces.
+    FlushAll,
 }
 
 impl Router {
@@ -75,6 +77,7 @@ impl Router {
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
+        placement: &Rc<Placement>,
         cache: &Rc<LocalCache>,
         groups: &Rc<Groups>,
         leader: &Rc<Leader>,
@@ -85,6 +88,7 @@ impl Router {
         Rc::new(Router {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
+            placement: Rc::clone(placement),
             cache: Rc::clone(cache),
             groups: Rc::clone(groups),
             leader: Rc::clone(leader),
@@ -99,62 +103,39 @@ impl Router {
     /// `order` belongs to the client's connection. Any other kind of command gets an error reply.
     pub(crate) fn execute(
         self: &Rc<Self>,
-        keyspace: u8,
+        shards: Shards,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        match keyspace {
-            // `FLUSHALL` covers both keyspaces, whichever one is selected.
-            KEYSPACE_CACHE if !matches!(command, Command::FlushAll) => {
-                self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
+        let kind = match (is_write(command), key_scan::covers_all_keys(command)) {
+            // `FLUSHDB` and `FLUSHALL` must follow all earlier writes and precede all later commands.
+            (true, true) => Kind::Exclusive,
+            (true, false) => Kind::Write,
+            (false, _) => Kind::Read,
+        };
+        let is_read = command::access(command) == Access::Read;
+        let reads_replicas = is_read && order.reads_replicas();
+        let slots = RefCell::default();
+        match self.job(shards, arguments, command, &slots) {
+            Ok(job) => {
+                let slots = if kind == Kind::Write { slots.take() } else { Slots::None };
+                let caller = Caller { reads_replicas, ..leader_only_caller(order) };
+                self.begin(job, kind, slots, caller)
             }
-            KEYSPACE_DEFAULT | KEYSPACE_CACHE => {
-                let kind = match (is_write(command), key_scan::covers_all_keys(command)) {
-                    // `FLUSHDB` and `FLUSHALL` must follow all earlier writes and precede all later
-                    // commands.
-                    (true, true) => Kind::Exclusive,
-                    (true, false) => Kind::Write,
-                    (false, _) => Kind::Read,
-                };
-                let is_read = command::access(command) == Access::Read;
-                let reads_replicas = is_read && order.reads_replicas();
-                let slots = RefCell::default();
-                match self.job(arguments, command, &slots) {
-                    Ok(job) => {
-                        let slots = if kind == Kind::Write { slots.take() } else { Slots::None };
-                        let caller = Caller { reads_replicas, ..leader_only_caller(order) };
-                        self.begin(job, kind, slots, caller)
-                    }
-                    Err(rejection) => Execution::Done(rejection),
-                }
-            }
-            _ => Execution::Done(unknown_keyspace(i64::from(keyspace))),
+            Err(rejection) => Execution::Done(rejection),
         }
     }
 
     /// Starts a transaction, which executes atomically. The reply is an array, or the null array if
-    /// a watched key has changed. In the `default` keyspace, all keys must be in one hash slot.
+    /// a watched key has changed. All keys must be in one hash slot.
     pub(crate) fn transaction(
         self: &Rc<Self>,
-        keyspace: u8,
+        shards: Shards,
         commands: Vec<OwnedCommand>,
-        watches: &[Watched],
+        watches: Vec<(Bytes, u64)>,
         order: &PipelineOrder,
     ) -> Execution {
-        let watched = |keyspace_id: u8| {
-            let matching = watches.iter().filter(move |watch| watch.keyspace == keyspace_id);
-            matching.map(|watch| (watch.key.clone(), watch.version)).collect::<Vec<_>>()
-        };
-        if watches.iter().any(|watch| watch.keyspace != keyspace) {
-            return Execution::Done(Reply::error(
-                "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
-            ));
-        }
-        if keyspace == KEYSPACE_CACHE {
-            return self.cache.execute_transaction(commands, watched(keyspace), order);
-        }
-        let watches = watched(keyspace);
         match transaction_slot(&commands, &watches) {
             Err(rejection) => Execution::Done(rejection),
             Ok(None) => {
@@ -164,65 +145,42 @@ impl Router {
             }
             Ok(Some(slot)) => {
                 let task = Task::Transaction { commands, watches };
-                let request = Request::new(self.context.group_of(slot), task);
-                self.begin(
-                    Job::One(request),
-                    Kind::Write,
-                    Slots::One(slot),
-                    leader_only_caller(order),
-                )
+                let job = Job::One(Request::new(shards.group_of(slot), task));
+                self.begin(job, Kind::Write, Slots::One(slot), leader_only_caller(order))
             }
         }
     }
 
-    /// Reads the versions of keys for `WATCH`. Returns one entry for each key, or the error reply.
+    /// Reads the versions of keys for `WATCH`. Returns one for each key, or the error reply.
     pub(crate) async fn watch(
-        self: Rc<Self>,
-        keyspace: u8,
-        keys: Vec<Bytes>,
-        order: PipelineOrder,
-    ) -> Result<Vec<Watched>, Reply> {
-        let mut watched = Vec::with_capacity(keys.len());
-        // `WATCH` must see the connection's earlier writes. In `default`, `begin` acquires a permit
-        // for each key instead.
-        let entry = (keyspace == KEYSPACE_CACHE).then(|| order.enter(Kind::Read, Slots::None));
-        let _permit = match entry {
-            Some(Entry::Later(receiver)) => receiver.await.ok(),
-            Some(Entry::Now(permit)) => Some(permit),
-            None => None,
-        };
+        self: &Rc<Self>,
+        shards: Shards,
+        keys: &[Bytes],
+        order: &PipelineOrder,
+    ) -> Result<Vec<u64>, Reply> {
+        let mut versions = Vec::with_capacity(keys.len());
         for key in keys {
-            let version = if keyspace == KEYSPACE_CACHE {
-                self.cache.promote_for_watch(&key).await;
-                self.cache.watch(&key)
-            } else {
-                let group = self.context.group_of(slots::slot(&key));
-                let task = Task::Versions(vec![key.clone()]);
-                let request = Request::new(group, task);
-                let (job, caller) = (Job::One(request), leader_only_caller(&order));
-                let reply = match self.begin(job, Kind::Read, Slots::None, caller) {
-                    Execution::Done(reply) => reply,
-                    Execution::Pending(reply) => reply.await,
-                };
-                match reply {
-                    Reply::Array(versions) => match versions.first() {
-                        Some(Reply::Integer(version)) => *version as u64,
-                        _ => {
-                            return Err(ErrorKind::InvalidPeerReply.reply("an invalid key version"));
-                        }
-                    },
-                    error => return Err(error),
-                }
+            let request =
+                Request::new(shards.group_of(slots::slot(key)), Task::Versions(vec![key.clone()]));
+            let (job, caller) = (Job::One(request), leader_only_caller(order));
+            let reply = match self.begin(job, Kind::Read, Slots::None, caller) {
+                Execution::Done(reply) => reply,
+                Execution::Pending(reply) => reply.await,
             };
-            watched.push(Watched { keyspace, key, version });
+            let Reply::Array(parts) = reply else { return Err(reply) };
+            let Some(Reply::Integer(version)) = parts.first() else {
+                return Err(ErrorKind::InvalidPeerReply.reply("an invalid key version"));
+            };
+            versions.push(*version as u64);
         }
-        Ok(watched)
+        Ok(versions)
     }
 
     /// Builds the job for a command and adds the hash slots of its keys to `slots`. `Err` holds the
     /// reply if there is nothing to run.
     fn job(
         &self,
+        shards: Shards,
         arguments: &Arguments<'_>,
         command: &Command<'_>,
         slots: &RefCell<Slots>,
@@ -234,23 +192,32 @@ impl Router {
             Command::Scan { cursor, .. } => {
                 let place = scan::Place::of(*cursor);
                 let place = place.ok_or_else(key_scan::invalid_cursor)?;
-                let group = self.context.group_of(place.slot);
-                Ok(if self.is_covered(group) { one(group) } else { Job::Scan(owned(), place.slot) })
+                let group = shards.group_of(place.slot);
+                Ok(if self.is_covered(group) {
+                    one(group)
+                } else {
+                    Job::Scan(shards, owned(), place.slot)
+                })
             }
+            Command::KeyRange(_) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
+                .reply(
+                    "KEYRANGE needs an ordered index, which only `default` and `cache` can have",
+                )),
             Command::KeyRange(_) if self.context.config().default_ordered => {
                 Ok(Job::Range(owned()))
             }
             Command::KeyRange(_) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }
-            Command::DbSize => Ok(Job::Sweep(owned(), Sweep::Sum)),
-            Command::Keys { pattern } => Ok(Job::Keys(Bytes::copy_from_slice(pattern))),
-            Command::RandomKey => Ok(Job::Sweep(owned(), Sweep::FirstKey)),
-            Command::FlushDb | Command::FlushAll => Ok(Job::Sweep(owned(), Sweep::FlushDb)),
+            Command::DbSize => Ok(Job::Sweep(shards, owned(), Sweep::Sum)),
+            Command::Keys { pattern } => Ok(Job::Keys(shards, Bytes::copy_from_slice(pattern))),
+            Command::RandomKey => Ok(Job::Sweep(shards, owned(), Sweep::FirstKey)),
+            Command::FlushDb => Ok(Job::Sweep(shards, owned(), Sweep::FlushDb)),
+            Command::FlushAll => Ok(Job::FlushAll),
             _ => match scatter::split(command, |key| {
                 let slot = slots::slot(key);
                 slots.borrow_mut().add(slot);
-                self.context.group_of(slot)
+                shards.group_of(slot)
             }) {
                 Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
                 Split::One { shard } => Ok(one(shard)),
@@ -338,7 +305,7 @@ impl Router {
     async fn run_parts(self: Rc<Self>, job: Job, caller: Caller) -> Reply {
         match job {
             Job::One(_) => unreachable!("`run_job` handles single requests"),
-            Job::Scan(command, slot) => self.scan(command, slot, &caller).await,
+            Job::Scan(shards, command, slot) => self.scan(shards, command, slot, &caller).await,
             Job::Many(requests, plan) => {
                 let writes = requests.first().is_some_and(Request::needs_session);
                 let parts: Vec<_> = requests
@@ -358,8 +325,9 @@ impl Router {
                 combine_outcome(scatter::merge(&plan, replies), may_have_changed)
             }
             Job::Range(command) => self.range(command, caller).await,
-            Job::Keys(pattern) => self.keys(&pattern, &caller).await,
-            Job::Sweep(command, sweep) => self.sweep(command, sweep, caller).await,
+            Job::Keys(shards, pattern) => self.keys(shards, &pattern, &caller).await,
+            Job::Sweep(shards, command, sweep) => self.sweep(shards, command, sweep, caller).await,
+            Job::FlushAll => self.flush_all(&caller).await,
         }
     }
 }
@@ -400,7 +368,7 @@ fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
     for argument in arguments.list(1).iter() {
         if max < argument.len() {
             return Err(Reply::error(format!(
-                "ERR value is {} bytes, the keyspace `default` allows {max}",
+                "ERR value is {} bytes, a Paxos keyspace allows {max}",
                 argument.len()
             )));
         }
@@ -426,8 +394,7 @@ pub(super) fn transaction_slot(
             .map_err(|error| Reply::error(error.to_string()))?;
         if key_scan::covers_all_keys(&command) {
             return Err(Reply::error(
-                "ERR a command over all keys cannot be part of a transaction in the keyspace \
-                 `default`",
+                "ERR a command over all keys cannot be part of a transaction in a Paxos keyspace",
             ));
         }
         check_limits(&arguments)?;

@@ -20,7 +20,7 @@ use evenkeel_wire::reply::Reply;
 
 use self::admission::{AdmittedRequest, Queue};
 use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR};
-use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, keyspace_of};
 use crate::encoding::reply;
 use crate::replication::{Attempt, Groups, ProposalResult, Recipient, to_response};
 use crate::router::local::LocalExecutor;
@@ -83,7 +83,10 @@ impl ForwardServer {
             let is_for_any_group = matches!(request.task, Task::ReadIndex);
             let is_valid_target =
                 is_for_any_group || is_placement_change == (request.group == PLACEMENT_GROUP);
-            is_valid_target && request.group < self.context.group_count()
+            // A keyspace that this node has not opened yet has no leader here, and the sender retries.
+            is_valid_target
+                && (self.context.has_group(request.group)
+                    || keyspace_of(request.group) != DEFAULT_ID)
         });
         let (Some(request), None) = (request, &rejection) else {
             let invalid = || ForwardOutcome::Failed("ERR invalid forwarded request".to_string());

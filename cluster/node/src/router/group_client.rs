@@ -15,7 +15,7 @@ use self::client_session::ClientSession;
 use self::retry::RetryLoop;
 use crate::api::NodeStatus;
 use crate::command::{Request, Task};
-use crate::context::NodeContext;
+use crate::context::{NodeContext, PerGroup};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups};
 use crate::router::local::LocalExecutor;
@@ -34,8 +34,8 @@ pub(crate) struct GroupClient {
     groups: Rc<Groups>,
     follower_reads: Rc<FollowerReads>,
     local: Rc<LocalExecutor>,
-    /// This node's session with each group, indexed by group number.
-    client_sessions: RefCell<Vec<ClientSession>>,
+    /// This node's session with each group.
+    client_sessions: RefCell<PerGroup<ClientSession>>,
     forwarded: Cell<u64>,
 }
 
@@ -57,9 +57,7 @@ impl GroupClient {
             groups: Rc::clone(groups),
             follower_reads: Rc::clone(follower_reads),
             local: Rc::clone(local),
-            client_sessions: RefCell::new(
-                (0..context.group_count()).map(|_| ClientSession::default()).collect(),
-            ),
+            client_sessions: RefCell::default(),
             forwarded: Cell::default(),
         })
     }
@@ -81,14 +79,22 @@ impl GroupClient {
     /// Returns the node that served the last request forwarded for this group, or `None` if that
     /// request failed.
     pub(crate) fn last_leader(&self, number: u32) -> Option<ReplicaId> {
-        self.client_sessions.borrow()[number as usize].leader
+        self.client_sessions.borrow_mut().get_mut(number).leader
+    }
+
+    /// Forgets the sessions with the groups of dropped keyspaces.
+    pub(crate) fn forget_dropped(&self) {
+        let mut sessions = self.client_sessions.borrow_mut();
+        sessions.retain(|number, session| {
+            session.in_flight() != 0 || !self.placement.is_dropped(number)
+        });
     }
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.forwarded = self.forwarded.get();
         status.writes_awaited =
-            self.client_sessions.borrow().iter().map(ClientSession::in_flight).sum();
+            self.client_sessions.borrow().values().map(ClientSession::in_flight).sum();
     }
 
     /// Returns whether the local replica learns of a new leader through the consensus protocol: the

@@ -135,7 +135,7 @@ impl LocalExecutor {
         let on_any_replica = self
             .backups
             .attempt_backup(&request.task)
-            .or_else(|| self.fetcher.attempt_value(&request.task));
+            .or_else(|| self.fetcher.attempt_value(request.group, &request.task));
         on_any_replica.unwrap_or_else(|| self.leader.try_request(request, known))
     }
 }

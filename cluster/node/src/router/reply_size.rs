@@ -7,11 +7,10 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::command::{Command, OwnedCommand, parse};
 
-use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::{self, REPLY_SIZE_MAX, returns_values};
-use crate::context::NodeContext;
-use crate::placement::Placement;
+use crate::context::{NodeContext, keyspace_of};
+use crate::placement::{Placement, Route};
 use crate::state_machine::PAGE_SIZE_MAX;
 use crate::storage::Storage;
 
@@ -43,7 +42,7 @@ impl ReplySizes {
     ///
     /// A value that this node has no replica of counts with the maximum size. Values that must be
     /// read from the cache's disk tier count even if they are not returned.
-    pub(crate) fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
+    pub(crate) fn reply_size(&self, route: Route, command: &Command<'_>) -> usize {
         if matches!(command, Command::Keys { .. }) {
             return REPLY_SIZE_MAX;
         }
@@ -51,31 +50,34 @@ impl ReplySizes {
             return PAGE_SIZE_MAX;
         }
         if !returns_values(command) {
-            return if keyspace == KEYSPACE_CACHE { self.cache.disk_read_size(command) } else { 0 };
+            return if route == Route::Cache { self.cache.disk_read_size(command) } else { 0 };
         }
-        let size = |key| self.value_size(keyspace, key).unwrap_or(VALUE_SIZE_MAX);
+        let size = |key| self.value_size(route, key).unwrap_or(VALUE_SIZE_MAX);
         command::keys(command).map(size).sum::<usize>().min(REPLY_SIZE_MAX)
     }
 
-    /// Like `reply_size`, for an owned command in `default`.
-    pub(crate) fn reply_size_of(&self, owned: &OwnedCommand) -> usize {
+    /// Like `reply_size`, for an owned command in a consensus group.
+    pub(crate) fn reply_size_of(&self, group: u32, owned: &OwnedCommand) -> usize {
+        let route = Route::Consensus(self.context.shards(keyspace_of(group)));
         let arguments = owned.arguments();
-        parse(&arguments).map_or(0, |command| self.reply_size(KEYSPACE_DEFAULT, &command))
+        parse(&arguments).map_or(0, |command| self.reply_size(route, &command))
     }
 
     /// Returns the size of a key's value, or an upper bound if the key is spilled. Returns `None`
     /// if this node has no replica of the key.
-    pub(super) fn value_size(&self, keyspace: u8, key: &[u8]) -> Option<usize> {
-        if keyspace == KEYSPACE_CACHE {
-            return self.cache.value_size(key);
-        }
+    pub(super) fn value_size(&self, route: Route, key: &[u8]) -> Option<usize> {
+        let shards = match route {
+            Route::Consensus(shards) => shards,
+            Route::Cache => return self.cache.value_size(key),
+            Route::Memory(_) => return None,
+        };
         let slot = slots::slot(key);
-        let store = self.storage.store();
+        let store = self.storage.stores().get(shards.keyspace);
         let found = store.peek_unspilled(slot, key).map(|found| found.size).or_else(|| {
             store.spilled_at(slot, store.rank(key)).map(|spilled| spilled.value_size_max).max()
         });
         let found = found.map(|size| size as usize);
-        found.or_else(|| self.placement.is_voter(self.context.group_of(slot)).then_some(0))
+        found.or_else(|| self.placement.is_voter(shards.group_of(slot)).then_some(0))
     }
 }
 

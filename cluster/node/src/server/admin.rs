@@ -38,9 +38,11 @@ impl Node {
                 }
                 Ok(Operated::Scrub(self.scrubber.status()))
             }
-            Operation::SnapshotBegin { shard } => {
-                self.backup_client.begin_backup(shard).await.map(Operated::Begun)
-            }
+            Operation::SnapshotBegin { shard } => self
+                .backup_client
+                .begin_backup(self.context.default_shards(), shard)
+                .await
+                .map(Operated::Begun),
             Operation::SnapshotNext { token, index } => {
                 self.backup_client.next_backup_part(&token, index).await.map(|reply| match reply {
                     Reply::Bulk(part) => Operated::Part(Some(part)),

@@ -49,7 +49,9 @@ impl Node {
             self.leader_reports.tick();
             has_more = self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
-                (0..self.context.group_count()).for_each(|group| self.membership.reconcile(group));
+                self.paxos_keyspaces.reconcile();
+                self.client.forget_dropped();
+                self.context.groups().for_each(|group| self.membership.reconcile(group));
                 self.groups.transfer_if_reads_stall();
                 self.membership.update_advertised_address();
                 self.membership.exit_if_removed();

@@ -1,4 +1,4 @@
-//! The node's interface for data commands.
+//! The node's interface for data commands. Each entry point dispatches once on the keyspace's route.
 
 use std::rc::Rc;
 
@@ -8,8 +8,9 @@ use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, Hint, Watched};
-use crate::command::is_write;
+use crate::command::{is_write, unknown_keyspace};
 use crate::pipeline::PipelineOrder;
+use crate::placement::Route;
 use crate::server::Node;
 
 impl Node {
@@ -26,11 +27,25 @@ impl Node {
         if is_write(command) {
             self.record_memory_usage();
         }
-        self.router.execute(keyspace, arguments, command, order)
+        let route = self.placement.route(keyspace);
+        match route {
+            // `FLUSHALL` covers all keyspaces, whichever one is selected.
+            Some(_) if matches!(command, Command::FlushAll) => {
+                self.router.execute(self.context.default_shards(), arguments, command, order)
+            }
+            Some(Route::Consensus(shards)) => self
+                .router
+                .mget_in_pieces(shards, command, order)
+                .unwrap_or_else(|| self.router.execute(shards, arguments, command, order)),
+            Some(Route::Cache) => {
+                self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
+            }
+            Some(Route::Memory(_)) | None => Execution::Done(unknown_keyspace(keyspace.into())),
+        }
     }
 
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
-    /// the null array if a watched key has changed. In the `default` keyspace, all keys must be in
+    /// the null array if a watched key has changed. In a Paxos keyspace, all keys must be in
     /// one hash slot.
     pub fn transaction(
         self: &Rc<Node>,
@@ -40,7 +55,19 @@ impl Node {
         order: &PipelineOrder,
     ) -> Execution {
         self.record_memory_usage();
-        self.router.transaction(keyspace, commands, watches, order)
+        if watches.iter().any(|watch| watch.keyspace != keyspace) {
+            return Execution::Done(Reply::error(
+                "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
+            ));
+        }
+        let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
+        match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) => {
+                self.router.transaction(shards, commands, watches, order)
+            }
+            Some(Route::Cache) => self.cache.execute_transaction(commands, watches, order),
+            Some(Route::Memory(_)) | None => Execution::Done(unknown_keyspace(keyspace.into())),
+        }
     }
 
     /// Returns the version of each key for `WATCH`, or the error reply.
@@ -50,7 +77,13 @@ impl Node {
         keys: Vec<Bytes>,
         order: PipelineOrder,
     ) -> Result<Vec<Watched>, Reply> {
-        Rc::clone(&self.router).watch(keyspace, keys, order).await
+        let versions = match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) => self.router.watch(shards, &keys, &order).await?,
+            Some(Route::Cache) => self.cache.watch_keys(&keys, &order).await,
+            Some(Route::Memory(_)) | None => return Err(unknown_keyspace(keyspace.into())),
+        };
+        let watched = keys.into_iter().zip(versions);
+        Ok(watched.map(|(key, version)| Watched { keyspace, key, version }).collect())
     }
 
     /// Estimates an upper bound on the size of a command's reply, in bytes.
@@ -59,17 +92,19 @@ impl Node {
     /// be read from the disk tier count even if they are not returned. Costs one lookup per key for
     /// commands that return values.
     pub fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        self.reply_sizes.reply_size(keyspace, command)
+        self.placement
+            .route(keyspace)
+            .map_or(0, |route| self.reply_sizes.reply_size(route, command))
     }
 
     /// Starts an `MGET` in `default` whose values may be too large to fetch at once, and fetches
-    /// them in batches. Returns `None` for any other command.
+    /// them in batches. Returns `None` for any other command. `execute` does this too.
     pub fn mget_in_pieces(
         self: &Rc<Node>,
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Option<Execution> {
-        self.router.mget_in_pieces(command, order)
+        self.router.mget_in_pieces(self.context.default_shards(), command, order)
     }
 
     /// Fast path for `GET` in `cache`: passes the value to `take` without building a `Reply`.
@@ -103,7 +138,23 @@ impl Node {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        self.router.get_now(key, order, take)
+        self.router.get_now(self.context.default_shards(), key, order, take)
+    }
+
+    /// Like `get_now` and `cache_get`, for any keyspace.
+    #[inline]
+    pub fn fast_get<T>(
+        &self,
+        keyspace: u8,
+        key: &[u8],
+        order: &PipelineOrder,
+        take: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        match self.placement.route(keyspace)? {
+            Route::Consensus(shards) => self.router.get_now(shards, key, order, take),
+            Route::Cache => self.cache.cache_get(key, order, take),
+            Route::Memory(_) => None,
+        }
     }
 
     /// Returns the prefetch hint for a key, or `None` if its commands will not run on this node.

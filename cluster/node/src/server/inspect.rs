@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, LogIndex, Micros, Role, Status};
+use evenkeel_core::consensus::{Configuration, Consensus, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::{Found, Rank, UnspilledKey};
 
+use crate::context::Shards;
 use crate::diagnostics::observe::{KeyState, KeysAtRank, Memory, Queue};
 use crate::router::SERVED_COUNT_MAX;
 use crate::server::Node;
@@ -29,6 +30,14 @@ impl Node {
         is_disk_responsive && self.groups.get(group).lease_holds(now)
     }
 
+    /// Returns the groups of the Paxos keyspaces in the catalog, each with its voters according to
+    /// the map.
+    pub fn catalog_groups(&self) -> Vec<(u32, Configuration)> {
+        let groups =
+            self.placement.consensus_keyspaces().into_iter().skip(1).flat_map(Shards::groups);
+        groups.map(|it| (it, Configuration { voters: self.placement.wanted_voters(it) })).collect()
+    }
+
     /// Returns the epoch of this node's placement map.
     pub fn map_epoch(&self) -> u64 {
         self.placement.map().epoch()
@@ -37,7 +46,8 @@ impl Node {
     /// Returns the applied index and all keys of a shard's group. Replicas with the same applied
     /// index have the same keys. Takes time linear in the number of keys.
     pub fn keys_of(&self, group: u32) -> (LogIndex, BTreeMap<(u16, Rank), KeysAtRank>) {
-        let (applied, store) = (self.groups.get(group).machine().applied, self.storage.store());
+        let (applied, store) =
+            (self.groups.get(group).machine().applied, self.storage.store_of(group));
         let mut keys: BTreeMap<(u16, Rank), KeysAtRank> = BTreeMap::new();
         for slot in self.context.slots_of(group) {
             for (rank, unspilled) in store.all_from(slot, Rank::default()) {
@@ -95,7 +105,7 @@ impl Node {
         queues
     }
 
-    /// Returns the memory usage of each keyspace, indexed by keyspace number.
+    /// Returns the memory usage of each built-in keyspace, indexed by keyspace number.
     pub fn memory(&self) -> [Memory; 2] {
         [self.storage.store(), self.cache.store()].map(|store| {
             let max = if store.has_keys_only() { u64::MAX } else { store.memory_bytes_max() };

@@ -17,7 +17,7 @@ use crate::health::{Health, LeaderReports, SettingsReports};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
 use crate::recovery::{Loader, LogRepair};
-use crate::replication::{Expiry, FollowerReads, Groups, Leader, ValueFetcher};
+use crate::replication::{Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher};
 use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Quota, Storage};
@@ -28,6 +28,7 @@ mod background;
 mod commands;
 mod frames;
 mod inspect;
+mod keyspaces;
 mod startup;
 mod status;
 mod wiring;
@@ -47,6 +48,7 @@ pub struct Node {
     pub(crate) members: Rc<KnownMembers>,
     pub(crate) cache: Rc<LocalCache>,
     pub(crate) groups: Rc<Groups>,
+    pub(crate) paxos_keyspaces: Rc<PaxosKeyspaces>,
     pub(crate) leader: Rc<Leader>,
     pub(crate) fetcher: Rc<ValueFetcher>,
     pub(crate) follower_reads: Rc<FollowerReads>,

@@ -7,27 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
-use evenkeel_core::placement::{PlacementMap, slots};
+use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::disk::Disk;
-use evenkeel_engine::store::{Store, StoreOptions, Tier};
+use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Engine, EngineError, Identity};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 
 use crate::cluster::{Bootstrap, bootstrap_node};
 use crate::config::{CacheDisk, NodeConfig};
-use crate::context::PLACEMENT_GROUP;
+use crate::context::{PLACEMENT_GROUP, Shards};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::error::NodeError;
-use crate::maintenance::track_changes;
 use crate::placement::initial_map;
 use crate::recovery::log_repair::{self, salvage};
-use crate::recovery::{RecoveredGroup, Recovery};
+use crate::recovery::{KeyspaceStores, RecoveredGroup, Recovery};
 use crate::server::Node;
 use crate::server::wiring::assemble;
 use crate::state_machine::{MetaRecord, meta_record};
-use crate::storage::to_log_record;
+use crate::storage::{new_store, to_log_record};
 use crate::transport::{ListenerState, NodeIdentity, Phase, run_listener};
 
 /// The opened engine and the state from which a node is built.
@@ -40,6 +39,7 @@ pub(super) struct StartupState {
     pub(super) map: PlacementMap,
     pub(super) known_members: Vec<(String, ReplicaId)>,
     pub(super) recovered: BTreeMap<u32, RecoveredGroup>,
+    pub(super) keyspace_stores: KeyspaceStores,
     pub(super) page_segments: BTreeSet<u32>,
     /// The corrupt ranges of the log.
     damaged: Vec<DamagedRange>,
@@ -74,16 +74,14 @@ impl Node {
         let listener_state = Rc::new(ListenerState::new(me));
         drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
 
-        let mut store = Store::new(StoreOptions {
-            tier: Tier::BackedByLog,
-            memory_bytes_max: config.default_memory_bytes,
-            eviction: config.default_eviction,
-            slot_of: slots::slot,
-        });
+        let mut store = new_store(
+            Shards::of_default(config.cluster.shard_count),
+            config.default_memory_bytes,
+            config.default_eviction,
+        );
         if config.default_ordered {
             store.enable_ordered_index(); // Must precede recovery, which inserts keys.
         }
-        track_changes(&mut store, config.cluster.shard_count);
         let areas = disk.areas().map_err(|source| NodeError::Config {
             problem: format!("the data directory cannot be listed: {source}"),
         })?;
@@ -153,6 +151,7 @@ async fn initialize(
         map,
         known_members,
         recovered,
+        keyspace_stores: KeyspaceStores::new(),
         page_segments,
         damaged,
     })
@@ -191,6 +190,7 @@ async fn recover(
         ms = (runtime::clock::monotonic_us() - started_us) / 1_000,
         "the log has been read"
     );
+    recovery.discard_dropped();
     let replica = ReplicaId(opened.identity.node);
     let damaged = opened.damaged;
     if !damaged.is_empty() {
@@ -204,6 +204,7 @@ async fn recover(
     }
     let Recovery {
         groups: recovered,
+        stores,
         bootstrap_map,
         map,
         known_members,
@@ -229,6 +230,7 @@ async fn recover(
         map,
         known_members,
         recovered,
+        keyspace_stores: stores.others,
         page_segments,
         damaged,
     })

@@ -10,12 +10,11 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    Condition, Execution, KEYSPACE_NAMES, KeyspaceStatus, MemoryUsage, NodeStatus, Topology,
+    Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeStatus, Topology,
     TopologyMember, TopologyShard,
 };
 use crate::config::ClusterMode;
-use crate::diagnostics::counters::quantiles;
-use crate::placement::{initial_replica_id, placement_voters};
+use crate::placement::{Route, initial_replica_id, placement_voters};
 use crate::server::Node;
 use crate::storage::Hold;
 
@@ -77,10 +76,7 @@ impl Node {
             // The simulator's checkers call this with their own clock, which may be behind this
             // node's.
             uptime_us: runtime::clock::monotonic_us().saturating_sub(self.started_us),
-            keyspaces: vec![
-                keyspace_status(0, &self.storage.store()),
-                keyspace_status(1, &self.cache.store()),
-            ],
+            keyspaces: self.built_in_statuses().into(),
             shards_in_repair: self.log_repair.repair_count(),
             clock_alarms: self.peers.clock_alarms(),
             scrub: self.scrubber.status(),
@@ -103,7 +99,8 @@ impl Node {
         self.client.report(&mut status);
         self.replica_gc.report(&mut status);
         let has_leader = |number: &u32| self.leader_reports.leader_of(*number).is_some();
-        status.shards_with_leader = (1..self.context.group_count()).filter(has_leader).count();
+        status.shards_with_leader =
+            self.context.default_shards().groups().filter(has_leader).count();
         status
     }
 
@@ -125,15 +122,16 @@ impl Node {
     /// Updates the peak memory usage and returns the current one. Called periodically, and before a
     /// command that may free memory.
     pub(super) fn record_memory_usage(&self) -> u64 {
-        let bytes = self.storage.store().bytes_used() + self.cache.store().bytes_used();
+        let bytes =
+            self.storage.all_stores().sum(Store::bytes_used) + self.cache.store().bytes_used();
         self.memory_bytes_peak.update(|peak| peak.max(bytes));
         bytes
     }
 
-    /// Returns whether this node knows a leader for every group.
+    /// Returns whether this node knows a leader for the placement group and every shard of `default`.
     pub fn is_serving(&self) -> bool {
         let has_leader = |number| self.leader_reports.leader_of(number).is_some();
-        (0..self.context.group_count()).all(has_leader)
+        (0..self.context.default_shards().groups().end).all(has_leader)
     }
 
     /// Replies with an array of up to `limit` keys that this node has in a hash slot.
@@ -141,7 +139,9 @@ impl Node {
         let list = move |store: &Store| {
             Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
         };
-        let store = self.store_of(keyspace);
+        let Some(store) = self.store_of(keyspace) else {
+            return Execution::Done(Reply::Array(Vec::new()));
+        };
         if store.spilled_in_bucket(slot) == 0 {
             return Execution::Done(list(&store));
         }
@@ -156,14 +156,17 @@ impl Node {
 
     /// Returns the number of keys that this node has in a hash slot.
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
-        self.store_of(keyspace).len_in(slot)
+        self.store_of(keyspace).map_or(0, |store| store.len_in(slot))
     }
 
-    /// Sets the memory budget of a keyspace, in bytes. Takes effect with the next write.
+    /// Sets the memory budget of a built-in keyspace, in bytes. Takes effect with the next write.
+    /// The budgets of other keyspaces are in the placement map.
     pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
-        let mut store =
-            if keyspace == 0 { self.storage.store_mut() } else { self.cache.store_mut() };
-        store.set_memory_bytes_max(bytes);
+        match keyspace {
+            KEYSPACE_DEFAULT => self.storage.store_mut().set_memory_bytes_max(bytes),
+            KEYSPACE_CACHE => self.cache.store_mut().set_memory_bytes_max(bytes),
+            _ => (),
+        }
     }
 
     /// Returns a member's 40-digit id. It is derived from the name, so it survives the loss of a
@@ -175,25 +178,11 @@ impl Node {
         format!("{id:016x}{second_id:016x}{:08x}", cluster as u32)
     }
 
-    fn store_of(&self, keyspace: u8) -> Ref<'_, Store> {
-        if keyspace == 0 { self.storage.store() } else { self.cache.store() }
-    }
-}
-
-fn keyspace_status(number: usize, store: &Store) -> KeyspaceStatus {
-    let (stats, lag) = (store.stats(), store.expiry_lag());
-    KeyspaceStatus {
-        name: KEYSPACE_NAMES[number].to_string(),
-        keys: store.len() as u64,
-        volatile_keys: store.volatile_len() as u64,
-        bytes_used: store.bytes_used(),
-        bytes_max: store.memory_bytes_max(),
-        eviction: store.eviction().name(),
-        eviction_now: store.eviction_now().name(),
-        hits: stats.hits + stats.hits_log,
-        misses: stats.misses,
-        evicted: stats.evicted,
-        expired: stats.expired,
-        expiry_lag_ms: quantiles(lag),
+    fn store_of(&self, keyspace: u8) -> Option<Ref<'_, Store>> {
+        match self.placement.route(keyspace)? {
+            Route::Consensus(shards) => Some(self.storage.stores().get(shards.keyspace)),
+            Route::Cache => Some(self.cache.store()),
+            Route::Memory(_) => None,
+        }
     }
 }

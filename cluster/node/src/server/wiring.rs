@@ -18,7 +18,9 @@ use crate::health::{
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
-use crate::replication::{Evaluator, Expiry, FollowerReads, Groups, Leader, ValueFetcher};
+use crate::replication::{
+    Evaluator, Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher,
+};
 use crate::router::{ForwardServer, GroupClient, LocalExecutor, ReplySizes, Router};
 use crate::server::Node;
 use crate::server::startup::StartupState;
@@ -42,6 +44,7 @@ pub(super) fn assemble(
         map,
         known_members,
         mut recovered,
+        keyspace_stores,
         page_segments,
         ..
     } = startup_state;
@@ -49,6 +52,10 @@ pub(super) fn assemble(
     let shards = recovered.keys().copied().filter(|number| *number != PLACEMENT_GROUP);
     let loading = Loading::new(shards.collect());
     let storage = Storage::new(&context, engine, store, loading);
+    for (id, (_, store)) in keyspace_stores {
+        context.set_keyspace(map.catalog().get(id).expect("replay discards dropped keyspaces"));
+        storage.stores().insert(id, store);
+    }
     let quota = Quota::new(&context, &storage);
     let spill = KeySpill::new(&context, &storage);
     let peers = peers(context.config(), replica, &map);
@@ -60,6 +67,7 @@ pub(super) fn assemble(
     let forwarder = Forwarder::new(&peers);
     let groups =
         Groups::new(&context, &storage, &quota, &spill, &peers, &forwarder, &placement, groups);
+    let paxos_keyspaces = PaxosKeyspaces::new(&context, &storage, &quota, &placement, &groups);
     let evaluator = Evaluator::new(&context, &storage, &quota);
     let leader = Leader::new(&context, &storage, &quota, &groups, &evaluator);
     let fetcher =
@@ -80,6 +88,7 @@ pub(super) fn assemble(
         &placement,
         &members,
         &groups,
+        &paxos_keyspaces,
         &snapshot_receiver,
     );
     let compactor = Compactor::new(&context, &storage, &quota, &snapshot_receiver, &checkpointer);
@@ -99,6 +108,7 @@ pub(super) fn assemble(
     let router = Router::new(
         &context,
         &storage,
+        &placement,
         &cache,
         &groups,
         &leader,
@@ -143,6 +153,7 @@ pub(super) fn assemble(
         members,
         cache,
         groups,
+        paxos_keyspaces,
         leader,
         fetcher,
         follower_reads,

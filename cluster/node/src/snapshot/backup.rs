@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::command::{Task, Unserved};
-use crate::context::{NodeContext, now};
+use crate::context::{NodeContext, now, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
 use crate::state_machine::{SnapshotView, ViewEntry, is_expired};
@@ -88,6 +88,12 @@ struct PartState {
     last: Option<Reply>,
     /// Requests that wait for the next part. It is being built if there are any.
     waiting: Vec<oneshot::Sender<Reply>>,
+}
+
+impl Backup {
+    fn shard(&self) -> u32 {
+        shard_of(self.group).map_or(0, |id| id.shard.into())
+    }
 }
 
 impl Backups {
@@ -209,8 +215,7 @@ impl Backups {
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {
-                let shard = backup.group - 1;
-                tracing::info!(shard, is_idle, "dropped a backup snapshot");
+                tracing::info!(shard = backup.shard(), is_idle, "dropped a backup snapshot");
                 self.close_backup(id);
             }
         }
@@ -280,9 +285,11 @@ impl Backups {
 
     /// Reads the next non-empty part from the view. Returns a null reply after the last part.
     async fn next_part(&self, backup: &Backup) -> Result<Reply, RequestError> {
-        let mut part = PartBuilder::new(backup.group - 1);
+        let mut part = PartBuilder::new(backup.shard());
         while part.count() == 0 {
-            let Some(entries) = self.fetcher.next_view_keys(&backup.view, PART_SIZE).await else {
+            let Some(entries) =
+                self.fetcher.next_view_keys(backup.group, &backup.view, PART_SIZE).await
+            else {
                 return Err(snapshot_gone(
                     "the shard has changed too much since the snapshot began",
                 ));
@@ -296,13 +303,13 @@ impl Backups {
                     part.push(&Entry { key: &entry.key, value, expires_at_ms });
                 }
             };
-            if let Err(key) = self.fetcher.read_view_values(entries, take).await {
+            if let Err(key) = self.fetcher.read_view_values(backup.group, entries, take).await {
                 if backup.view.is_invalidated() || self.context.is_closing() {
                     // The snapshot was dropped and its pin released, so the failed read does not
                     // imply corruption.
                     return Err(snapshot_gone("the snapshot was dropped"));
                 }
-                let _unserved = self.fetcher.transfer_after_corruption(&key);
+                let _unserved = self.fetcher.transfer_after_corruption(backup.group);
                 let key = key.escape_ascii();
                 return Err(snapshot_gone(&format!(
                     "the value of `{key}` is damaged on the node that holds the snapshot (if this \

@@ -124,7 +124,7 @@ impl SnapshotReceiver {
     pub(crate) fn on_begin(&self, from: ReplicaId, begin: SnapshotBegin) {
         let number = begin.shard;
         let wanted = begin.to == self.context.replica().0
-            && number < self.context.group_count()
+            && self.context.has_group(number)
             && self.groups.get(number).machine().applied.0 < begin.slot;
         if !wanted {
             let ack = SnapshotAck { id: begin.id, installed: true, ..SnapshotAck::default() };
@@ -360,7 +360,7 @@ impl SnapshotReceiver {
         if !planted(Bug::SnapshotKeepsOldKeys) {
             self.clear_keys(number, || keep_alive.send_if_due()).await?;
         }
-        while items.install_chunk(&mut self.storage.store_mut()) {
+        while items.install_chunk(&mut self.storage.store_of_mut(number)) {
             keep_alive.send_if_due();
             self.yield_step().await?;
         }
@@ -371,7 +371,7 @@ impl SnapshotReceiver {
         let mut slots = self.context.slots_of(number);
         self.groups.get_mut(number).invalidate_views();
         while !slots.is_empty() {
-            self.storage.store_mut().clear_some(&mut slots);
+            self.storage.store_of_mut(number).clear_some(&mut slots);
             after_each();
             self.yield_step().await?;
         }

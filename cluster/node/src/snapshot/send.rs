@@ -164,7 +164,8 @@ impl SnapshotSender {
         }
         loop {
             let size = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_BYTES };
-            let entries = stream.keep_alive(self.fetcher.next_view_keys(&view, size)).await??;
+            let entries =
+                stream.keep_alive(self.fetcher.next_view_keys(number, &view, size)).await??;
             if entries.is_empty() {
                 if view.is_finished() {
                     break;
@@ -175,7 +176,7 @@ impl SnapshotSender {
             let mut items = Vec::with_capacity(entries.len());
             let take = |entry: &ViewEntry, value: &[u8]| items.push(item(entry, value));
             if let Err(key) =
-                stream.keep_alive(self.fetcher.read_view_values(entries, take)).await?
+                stream.keep_alive(self.fetcher.read_view_values(number, entries, take)).await?
             {
                 let key = key.escape_ascii();
                 tracing::error!(
@@ -223,7 +224,7 @@ impl SnapshotSender {
             configuration: Some(codec::voters_to_wire(configuration)),
             state: state.into(),
         };
-        let slots = if number == PLACEMENT_GROUP { 0..0 } else { self.context.slots_of(number) };
+        let slots = self.context.slots_of(number);
         // The view has no memory limit, because the follower must catch up at any write rate. It
         // saves at most one old version of each key that the shard has now.
         let view = group.open_view(slots, usize::MAX);

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! size  field
-//!    1  kind        1 promised, 2 snapshot, 3 known member, 4 bootstrap, 5 checkpoint, 6 part
+//!    1  kind        1 promised, 2 snapshot, 3 known member, 4 bootstrap, 5 checkpoint, 6 part,
+//!                   7 keyspaces
 //! kind 1:  8 round, 8 replica
 //! kind 2:  8 snapshot id, 8 round, 8 replica, 4 + voters, 4 + state machine,
 //!          4 + placement map (empty: none)
@@ -13,6 +14,7 @@
 //!          4 + bootstrap map, 1 is initial member, then for each known member: 8 replica, 4 + name
 //!          (the fields after the page list are used in the placement group only)
 //! kind 6:  4 index, 4 count, then one part of a `MetaRecord` that is too large for one log record
+//! kind 7:  see `keyspaces_record`
 //! ```
 //!
 //! Integers are little-endian. `4 +` is a 32-bit length prefix, or a count for voters.
@@ -25,6 +27,7 @@ use evenkeel_engine::Sequence;
 
 use crate::encoding::Reader;
 use crate::encoding::entry::{ballot, put_ballot, put_bytes, put_voters, voters};
+use crate::state_machine::keyspaces_record::KeyspacesRecord;
 use crate::state_machine::machine::StateMachine;
 use crate::storage::{Storage, to_log_record};
 
@@ -39,6 +42,8 @@ const KIND_BOOTSTRAP: u8 = 4;
 const KIND_CHECKPOINT: u8 = 5;
 
 const KIND_PART: u8 = 6;
+
+const KIND_KEYSPACES: u8 = 7;
 
 /// Maximum size of one part of a group's metadata, in bytes. The session table can be larger than
 /// the largest log record.
@@ -66,6 +71,8 @@ pub(crate) enum MetaRecord {
     Checkpoint { index: u32, count: u32, bytes: Vec<u8> },
     /// One part of another `MetaRecord`. The parts of one group are consecutive.
     Part { index: u32, count: u32, bytes: Vec<u8> },
+    /// Records of these keyspaces follow. Used in the placement group, from cluster version 2 on.
+    Keyspaces(KeyspacesRecord),
 }
 
 /// Returns the maximum size of a part for this segment size, in bytes.
@@ -206,6 +213,10 @@ impl MetaRecord {
                 target.push(KIND_PART);
                 put_part(&mut target, *index, *count, bytes);
             }
+            MetaRecord::Keyspaces(record) => {
+                target.push(KIND_KEYSPACES);
+                record.encode(&mut target);
+            }
         }
         target
     }
@@ -239,6 +250,7 @@ impl MetaRecord {
                 let (index, count) = (reader.u32()?, reader.u32()?);
                 Some(MetaRecord::Part { index, count, bytes: reader.rest().to_vec() })
             }
+            KIND_KEYSPACES => KeyspacesRecord::decode(reader).map(MetaRecord::Keyspaces),
             _ => None,
         }
     }

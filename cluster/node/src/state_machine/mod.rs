@@ -10,6 +10,7 @@
 //! | `key_scan`, `flushdb`, `range` | commands over many keys, within one group |
 //! | `snapshot_view`, `ingest` | reading and installing a snapshot of a shard |
 //! | `meta_record` | the durable state of a group other than its entries |
+//! | `keyspaces_record` | the log record that announces keyspaces |
 //!
 //! Nothing here waits for I/O. Code that needs data from disk returns `Missing`, and the caller
 //! fetches the data and tries again.
@@ -17,6 +18,7 @@
 pub(crate) use self::clock::{Clock, Moment};
 pub(crate) use self::ingest::SnapshotItems;
 pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
+pub(crate) use self::keyspaces_record::{KeyspacesRecord, OpenedKeyspace, Start};
 pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE, watch_token};
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
@@ -32,6 +34,7 @@ mod clock;
 pub(crate) mod flushdb;
 mod ingest;
 pub(crate) mod key_scan;
+mod keyspaces_record;
 mod machine;
 pub(crate) mod meta_record;
 mod overlay;

@@ -73,6 +73,10 @@ impl View for WallTimeView<'_> {
     fn ttl_jitter_percent(&self) -> u8 {
         self.view.ttl_jitter_percent()
     }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.view.default_ttl_ms()
+    }
 }
 
 #[cfg(test)]

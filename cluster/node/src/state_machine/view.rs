@@ -68,6 +68,7 @@ pub(crate) struct GroupView<'a> {
     /// The evaluation saw an unapplied write, so its reply must wait for that write to commit.
     speculative: Cell<bool>,
     ttl_jitter_percent: u8,
+    default_ttl_ms: u64,
     /// The group's current time.
     now_ms: u64,
     /// The highest time in the applied entries.
@@ -134,6 +135,7 @@ impl<'a> GroupView<'a> {
             scratch: BTreeMap::new(),
             speculative: Cell::new(false),
             ttl_jitter_percent: 0,
+            default_ttl_ms: 0,
             now_ms: 0,
             logged_ms: 0,
             unlogged_expiry: Cell::new(false),
@@ -144,6 +146,11 @@ impl<'a> GroupView<'a> {
     /// Shortens TTLs by up to this percentage.
     pub(crate) fn with_ttl_jitter(self, ttl_jitter_percent: u8) -> GroupView<'a> {
         GroupView { ttl_jitter_percent, ..self }
+    }
+
+    /// Sets the TTL of keys that are written without one.
+    pub(crate) fn with_default_ttl(self, default_ttl_ms: u64) -> GroupView<'a> {
+        GroupView { default_ttl_ms, ..self }
     }
 
     /// Sets the group's current time and the highest time in its applied entries.
@@ -261,6 +268,10 @@ impl<'a> GroupView<'a> {
 impl View for GroupView<'_> {
     fn ttl_jitter_percent(&self) -> u8 {
         self.ttl_jitter_percent
+    }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.default_ttl_ms
     }
 
     fn get(&self, key: &[u8]) -> Seen<'_> {

@@ -70,7 +70,7 @@ impl Storage {
                 }
                 runtime::sleep(POLL_INTERVAL).await;
             }
-            if self.store().has_corrupt_pages() {
+            if self.all_stores().has_corrupt_pages() {
                 self.note_relocation();
             }
         }

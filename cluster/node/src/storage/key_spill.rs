@@ -219,11 +219,13 @@ impl KeySpill {
                 return (remaining() == 0).then_some(());
             }
             if attempt != 0 {
-                self.on_unreadable.get().inspect(|notify| notify(self.context.group_of(slot)));
+                self.on_unreadable
+                    .get()
+                    .inspect(|notify| notify(self.context.default_shards().group_of(slot)));
                 runtime::sleep(RETRY_PAUSE).await;
             }
         }
-        let (count, shard) = (remaining(), self.context.group_of(slot) - 1);
+        let (count, shard) = (remaining(), self.context.default_shards().group_of(slot) - 1);
         runtime::process::fail_with(FatalError::UnreadableKeys { shard, count })
     }
 
@@ -249,7 +251,7 @@ impl KeySpill {
         // While a shard loads, its pages and replayed entries are matched by key.
         let is_held = |slot| {
             let is_held = held.contains_key(&slot)
-                || self.storage.loading().contains(self.context.group_of(slot));
+                || self.storage.loading().contains(self.context.default_shards().group_of(slot));
             self.skipped_held.update(|skipped| skipped || is_held);
             is_held
         };

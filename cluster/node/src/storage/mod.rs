@@ -1,10 +1,11 @@
-//! Local storage of the keyspace `default`: the log, the in-memory store, and async access to both.
+//! Local storage of the Paxos keyspaces: the log, their in-memory stores, and async access to both.
 //!
 //! | module | responsibility |
 //! | --- | --- |
+//! | `stores` | the store of each keyspace |
 //! | `read` | reads of records and values from the log |
 //! | `quota` | admission of writes by free disk space and memory |
-//! | `key_spill` | spilling keys from memory and reloading them |
+//! | `key_spill` | spilling keys of `default` from memory and reloading them |
 //! | `checkpoint` | checkpoint requests |
 //! | `damage` | segments that may be corrupt |
 //! | `loading` | shards that are not loaded yet after a restart |
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{LogIndex, Micros};
 use evenkeel_engine::limits::PENDING_SIZE_MAX;
-use evenkeel_engine::store::Store;
+use evenkeel_engine::store::{Store, StoreSet};
 use evenkeel_engine::{
     Engine, Event, Histogram, Piece, ReadTicket, Record, RecordKind, ScanTicket, Sequence,
 };
@@ -33,13 +34,14 @@ use self::damage::Damage;
 use self::read::ReadSender;
 use self::uncommitted::Uncommitted;
 use crate::api::NodeStatus;
-use crate::context::{NodeContext, now};
+use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, now};
 use crate::diagnostics::counters::{Throttle, quantiles};
 
 pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
 pub(crate) use self::loading::Loading;
-pub(crate) use self::quota::{Quota, WriteRefusal};
+pub(crate) use self::quota::{Quota, WriteRefusal, budget_setting};
 pub(crate) use self::read::payload;
+pub(crate) use self::stores::{Stores, new_store};
 
 mod checkpoint;
 mod damage;
@@ -47,6 +49,7 @@ mod key_spill;
 mod loading;
 mod quota;
 mod read;
+mod stores;
 mod uncommitted;
 
 /// Interval at which `drive_engine` ticks an idle engine.
@@ -55,12 +58,12 @@ const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// Total size of the unapplied entries of all groups, in bytes.
 pub(crate) type UnappliedBytes = Rc<Cell<u64>>;
 
-/// The log, the in-memory store of the keyspace `default`, and the tasks that wait for the disk.
+/// The log, the in-memory stores, and the tasks that wait for the disk.
 pub(crate) struct Storage {
     context: Rc<NodeContext>,
     engine: RefCell<Engine>,
-    store: RefCell<Store>,
-    /// The shards whose keys are not in `store` yet.
+    stores: Stores,
+    /// The shards whose keys are not in `stores` yet.
     loading: Loading,
     damage: Damage,
     unapplied_bytes: UnappliedBytes,
@@ -92,7 +95,7 @@ impl Storage {
         Rc::new(Storage {
             context: Rc::clone(context),
             engine: RefCell::new(engine),
-            store: RefCell::new(store),
+            stores: Stores::new(store),
             loading,
             damage: Damage::default(),
             unapplied_bytes: UnappliedBytes::default(),
@@ -133,7 +136,7 @@ impl Storage {
 
     /// Returns whether the index refers to any data in `segment`.
     pub(crate) fn holds_live_bytes(&self, segment: u32) -> bool {
-        self.store().live().contains_key(&segment)
+        self.all_stores().live_in(segment).is_some()
     }
 
     /// Returns whether the write backlog is so large that optional appends must wait. Otherwise the
@@ -151,12 +154,31 @@ impl Storage {
         self.engine.borrow_mut()
     }
 
+    /// Returns the store of `default`.
     pub(crate) fn store(&self) -> Ref<'_, Store> {
-        self.store.borrow()
+        self.stores.get(DEFAULT_ID)
     }
 
     pub(crate) fn store_mut(&self) -> RefMut<'_, Store> {
-        self.store.borrow_mut()
+        self.stores.get_mut(DEFAULT_ID)
+    }
+
+    /// Returns the store that holds the keys of a group.
+    pub(crate) fn store_of(&self, group: u32) -> Ref<'_, Store> {
+        self.stores.get(keyspace_of(group))
+    }
+
+    pub(crate) fn store_of_mut(&self, group: u32) -> RefMut<'_, Store> {
+        self.stores.get_mut(keyspace_of(group))
+    }
+
+    pub(crate) fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    /// Returns all stores, for totals. None of them may be borrowed mutably.
+    pub(crate) fn all_stores(&self) -> &dyn StoreSet {
+        &self.stores
     }
 
     pub(crate) fn loading(&self) -> &Loading {
@@ -269,7 +291,7 @@ impl Storage {
         status.log_bytes = engine.segment_bytes;
         status.log_segments = engine.segments;
         status.log_segments_free = engine.segments_free;
-        status.log_live_bytes = self.store().live_total().bytes;
+        status.log_live_bytes = self.all_stores().live_total().bytes;
         status.log_room_bytes = engine.room_bytes;
         status.checkpoints = engine.checkpoints;
         status.flushes = engine.flushes;

@@ -8,13 +8,14 @@ use evenkeel_wire::error::ErrorKind;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::compaction::{self, HEADROOM_MOVE_SEGMENTS, Headroom, Plan, WriteReserve};
 use evenkeel_engine::disk::BLOCK_SIZE;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::NodeStatus;
-use crate::context::NodeContext;
+use crate::context::{DEFAULT_ID, NodeContext};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
@@ -88,7 +89,7 @@ impl Quota {
     pub(crate) fn size_reserve(&self) {
         // A restart appends uncommitted entries twice: for its checkpoint and for the election.
         let restart_bytes = 2 * self.storage.uncommitted_bytes();
-        self.storage.engine_mut().size_reserve(&self.storage.store(), restart_bytes);
+        self.storage.engine_mut().size_reserve(self.storage.all_stores(), restart_bytes);
     }
 
     /// Returns whether a checkpoint would free part of the reserve by recording commits.
@@ -106,7 +107,7 @@ impl Quota {
 
     /// Checks whether a write may be proposed now, and returns `None` if so. `puts` is true if the
     /// write stores a value and false if it only deletes.
-    pub(crate) fn check_write(&self, puts: bool) -> Option<WriteRefusal> {
+    pub(crate) fn check_write(&self, keyspace: KeyspaceId, puts: bool) -> Option<WriteRefusal> {
         if self.storage.engine().is_using_reserve() {
             self.size_reserve();
             if !puts && self.is_out_of_space() {
@@ -121,7 +122,7 @@ impl Quota {
             count(&self.space_waits);
             return Some(WriteRefusal::Wait);
         }
-        let memory_error = puts.then(|| self.memory_full_error()).flatten();
+        let memory_error = puts.then(|| self.memory_full_error(keyspace)).flatten();
         memory_error
             .or_else(|| (!has_space).then(|| self.disk_full_error(puts)))
             .map(WriteRefusal::Error)
@@ -158,7 +159,7 @@ impl Quota {
 
     /// Returns the bytes that each kind of writer can still append.
     pub(crate) fn headroom(&self) -> Headroom {
-        Headroom::of(&self.storage.engine(), &self.storage.store(), self.reserved_bytes())
+        Headroom::of(&self.storage.engine(), self.storage.all_stores(), self.reserved_bytes())
     }
 
     /// Returns the bytes that the next checkpoint appends in addition to index pages.
@@ -188,7 +189,7 @@ impl Quota {
     pub(crate) fn grant_space_plus(&self, segments: u64) {
         let mut engine = self.storage.engine_mut();
         let next = compaction::checkpoint_size(
-            &self.storage.store(),
+            self.storage.all_stores(),
             self.reserved_bytes(),
             engine.segment_size(),
         );
@@ -261,8 +262,8 @@ impl Quota {
     /// Returns an error if the store exceeds its memory budget. All values are evicted by then, so
     /// only keys remain. Every replica holds the same keys, so without this check all of them would
     /// run out of memory together, and again after a restart.
-    fn memory_full_error(&self) -> Option<Reply> {
-        let store = self.storage.store();
+    fn memory_full_error(&self, keyspace: KeyspaceId) -> Option<Reply> {
+        let store = self.storage.stores().get(keyspace);
         let (used, max) = (store.bytes_used(), store.memory_bytes_max());
         if used <= max.max(KEYS_BYTES_MIN) {
             return None;
@@ -270,10 +271,20 @@ impl Quota {
         count(&self.memory_refusals);
         // The message starts with the Redis text, which clients match on.
         Some(ErrorKind::OutOfMemory.reply(format_args!(
-            "command not allowed when used memory > 'maxmemory': the keys of `default` use {used} \
-             bytes on node `{}`, and the limit is {max} (`keyspaces.default.memory_max`); reads \
-             and deletes still work; raise the limit, or delete keys",
-            self.context.config().name
+            "command not allowed when used memory > 'maxmemory': the keys of `{}` use {used} \
+             bytes on node `{}`, and the limit is {max} ({}); reads and deletes still work; raise \
+             the limit, or delete keys",
+            self.context.keyspace_name(keyspace),
+            self.context.config().name,
+            budget_setting(keyspace),
         )))
+    }
+}
+
+/// Returns where an operator sets the memory budget of a keyspace.
+pub(crate) fn budget_setting(keyspace: KeyspaceId) -> &'static str {
+    match keyspace {
+        DEFAULT_ID => "`keyspaces.default.memory_max`",
+        _ => "`evenkeel keyspace alter --memory-max`",
     }
 }

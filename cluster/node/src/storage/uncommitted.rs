@@ -8,22 +8,20 @@ use std::collections::VecDeque;
 
 use evenkeel_engine::{Record, RecordKind};
 
+use crate::context::PerGroup;
+
 /// The entries that a restart would treat as uncommitted.
 #[derive(Debug, Default)]
 pub(super) struct Uncommitted {
     /// For each group, the log index and record size of its entries, in index order.
-    groups: Vec<VecDeque<(u64, u32)>>,
+    groups: PerGroup<VecDeque<(u64, u32)>>,
     bytes: u64,
 }
 
 impl Uncommitted {
     /// Notes that `record` was appended and takes `size` bytes.
     pub(super) fn note(&mut self, record: &Record<'_>, size: u32) {
-        let group = record.stream as usize;
-        if self.groups.len() <= group {
-            self.groups.resize_with(group + 1, VecDeque::new);
-        }
-        let entries = &mut self.groups[group];
+        let entries = self.groups.get_mut(record.stream);
         if record.kind == RecordKind::Entry {
             while let Some((_, size)) = entries.pop_back_if(|(index, _)| record.position <= *index)
             {
@@ -39,9 +37,9 @@ impl Uncommitted {
 
     /// Forgets the entries of a group whose checkpoint supersedes them.
     pub(super) fn clear(&mut self, group: u32) {
-        if let Some(entries) = self.groups.get_mut(group as usize) {
-            self.bytes -= entries.drain(..).map(|(_, size)| u64::from(size)).sum::<u64>();
-        }
+        let entries = self.groups.get_mut(group).drain(..);
+        self.bytes -= entries.map(|(_, size)| u64::from(size)).sum::<u64>();
+        self.groups.retain(|_, entries| !entries.is_empty());
     }
 
     /// Returns the total size of their records in bytes.

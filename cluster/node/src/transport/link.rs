@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_core::consensus::{Message, ReplicaId};
-use evenkeel_core::placement::{NodeInfo, PlacementMap};
+use evenkeel_core::placement::{NodeInfo, PlacementMap, catalog};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::Either;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
@@ -31,6 +31,7 @@ use tokio::sync::Notify;
 
 use self::addresses::{Addresses, Dial};
 use self::resolver::AdvertisedAddresses;
+use self::versions::Reported;
 use self::wakeup::Wakeup;
 use crate::config::Member;
 use crate::diagnostics::counters::count;
@@ -40,6 +41,7 @@ use crate::transport::send_queue::{Outgoing, SendQueue};
 
 mod addresses;
 pub(super) mod resolver;
+mod versions;
 mod wakeup;
 mod wall_clocks;
 
@@ -115,6 +117,7 @@ pub(super) struct Link {
     clock_drift: RefCell<ClockDrift>,
     clock_reported_us: Cell<u64>,
     clock_probe: RefCell<ClockProbe>,
+    reported: Reported,
 }
 
 /// Space in a link's send queue that is reserved for one reply until this is dropped.
@@ -143,6 +146,7 @@ pub(crate) struct Peers {
     /// The links to the members of the current placement map.
     member_links: RefCell<Vec<Rc<Link>>>,
     map_epoch: Cell<u64>,
+    cluster_version: Cell<u32>,
     /// The bootstrap tokens that this node knows, sent in the first `Hello` of each connection.
     bootstrap_tokens: RefCell<Vec<KnownMember>>,
     /// The sequence number up to which this node's log is durable. See `rollback_guard`.
@@ -184,6 +188,7 @@ impl Link {
             clock_drift: RefCell::default(),
             clock_reported_us: Cell::new(0),
             clock_probe: RefCell::default(),
+            reported: Reported::default(),
         })
     }
 
@@ -220,13 +225,12 @@ impl Link {
 impl NodeIdentity {
     /// Builds a `Hello` for the member named `to`, or for any node if `to` is empty.
     pub(crate) fn hello(&self, to: &str, map_epoch: u64) -> Hello {
-        let version = u32::from(peer::VERSION);
         Hello {
             cluster: self.cluster,
             node: self.replica.0,
             name: self.name.clone(),
-            version_min: version,
-            version_max: version,
+            version_min: peer::VERSION.into(),
+            version_max: catalog::VERSION_SUPPORTED,
             map_epoch,
             to: to.to_owned(),
             peer_address: String::new(),
@@ -252,6 +256,7 @@ impl Peers {
             by_replica: RefCell::default(),
             member_links: RefCell::default(),
             map_epoch: Cell::new(0),
+            cluster_version: Cell::new(0),
             bootstrap_tokens: RefCell::default(),
             durable: Cell::new(0),
             map: RefCell::default(),
@@ -284,6 +289,7 @@ impl Peers {
         self.map_address.set(map.node(self.me.replica).map(|own| own.peer_address));
         *self.map.borrow_mut() = map.encode().into();
         self.map_epoch.set(map.epoch());
+        self.cluster_version.set(map.catalog().version());
         // Send the map unasked: a removed node without replicas sends nothing that reveals its
         // stale epoch as long as it has requests to forward.
         for replica in removed {
@@ -380,6 +386,7 @@ impl Peers {
     pub(super) fn on_hello(&self, hello: &Hello) {
         let Some(link) = self.link(&hello.name) else { return };
         link.record_received();
+        link.reported.version.set(hello.version_max);
         if !link.connected.get() {
             link.addresses.borrow_mut().on_inbound_connection();
             link.redial.notify_one();

@@ -269,6 +269,9 @@ async fn serve<H: PeerHandler>(
         return Err("the peer sent no Hello".to_string());
     };
     check_hello(&hello, &state.me).map_err(|reason| state.refuse(&hello, &reason))?;
+    if let Phase::Running(handler) = &*state.phase.borrow() {
+        handler.peers().check_version(&hello).map_err(|reason| state.refuse(&hello, &reason))?;
+    }
     let from = ReplicaId(hello.node);
     if hello.node != 0 {
         state.admit(&hello, number)?;

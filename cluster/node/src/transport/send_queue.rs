@@ -19,6 +19,7 @@ use bytes::BytesMut;
 use evenkeel_core::consensus::{LogIndex, Message, Payload, ReplicaId};
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 
+use crate::context::PerGroup;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify, buggify_sometimes};
 
 /// Maximum queued bytes of consensus messages, and separately of frames other than replies.
@@ -56,7 +57,7 @@ pub(crate) struct SendQueue {
     messages: Vec<Outgoing>,
     /// For each group, the position of its last message in `messages`. It is stale if the message
     /// at that position belongs to another group.
-    last: Vec<usize>,
+    last: PerGroup<usize>,
     message_bytes: usize,
     batches: VecDeque<FrameBatch>,
     reply_bytes: usize,
@@ -88,8 +89,7 @@ impl SendQueue {
             return;
         }
         self.message_bytes += size;
-        self.last.resize(self.last.len().max(group as usize + 1), 0);
-        let position = &mut self.last[group as usize];
+        let position = self.last.get_mut(group);
         if !buggify(BuggifyPoint::NoCoalescing)
             && let Some(last) = self.messages.get_mut(*position)
             && (last.group, last.to) == (group, to)
@@ -147,6 +147,7 @@ impl SendQueue {
     /// Removes and returns all consensus messages.
     pub(crate) fn take_messages(&mut self) -> impl ExactSizeIterator<Item = Outgoing> {
         self.message_bytes = 0;
+        self.last.retain(|_, _| false);
         self.messages.shrink_to(RETAINED_COUNT_MAX);
         self.messages.drain(..)
     }

@@ -81,6 +81,7 @@ impl Admin {
         let map = self.placement.map();
         let replica_count = |replica: ReplicaId| {
             map.shards().iter().filter(|shard| shard.voters.contains(replica)).count()
+                + map.catalog().vote_count(replica)
         };
         let nodes = map.nodes().iter().map(|node| NodeState {
             name: node.name.clone(),
@@ -136,19 +137,22 @@ impl Admin {
     /// Checks that a node can be removed safely.
     async fn check_removal(self: &Rc<Self>, name: &str) -> Result<(), RequestError> {
         self.check_majority_without(name)?;
-        for state in self.shard_states().await {
+        let mut states = Vec::new();
+        for shards in self.placement.consensus_keyspaces() {
+            states.extend(shards.groups().zip(self.shard_states_of(shards).await));
+        }
+        for (number, state) in states {
+            let shard = self.placement.describe_group(number);
             let is_learner = state.learner.as_deref() == Some(name);
             if state.voters.iter().any(|voter| voter == name) || is_learner {
-                let shard = state.shard;
                 return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                    "`{name}` still votes on shard {shard}: drain it, and wait until it has no \
+                    "`{name}` still votes on {shard}: drain it, and wait until it has no \
                      votes left"
                 )));
             }
             if state.leader.is_none() {
-                let shard = state.shard;
                 return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                    "shard {shard} has no leader, so it is unknown whether `{name}` votes on it"
+                    "{shard} has no leader, so it is unknown whether `{name}` votes on it"
                 )));
             }
         }

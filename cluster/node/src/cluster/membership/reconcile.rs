@@ -5,8 +5,6 @@
 use evenkeel_core::consensus::{Configuration, ReplicaId};
 
 use crate::cluster::membership::Membership;
-use crate::context::PLACEMENT_GROUP;
-use crate::placement::placement_voters;
 
 /// The availability of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,11 +25,8 @@ impl Membership {
         }
         let next = {
             let (map, current) = (self.placement.map(), group.core().configuration());
-            let wanted = match number {
-                PLACEMENT_GROUP => &placement_voters(&map),
-                shard => &map.shards()[shard as usize - 1].voters,
-            };
-            if current == wanted {
+            let wanted = &Configuration { voters: self.placement.wanted_voters(number) };
+            if current == wanted || wanted.voters.is_empty() {
                 return;
             }
             let availability = |voter| match map.node(voter) {

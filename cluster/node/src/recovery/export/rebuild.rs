@@ -6,12 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::{Location, ReadOnlyLog, Record, RecordKind};
 
 use super::KeyPointer;
-use crate::context::group_of;
 
 /// The latest write to each key of a shard: its log index, and the value unless it is a delete.
 #[derive(Default)]
@@ -21,7 +19,6 @@ pub(super) struct LatestWrites(BTreeMap<Bytes, (u64, Option<KeyPointer>)>);
 pub(super) async fn scan(
     log: &mut ReadOnlyLog,
     groups: BTreeSet<u32>,
-    shard_count: u32,
 ) -> BTreeMap<u32, LatestWrites> {
     let mut found: BTreeMap<u32, LatestWrites> =
         groups.into_iter().map(|group| (group, LatestWrites::default())).collect();
@@ -32,12 +29,10 @@ pub(super) async fn scan(
         if matches!(record.kind, RecordKind::State | RecordKind::Page) {
             return;
         }
+        let Some(writes) = found.get_mut(&record.stream) else { return };
         let Ok(batch) = Batch::decode(record.payload) else { return };
         for (index, operation) in (0..).zip(batch.operations()) {
-            let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-            if let Some(writes) = found.get_mut(&group_of(slots::slot(key), shard_count)) {
-                writes.add(&operation, record.position, (location, index));
-            }
+            writes.add(&operation, record.position, (location, index));
         }
     };
     log.scan(&mut on_record).await;

@@ -7,7 +7,7 @@ use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::{EngineError, Location, ReadOnlyLog, Record, RecordKind, Replay};
 
 use crate::config::SHARD_COUNT_MAX;
-use crate::context::{PLACEMENT_GROUP, group_of};
+use crate::context::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of};
 use crate::recovery::replay::Recovery;
 
 /// Returns the shard count of the placement map. If the map is lost, returns the lowest count under
@@ -24,7 +24,9 @@ pub(super) async fn find(log: &mut ReadOnlyLog) -> Result<u32, EngineError> {
 }
 
 fn infer(group_max: u32, slots: &BTreeMap<u16, u32>) -> u32 {
-    let fits = |count: &u32| slots.iter().all(|(&slot, &group)| group_of(slot, *count) == group);
+    let fits = |count: &u32| {
+        slots.iter().all(|(&slot, &group)| Shards::of_default(*count).group_of(slot) == group)
+    };
     (group_max..=SHARD_COUNT_MAX).find(fits).unwrap_or(group_max)
 }
 
@@ -45,7 +47,7 @@ impl Replay for Survey<'_> {
         if record.stream == PLACEMENT_GROUP {
             return self.placement.record(record, location);
         }
-        if self.placement.map.is_some() {
+        if self.placement.map.is_some() || keyspace_of(record.stream) != DEFAULT_ID {
             return;
         }
         self.group_max = self.group_max.max(record.stream.min(SHARD_COUNT_MAX));
@@ -65,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_count_is_inferred_although_the_node_lacks_the_last_shards() {
-        let held = (0..16_384).map(|slot| (slot, group_of(slot, 16)));
+        let held = (0..16_384).map(|slot| (slot, Shards::of_default(16).group_of(slot)));
         let held: BTreeMap<u16, u32> = held.filter(|(_, group)| *group <= 11).collect();
         assert_eq!(infer(11, &held), 16);
     }

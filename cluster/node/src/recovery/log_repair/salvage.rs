@@ -3,8 +3,10 @@
 //! **Invariant.** A single node loses the records in the corrupt ranges but none that follow them.
 //! Before it serves, a checkpoint has passed those ranges, so that the next start is a normal one.
 
+use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_engine::DamagedRange;
 
+use crate::context::shard_of;
 use crate::recovery::log_repair::LogRepair;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
 
@@ -14,7 +16,7 @@ impl LogRepair {
     pub(crate) async fn accept_data_loss(&self, lost: &[DamagedRange]) {
         self.loader.load_all().await;
         let mut count = 0;
-        for number in 0..self.context.group_count() {
+        for number in self.context.groups() {
             let mut group = self.groups.get_mut(number);
             if self.placement.is_voter(number) && group.is_missing_accepted_entries() {
                 group.abandon_repair();
@@ -47,10 +49,16 @@ pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange
     for range in damaged {
         tracing::error!("acknowledged data is lost (`storage.serve_with_holes`): {range}");
         let is_intact = |offset: u32| u64::from(offset) != range.offset;
-        recovery.store.replace_pages(range.segment, |page| is_intact(page.offset));
+        for store in recovery.stores.iter_mut() {
+            store.replace_pages(range.segment, |page| is_intact(page.offset));
+        }
     }
-    for shard in recovery.shards_without_checkpoint() {
-        tracing::error!(shard, "the index of this shard is lost, and with it all of its keys");
+    for ShardId { keyspace, shard } in recovery.groups_without_checkpoint().filter_map(shard_of) {
+        tracing::error!(
+            shard,
+            keyspace_id = keyspace.0,
+            "the index of this shard is lost, and with it all of its keys"
+        );
     }
     // The map is as of the first corrupt range, so later entries may name other voters.
     let was_single_node = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);

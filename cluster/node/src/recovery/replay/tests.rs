@@ -24,7 +24,7 @@ fn store() -> Store {
         eviction: Eviction::Lru,
         slot_of: slots::slot,
     });
-    store.track_changes(&[slots_of(GROUP, SHARD_COUNT)]);
+    store.track_changes(&[Shards::of_default(SHARD_COUNT).slots_of(GROUP)]);
     store
 }
 
@@ -37,7 +37,7 @@ fn state(payload: &[u8]) -> Record<'_> {
 fn checkpoint(voters: &Configuration) -> Vec<u8> {
     let mut store = store();
     store.put(slots::slot(b"x"), b"x", b"old", 1, 0, Some((LOG, 0)));
-    let slots = slots_of(GROUP, SHARD_COUNT);
+    let slots = Shards::of_default(SHARD_COUNT).slots_of(GROUP);
     let mut append = |_: &[u8]| Ok(PAGE);
     store.write_pages(&slots, 0, &mut append).unwrap();
     let checkpoint_state = CheckpointState {

@@ -22,7 +22,6 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::command::{Request, Task, Unserved};
-use crate::context::group_of;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
@@ -61,18 +60,18 @@ impl ValueFetcher {
     /// Gets a value whose read failed from another replica, and schedules a scrub of its segment.
     /// The value is rewritten at once if possible. Otherwise, as during a checkpoint, that scrub
     /// repairs it.
-    pub(crate) async fn fetch_from_replicas(&self, lost: Lost) -> PeerValue {
+    pub(crate) async fn fetch_from_replicas(&self, number: u32, lost: Lost) -> PeerValue {
         if self.context.is_closing() {
             // Shutdown cancels reads, so the failure does not imply corruption.
             return PeerValue::Inconclusive;
         }
         let (Lost { slot, version, home: pointer, .. }, key) = (&lost, &lost.key);
-        let current = match self.storage.store().peek_unspilled(*slot, key) {
+        let current = match self.storage.store_of(number).peek_unspilled(*slot, key) {
             Some(found) if found.version == *version => match found.value {
                 Value::Memory(value) => return PeerValue::Value(Bytes::copy_from_slice(value)),
                 Value::Log(location, index) => Some((location, index)),
             },
-            Some(_) | None => (!self.is_unreferenced(&lost)).then_some(*pointer),
+            Some(_) | None => (!self.is_unreferenced(number, &lost)).then_some(*pointer),
         };
         if current != Some(*pointer) {
             // The index no longer points at that location, so the read may have failed only because
@@ -88,13 +87,13 @@ impl ValueFetcher {
             }
         }
         count(&self.damaged_reads);
-        self.observe_corruption(*slot);
+        self.observe_corruption(number);
         self.storage.damage().suspect(pointer.0.segment);
-        let answer = self.query_replicas(&lost).await;
+        let answer = self.query_replicas(number, &lost).await;
         if let PeerValue::Value(value) = &answer
             && !self.storage.is_checkpointing()
             && !self.quota.is_out_of_space_to_move()
-            && let Err(error) = self.try_rewrite(&lost, value)
+            && let Err(error) = self.try_rewrite(number, &lost, value)
         {
             tracing::debug!(%error, "cannot rewrite a repaired value; the scrubber will retry");
         }
@@ -106,10 +105,11 @@ impl ValueFetcher {
     /// if `may_query_replicas` is set.
     pub(crate) async fn repair_value(
         &self,
+        number: u32,
         lost: &Lost,
         may_query_replicas: bool,
     ) -> RepairOutcome {
-        let resident = match self.storage.store().peek_unspilled(lost.slot, &lost.key) {
+        let resident = match self.storage.store_of(number).peek_unspilled(lost.slot, &lost.key) {
             Some(Found { version, value: Value::Memory(value), .. }) if version == lost.version => {
                 Some(Bytes::copy_from_slice(value))
             }
@@ -118,14 +118,14 @@ impl ValueFetcher {
         let (location, index) = lost.home;
         let (value, outcome) = match self.storage.read_value(location, index).await {
             Some(value) => (Some(value), RepairOutcome::Intact),
-            None if self.is_unreferenced(lost) => return RepairOutcome::Intact,
+            None if self.is_unreferenced(number, lost) => return RepairOutcome::Intact,
             None if self.context.is_closing() => return RepairOutcome::Unrepaired,
             None => {
-                self.observe_corruption(lost.slot);
+                self.observe_corruption(number);
                 let value = match (resident, may_query_replicas) {
                     (Some(value), _) => Some(value),
                     (None, false) => None,
-                    (None, true) => match self.query_replicas(lost).await {
+                    (None, true) => match self.query_replicas(number, lost).await {
                         PeerValue::Value(value) => Some(value),
                         PeerValue::AllCorrupt | PeerValue::Inconclusive => None,
                     },
@@ -134,28 +134,32 @@ impl ValueFetcher {
             }
         };
         match value {
-            Some(value) if self.rewrite(lost, &value).await => outcome,
+            Some(value) if self.rewrite(number, lost, &value).await => outcome,
             // The value could not be rewritten, but it is readable where it is.
             Some(_) if outcome == RepairOutcome::Intact => outcome,
-            Some(_) | None if self.is_unreferenced(lost) => RepairOutcome::Intact,
+            Some(_) | None if self.is_unreferenced(number, lost) => RepairOutcome::Intact,
             Some(_) | None => RepairOutcome::Unrepaired,
         }
     }
 
     /// Serves `Task::Value` on any replica. Replies with the value if the key has exactly that
     /// version, or with null if it is corrupt here too. Returns `None` for any other task.
-    pub(crate) fn attempt_value(self: &Rc<Self>, task: &Task) -> Option<Attempt<LogIndex>> {
+    pub(crate) fn attempt_value(
+        self: &Rc<Self>,
+        number: u32,
+        task: &Task,
+    ) -> Option<Attempt<LogIndex>> {
         let Task::Value { key, version } = task else { return None };
         let slot = slots::slot(key);
-        let group = group_of(slot, self.context.config().cluster.shard_count);
-        let applied = self.groups.get(group).machine.applied;
+        let applied = self.groups.get(number).machine.applied;
         if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
             return Some(Attempt::Unserved(Unserved::Busy)); // Not applied here yet.
         }
-        let store = self.storage.store();
+        let store = self.storage.store_of(number);
         if store.may_be_spilled(slot, key) {
             let (sender, receiver) = oneshot::channel();
             drop(runtime::spawn(Rc::clone(self).serve_spilled_value(
+                number,
                 key.clone(),
                 *version,
                 sender,
@@ -188,28 +192,26 @@ impl ValueFetcher {
     }
 
     /// Whether the index no longer has this location for this key.
-    fn is_unreferenced(&self, lost: &Lost) -> bool {
-        !self.storage.store().refers_to(lost.slot, &lost.key, lost.home)
+    fn is_unreferenced(&self, number: u32, lost: &Lost) -> bool {
+        !self.storage.store_of(number).refers_to(lost.slot, &lost.key, lost.home)
     }
 
-    fn observe_corruption(&self, slot: u16) {
-        let group = group_of(slot, self.context.config().cluster.shard_count);
-        observe(self.context.replica(), group, || Fact::ValueDamaged);
+    fn observe_corruption(&self, number: u32) {
+        observe(self.context.replica(), number, || Fact::ValueDamaged);
     }
 
     /// Asks the shard's other responsive replicas for the value, one at a time.
-    async fn query_replicas(&self, lost: &Lost) -> PeerValue {
-        let group = group_of(lost.slot, self.context.config().cluster.shard_count);
+    async fn query_replicas(&self, number: u32, lost: &Lost) -> PeerValue {
         let key = Bytes::copy_from_slice(&lost.key);
         let task = Task::Value { key, version: lost.version };
-        let request = Request::new(group, task);
-        let (responsive, unresponsive) = self.other_replicas(group);
+        let request = Request::new(number, task);
+        let (responsive, unresponsive) = self.other_replicas(number);
         let mut is_certain = unresponsive.is_empty();
         for replica in responsive {
             let deadline = runtime::clock::monotonic_us() + REPLY_TIMEOUT.as_micros() as u64;
             match self.forwarder.forward(replica, &request, deadline).await {
                 ForwardResult::Reply(Reply::Bulk(value))
-                    if self.has_expected_size(lost, &value) =>
+                    if self.has_expected_size(number, lost, &value) =>
                 {
                     return PeerValue::Value(value);
                 }
@@ -229,9 +231,7 @@ impl ValueFetcher {
             let group = self.groups.get(number);
             group.core.configuration().voters.clone()
         };
-        let map = self.placement.map();
-        let shard = map.shards().get((number as usize).wrapping_sub(1));
-        replicas.extend(shard.into_iter().flat_map(|shard| shard.voters.voters.iter().copied()));
+        replicas.extend(self.placement.wanted_voters(number));
         replicas.sort_unstable();
         replicas.dedup();
         replicas.retain(|replica| !self.context.is_self(*replica));
@@ -240,22 +240,22 @@ impl ValueFetcher {
 
     /// Whether `value` has the size that the index records for this version, if it still has that
     /// version.
-    fn has_expected_size(&self, lost: &Lost, value: &[u8]) -> bool {
-        let store = self.storage.store();
+    fn has_expected_size(&self, number: u32, lost: &Lost, value: &[u8]) -> bool {
+        let store = self.storage.store_of(number);
         let found = store.peek_unspilled(lost.slot, &lost.key);
         let same = found.filter(|found| found.version == lost.version);
         same.is_none_or(|found| found.size as usize == value.len())
     }
 
-    fn try_rewrite(&self, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
-        if self.is_unreferenced(lost) || planted(Bug::RepairNotPersisted) {
+    fn try_rewrite(&self, number: u32, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
+        if self.is_unreferenced(number, lost) || planted(Bug::RepairNotPersisted) {
             return Ok(());
         }
-        let group = group_of(lost.slot, self.context.config().cluster.shard_count);
-        let (mut engine, mut store) = (self.storage.engine_mut(), self.storage.store_mut());
+        let (mut engine, mut store) =
+            (self.storage.engine_mut(), self.storage.store_of_mut(number));
         store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.home);
         let entry = (&lost.key[..], value);
-        compaction::copy_to_cold(&mut engine, &mut store, group, lost.slot, entry, lost.home)?;
+        compaction::copy_to_cold(&mut engine, &mut store, number, lost.slot, entry, lost.home)?;
         self.storage.note_relocation();
         Ok(())
     }
@@ -263,13 +263,13 @@ impl ValueFetcher {
     /// Writes the value to the cold stream and updates the index, unless the key has changed or
     /// moved meanwhile. Waits for a running checkpoint. Returns `false` if the log has no space or
     /// the node is stopping.
-    async fn rewrite(&self, lost: &Lost, value: &[u8]) -> bool {
+    async fn rewrite(&self, number: u32, lost: &Lost, value: &[u8]) -> bool {
         loop {
             if self.context.is_stopping() || self.quota.is_out_of_space_to_move() {
                 return false;
             }
             if !self.storage.is_checkpointing() {
-                match self.try_rewrite(lost, value) {
+                match self.try_rewrite(number, lost, value) {
                     Ok(()) => return true,
                     Err(EngineError::Busy { .. }) => (),
                     Err(_) => return false,
@@ -283,12 +283,13 @@ impl ValueFetcher {
     /// have that version.
     async fn serve_spilled_value(
         self: Rc<Self>,
+        number: u32,
         key: Bytes,
         version: u64,
         sender: oneshot::Sender<Reply>,
     ) -> Option<()> {
         self.spill.reload_keys(&[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
-        let reply = match self.attempt_value(&Task::Value { key, version })? {
+        let reply = match self.attempt_value(number, &Task::Value { key, version })? {
             Attempt::Answered(reply) => reply,
             Attempt::AwaitingDisk(receiver) => receiver.await.ok()?,
             _ => return None,

@@ -49,7 +49,7 @@ impl Groups {
         let mut prefetched = group.machine.applied;
         while group.is_stalled() {
             let next = group.core.entry(group.machine.applied.next());
-            if next.is_some_and(|next| self.needs_spilled_keys(&next.payload)) {
+            if next.is_some_and(|next| self.needs_spilled_keys(group, &next.payload)) {
                 count(&self.stalls);
                 tracing::debug!(
                     group = group.number,
@@ -71,8 +71,9 @@ impl Groups {
     }
 
     /// Whether the entry refers to a key that may be spilled, and so cannot be applied yet.
-    pub(crate) fn needs_spilled_keys(&self, payload: &Payload) -> bool {
-        let (store, Payload::Application(payload)) = (self.storage.store(), payload) else {
+    pub(crate) fn needs_spilled_keys(&self, group: &Group, payload: &Payload) -> bool {
+        let (store, Payload::Application(payload)) = (self.storage.store_of(group.number), payload)
+        else {
             return false;
         };
         store.spilled_len() != 0
@@ -114,7 +115,7 @@ impl Groups {
                 store::Hint::new(slots::slot(key), key)
             }));
         }
-        self.storage.store().prefetch(hints.into_iter());
+        self.storage.store_of(group.number).prefetch(hints.into_iter());
     }
 
     fn apply_next(&self, group: &mut Group) {
@@ -143,8 +144,13 @@ impl Groups {
             self.context.cached_locations_max(),
             retain_from,
         );
-        group.copy_on_write(&payload, &self.storage.store());
-        let outcome = group.machine.apply(index, &payload, location, &mut self.storage.store_mut());
+        group.copy_on_write(&payload, &self.storage.store_of(group.number));
+        let outcome = group.machine.apply(
+            index,
+            &payload,
+            location,
+            &mut self.storage.store_of_mut(group.number),
+        );
         observe(self.context.replica(), group.number, || Fact::Chosen {
             slot: index,
             digest: digest(0, &payload),

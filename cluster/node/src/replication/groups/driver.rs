@@ -70,12 +70,12 @@ impl Groups {
             // Repeating the last token tells a core that the disk is busy and not hung.
             let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
             let now = now();
-            for (number, group) in (0..).zip(&self.groups) {
+            for number in self.numbers() {
                 if is_disk_busy {
-                    let persisted = group.borrow().persisted;
+                    let persisted = self.get(number).persisted;
                     self.step(number, Input::Persisted(persisted));
                 }
-                if group.borrow().core.due_at() <= now {
+                if self.get(number).core.due_at() <= now {
                     self.step(number, Input::Tick);
                 }
             }
@@ -163,8 +163,8 @@ impl Groups {
         {
             return;
         }
-        for (number, group) in (0..).zip(&self.groups) {
-            if 1 < Rc::strong_count(&group.borrow().deposed) || group.borrow().is_stalled() {
+        for number in self.numbers() {
+            if 1 < Rc::strong_count(&self.get(number).deposed) || self.get(number).is_stalled() {
                 self.step(number, Input::Transfer(None));
             }
         }
@@ -181,8 +181,10 @@ impl Groups {
             for fact in self.unflushed_facts.borrow_mut().drain(..done.fact_count) {
                 observe(self.context.replica(), done.group, || fact);
             }
-            self.get_mut(done.group).persisted = done.token;
-            flushed.push(done.group);
+            if self.context.has_group(done.group) {
+                self.get_mut(done.group).persisted = done.token;
+                flushed.push(done.group);
+            }
         }
         flushed.sort_unstable();
         flushed.dedup();
@@ -209,12 +211,11 @@ impl Groups {
     /// sleep cannot make a core due before that heartbeat, so the sleep is never interrupted.
     fn until_next_tick(&self) -> Duration {
         let now = now();
-        let groups = self.groups.iter().map(|group| group.borrow());
         // Skip the groups that ignore ticks. They would stay due, and this task would spin.
         let takes_ticks = |group: &std::cell::Ref<'_, Group>| {
             !group.installing && !group.must_ignore(&Input::Tick)
         };
-        let due = groups.filter(takes_ticks).map(|group| group.core.due_at()).min();
+        let due = self.iter().filter(takes_ticks).map(|group| group.core.due_at()).min();
         let next_heartbeat = self.context.config().timing.next_heartbeat(now);
         Duration::from_micros(
             due.map_or(next_heartbeat, |due| due.min(next_heartbeat)).since(now).0,
@@ -237,7 +238,7 @@ impl Groups {
                 } else {
                     persist()
                 }
-                if entries.iter().any(|entry| self.needs_spilled_keys(&entry.payload)) {
+                if entries.iter().any(|entry| self.needs_spilled_keys(group, &entry.payload)) {
                     self.reload_spilled_keys(group);
                 }
             }

@@ -30,9 +30,9 @@ impl Leader {
     /// `WATCH` waits for this. Otherwise the background deletion would count as a change of the key.
     pub(super) fn expire_watched(&self, group: &mut Group, keys: &[Bytes], time_ms: u64) -> bool {
         let has_expired = |key: &&Bytes| {
-            let (store, slot) = (self.storage.store(), slots::slot(key));
+            let (store, slot) = (self.storage.store_of(group.number), slots::slot(key));
             group.overlay.newest(key).is_none()
-                && self.context.group_of(slot) == group.number
+                && self.context.slots_of(group.number).contains(&slot)
                 && store
                     .peek(slot, key)
                     .is_some_and(|found| is_expired(found.expires_at_ms, time_ms))

@@ -51,8 +51,12 @@ impl Leader {
         };
         let mut times = BTreeMap::from([(group.number, time_ms)]);
         for number in groups.iter().filter(|number| **number != group.number) {
-            let other =
-                (1..self.context.group_count()).contains(number).then(|| self.groups.get(*number));
+            let other = self
+                .context
+                .default_shards()
+                .groups()
+                .contains(number)
+                .then(|| self.groups.get(*number));
             // Skip a group that needs a time-advance entry. It is requested separately.
             if let Some(other) = other.filter(|other| other.lease_holds(now()))
                 && let Some(time_ms) = self.time_for_range(&other, u64::MAX)
@@ -68,7 +72,7 @@ impl Leader {
                 &self.context.config().name,
             ));
         }
-        let time_of = |slot| times.get(&self.context.group_of(slot)).copied();
+        let time_of = |slot| times.get(&self.context.default_shards().group_of(slot)).copied();
         match read_range(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
             Err(keys) => Attempt::Fetch(Missing::Values(keys)),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {

@@ -1,4 +1,4 @@
-//! Commands that visit every shard of `default` in turn: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`,
+//! Commands that visit every shard of a Paxos keyspace in turn: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`,
 //! `FLUSHALL`, `KEYS` and `SCAN`.
 //!
 //! They are not atomic across shards. `state_machine::key_scan` and `state_machine::flushdb`
@@ -12,13 +12,14 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Place};
 use crate::command::{REPLY_SIZE_MAX, Request, Task, value_size};
 use crate::config::ClusterMode;
+use crate::context::Shards;
 use crate::pipeline::Caller;
 use crate::replication::ReadIndex;
 use crate::router::dispatch::{Router, combine_outcome};
@@ -32,7 +33,7 @@ pub(super) enum Sweep {
     Sum,
     /// `RANDOMKEY`: stops at the first key.
     FirstKey,
-    /// `FLUSHDB` and `FLUSHALL`: succeeds if every shard does.
+    /// `FLUSHDB`: succeeds if every shard does.
     FlushDb,
 }
 
@@ -40,11 +41,12 @@ impl Router {
     /// Runs a command in each shard, beginning at a random one, and combines the replies.
     pub(super) async fn sweep(
         self: Rc<Self>,
+        shards: Shards,
         command: OwnedCommand,
         sweep: Sweep,
         caller: Caller,
     ) -> Reply {
-        let mut groups: Vec<u32> = (1..=self.context.config().cluster.shard_count).collect();
+        let mut groups: Vec<u32> = shards.groups().collect();
         let start = runtime::random_u64() as usize % groups.len();
         groups.rotate_left(start);
         let (mut sum, mut has_deleted) = (0, false);
@@ -66,9 +68,6 @@ impl Router {
                 _ => (),
             }
         }
-        if sweep == Sweep::FlushDb && self.is_flushall(&command) {
-            self.cache.flushdb().await;
-        }
         match sweep {
             Sweep::Sum => Reply::Integer(sum),
             Sweep::FirstKey => Reply::Null,
@@ -76,9 +75,22 @@ impl Router {
         }
     }
 
+    /// Runs `FLUSHALL`: deletes the keys of every Paxos keyspace, and then those in memory.
+    pub(super) async fn flush_all(&self, caller: &Caller) -> Reply {
+        let mut has_deleted = false;
+        for group in self.placement.consensus_keyspaces().into_iter().flat_map(Shards::groups) {
+            let reply = self.flush_group(group, caller, &mut has_deleted).await;
+            if matches!(reply, Reply::Error(_)) && !self.placement.is_dropped(group) {
+                return combine_outcome(reply, has_deleted);
+            }
+        }
+        self.cache.flushdb().await;
+        Reply::OK
+    }
+
     /// Runs `KEYS` as a series of `SCAN` calls, so that it does not block a node for the whole
     /// keyspace.
-    pub(super) async fn keys(&self, pattern: &[u8], caller: &Caller) -> Reply {
+    pub(super) async fn keys(&self, shards: Shards, pattern: &[u8], caller: &Caller) -> Reply {
         let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
         loop {
             let Some(place) = Place::of(cursor) else { return invalid_cursor() };
@@ -86,7 +98,7 @@ impl Router {
             let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
             let arguments =
                 [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-            let reply = self.scan(OwnedCommand::of(&arguments), place.slot, caller).await;
+            let reply = self.scan(shards, OwnedCommand::of(&arguments), place.slot, caller).await;
             if let Reply::Error(_) = reply {
                 return reply;
             }
@@ -108,8 +120,14 @@ impl Router {
     }
 
     /// Runs one `SCAN` call in the first shard, from that of `slot` on, that this node must read.
-    pub(super) async fn scan(&self, command: OwnedCommand, slot: u16, caller: &Caller) -> Reply {
-        for group in self.context.group_of(slot)..=self.context.config().cluster.shard_count {
+    pub(super) async fn scan(
+        &self,
+        shards: Shards,
+        command: OwnedCommand,
+        slot: u16,
+        caller: &Caller,
+    ) -> Reply {
+        for group in shards.group_of(slot)..shards.groups().end {
             match self.must_read(group, caller).await {
                 Ok(true) => return self.call_shard(group, Task::Command(command), caller).await,
                 Ok(false) => (),
@@ -174,11 +192,6 @@ impl Router {
         let request = Request::new(group, task);
         let writes = request.needs_session();
         RetryLoop::new(&self.client, request, writes).with_caller(caller.clone()).run().await
-    }
-
-    fn is_flushall(&self, command: &OwnedCommand) -> bool {
-        let arguments = command.arguments();
-        matches!(evenkeel_wire::command::parse(&arguments), Ok(Command::FlushAll))
     }
 }
 

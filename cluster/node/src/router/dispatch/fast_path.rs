@@ -5,19 +5,21 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::store::{self, Value};
 
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
+use crate::context::Shards;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::PipelineOrder;
 use crate::router::dispatch::Router;
 use crate::state_machine::{Moment, is_expired};
 
 impl Router {
-    /// Serves `GET` in `default` without building a `Reply`: passes the value, or `None` for an
+    /// Serves `GET` without building a `Reply`: passes the value, or `None` for an
     /// absent key, to `take`.
     ///
     /// Returns `None` unless this node may serve the read at once and the value is in memory. The
     /// caller then uses `execute`.
     pub(crate) fn get_now<T>(
         &self,
+        shards: Shards,
         key: &[u8],
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
@@ -26,14 +28,14 @@ impl Router {
             return None; // This read must finish after earlier commands, which may be retried.
         }
         let slot = slots::slot(key);
-        let group = self.groups.get(self.context.group_of(slot));
+        let group = self.groups.get(shards.group_of(slot));
         let now = Moment::now();
         let has_lease = group.lease_holds(now.micros());
         let now_ms = match has_lease {
             true => group.time_ms_at(now),
             false => self.follower_reads.stale_read_time_ms(&group, order)?,
         };
-        let mut store = self.storage.store_mut();
+        let mut store = self.storage.stores().get_mut(shards.keyspace);
         if store.may_be_spilled(slot, key) {
             return None;
         }
@@ -65,7 +67,9 @@ impl Router {
         let slot = slots::slot(key);
         let is_local = match keyspace {
             KEYSPACE_CACHE => true,
-            KEYSPACE_DEFAULT => self.groups.get(self.context.group_of(slot)).is_leader(),
+            KEYSPACE_DEFAULT => {
+                self.groups.get(self.context.default_shards().group_of(slot)).is_leader()
+            }
             _ => false,
         };
         is_local.then(|| Hint { keyspace, hint: store::Hint::new(slot, key) })

@@ -8,10 +8,12 @@ use evenkeel_core::placement::slots;
 use evenkeel_wire::command::{Command, OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
-use crate::api::{Execution, KEYSPACE_DEFAULT};
+use crate::api::Execution;
 use crate::command::{REPLY_SIZE_MAX, VALUE_COUNT_SAFE, reply_too_large, value_size};
 use crate::config::ClusterMode;
+use crate::context::Shards;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+use crate::placement::Route;
 use crate::router::dispatch::Router;
 
 /// Maximum estimated size of the values in one batch, in bytes.
@@ -22,10 +24,11 @@ const BATCH_SIZE_MAX: usize = REPLY_SIZE_MAX / 4;
 const VALUE_SIZE_ASSUMED: usize = 64 * 1024;
 
 impl Router {
-    /// Starts an `MGET` in `default` in batches if its reply may be too large. Returns `None` for
+    /// Starts an `MGET` in batches if its reply may be too large. Returns `None` for
     /// any other command, which the caller passes to `execute`.
     pub(crate) fn mget_in_pieces(
         self: &Rc<Self>,
+        shards: Shards,
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Option<Execution> {
@@ -34,13 +37,14 @@ impl Router {
         if keys.count() <= VALUE_COUNT_SAFE || self.context.config().mode == ClusterMode::Redirect {
             return None;
         }
-        let mut groups = keys.iter().map(|key| self.context.group_of(slots::slot(key)));
+        let mut groups = keys.iter().map(|key| shards.group_of(slots::slot(key)));
         let first = groups.next();
         if groups.all(|group| Some(group) == first) {
             return None; // One leader reads all keys atomically and checks the size itself.
         }
-        let size =
-            |key| self.reply_sizes.value_size(KEYSPACE_DEFAULT, key).unwrap_or(VALUE_SIZE_ASSUMED);
+        let size = |key| {
+            self.reply_sizes.value_size(Route::Consensus(shards), key).unwrap_or(VALUE_SIZE_ASSUMED)
+        };
         let sizes: Vec<usize> = keys.iter().map(size).collect();
         if sizes.iter().sum::<usize>() <= REPLY_SIZE_MAX {
             return None;
@@ -56,7 +60,7 @@ impl Router {
                 Entry::Now(permit) => Some(permit),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
-            let reply = this.read_in_batches(&keys).await;
+            let reply = this.read_in_batches(shards, &keys).await;
             order.record_remote_reply(); // Remote leaders may have served the batches.
             reply
         })))
@@ -64,7 +68,11 @@ impl Router {
 
     /// Reads the keys in batches, using their estimated sizes. Stops with an error as soon as the
     /// values exceed the reply limit.
-    async fn read_in_batches(self: &Rc<Self>, mut keys: &[(Bytes, usize)]) -> Reply {
+    async fn read_in_batches(
+        self: &Rc<Self>,
+        shards: Shards,
+        mut keys: &[(Bytes, usize)],
+    ) -> Reply {
         let (mut values, mut size) = (Vec::with_capacity(keys.len()), 0);
         while !keys.is_empty() {
             let (mut count, mut batch_size) = (0, 0);
@@ -75,7 +83,7 @@ impl Router {
             }
             let (batch, rest) = keys.split_at(count);
             keys = rest;
-            match self.mget(batch.iter().map(|(key, _)| key)).await {
+            match self.mget(shards, batch.iter().map(|(key, _)| key)).await {
                 Reply::Array(batch_values) => values.extend(batch_values),
                 error => return error,
             }
@@ -87,14 +95,14 @@ impl Router {
         Reply::Array(values)
     }
 
-    async fn mget(self: &Rc<Self>, keys: impl Iterator<Item = &Bytes>) -> Reply {
+    async fn mget(self: &Rc<Self>, shards: Shards, keys: impl Iterator<Item = &Bytes>) -> Reply {
         let name = std::iter::once(Bytes::from_static(b"MGET"));
         let owned = OwnedCommand { arguments: name.chain(keys.cloned()).collect() };
         let execution = {
             let arguments = owned.arguments();
             let command = parse(&arguments).expect("the keys were parsed before");
             // The whole command already holds the connection's permit.
-            self.execute(KEYSPACE_DEFAULT, &arguments, &command, &PipelineOrder::new())
+            self.execute(shards, &arguments, &command, &PipelineOrder::new())
         };
         match execution {
             Execution::Done(reply) => reply,

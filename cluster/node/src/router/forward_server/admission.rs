@@ -153,10 +153,11 @@ impl ForwardServer {
     fn reservation_size(&self, request: &Request) -> usize {
         REPLY_OVERHEAD
             + match &request.task {
-                Task::Command(owned) => self.reply_sizes.reply_size_of(owned),
-                Task::Transaction { commands, .. } => {
-                    commands.iter().map(|owned| self.reply_sizes.reply_size_of(owned)).sum()
-                }
+                Task::Command(owned) => self.reply_sizes.reply_size_of(request.group, owned),
+                Task::Transaction { commands, .. } => commands
+                    .iter()
+                    .map(|owned| self.reply_sizes.reply_size_of(request.group, owned))
+                    .sum(),
                 Task::Range { .. } | Task::BackupNext { .. } | Task::Value { .. } => VALUE_SIZE_MAX,
                 Task::FlushDb { .. }
                 | Task::Versions(_)

@@ -74,7 +74,7 @@ pub(crate) struct OpeningGuard {
 
 impl OpeningGuard {
     pub(crate) fn begin(client: &Rc<GroupClient>, group: u32) -> OpeningGuard {
-        client.client_sessions.borrow_mut()[group as usize].is_opening = true;
+        client.client_sessions.borrow_mut().get_mut(group).is_opening = true;
         OpeningGuard { client: Rc::clone(client), group, is_finished: false }
     }
 
@@ -87,7 +87,7 @@ impl OpeningGuard {
 impl Drop for OpeningGuard {
     fn drop(&mut self) {
         if self.is_finished || !planted(Bug::SessionLeftHalfOpen) {
-            self.client.client_sessions.borrow_mut()[self.group as usize].is_opening = false;
+            self.client.client_sessions.borrow_mut().get_mut(self.group).is_opening = false;
         }
     }
 }

@@ -81,7 +81,7 @@ impl RetryLoop {
     /// Creates the loop. A write gets its request id here if a session is open.
     pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, is_write: bool) -> RetryLoop {
         let mut client_sessions = client.client_sessions.borrow_mut();
-        let client_session = &mut client_sessions[request.group as usize];
+        let client_session = client_sessions.get_mut(request.group);
         if is_write {
             request.request_id = client_session.next_request_id();
         }
@@ -148,6 +148,9 @@ impl RetryLoop {
                 if deadline <= now && !has_reply {
                     self.caller.iter().for_each(|caller| caller.order.record_timeout(group, now));
                     break timed_out(self.is_write && self.may_be_logged);
+                }
+                if !has_reply && self.client.placement.is_dropped(group) {
+                    break keyspace_dropped(self.is_write && self.may_be_logged);
                 }
                 if 0 < self.attempt_count && self.has_earlier_write() {
                     runtime::sleep(RETRY_PAUSE).await;
@@ -397,7 +400,7 @@ impl RetryLoop {
         if let (Some(caller), Some(_)) = (&self.caller, served_by) {
             caller.order.record_remote_reply();
         }
-        self.client.client_sessions.borrow_mut()[self.request.group as usize].leader = served_by;
+        self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;
         // Only these two replies guarantee that the other node did not log the request.
         let had_no_effect =
             matches!(answer, ForwardResult::Unserved(Unserved::NotLeader(_) | Unserved::NoSession));
@@ -410,11 +413,11 @@ impl RetryLoop {
     async fn assign_request_id(&mut self, deadline: u64) -> bool {
         let group = self.request.group;
         self.request.request_id =
-            self.client.client_sessions.borrow_mut()[group as usize].next_request_id();
+            self.client.client_sessions.borrow_mut().get_mut(group).next_request_id();
         if self.request.request_id.is_some() {
             return true;
         }
-        if self.client.client_sessions.borrow()[group as usize].is_opening {
+        if self.client.client_sessions.borrow_mut().get_mut(group).is_opening {
             runtime::sleep(SESSION_PAUSE).await;
             return false;
         }
@@ -427,7 +430,7 @@ impl RetryLoop {
         opening.finish();
         if let Ok(Reply::Integer(id)) = opened {
             let mut client_sessions = self.client.client_sessions.borrow_mut();
-            let client_session = &mut client_sessions[group as usize];
+            let client_session = client_sessions.get_mut(group);
             client_session.session = Some(id as u64);
             self.request.request_id = client_session.next_request_id();
         }
@@ -437,7 +440,10 @@ impl RetryLoop {
     /// Releases the request id, which will not be sent again.
     fn release_request_id(&mut self) {
         if let Some(request_id) = self.request.request_id.take() {
-            self.client.client_sessions.borrow_mut()[self.request.group as usize]
+            self.client
+                .client_sessions
+                .borrow_mut()
+                .get_mut(self.request.group)
                 .complete(request_id);
         }
     }
@@ -447,7 +453,7 @@ impl RetryLoop {
     fn handle_unknown_session(&mut self) -> Option<Reply> {
         let session = self.request.request_id?.session;
         self.release_request_id();
-        self.client.client_sessions.borrow_mut()[self.request.group as usize].forget(session);
+        self.client.client_sessions.borrow_mut().get_mut(self.request.group).forget(session);
         self.may_be_logged.then(|| timed_out(true))
     }
 
@@ -542,6 +548,12 @@ pub(crate) fn timed_out(may_be_applied: bool) -> Reply {
     } else {
         ErrorKind::NoLeader.reply("no leader answered in time; nothing was changed: try again")
     }
+}
+
+/// Returns the error for a request whose keyspace was dropped while it ran.
+fn keyspace_dropped(may_be_applied: bool) -> Reply {
+    let kind = if may_be_applied { ErrorKind::Incomplete } else { ErrorKind::FailedPrecondition };
+    kind.reply("the keyspace was dropped")
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl LocalExecutor {
         let Task::Command(owned) = &request.task else { return ReadSet::Unknown };
         let arguments = owned.arguments();
         let Ok(command) = parse(&arguments) else { return ReadSet::Unknown };
-        let (group, store) = (self.groups.get(request.group), self.storage.store());
+        let (group, store) = (self.groups.get(request.group), self.storage.store_of(request.group));
         let machine = group.machine();
         let is_unknown = |slot, key| {
             store.may_be_spilled(slot, key) && store.peek_unspilled(slot, key).is_none()

@@ -59,6 +59,7 @@ impl SnapshotReceiver {
         }
         let voters = recovered.snapshot.configuration.clone();
         let core = build_core(
+            number,
             self.context.replica(),
             voters,
             self.context.config(),

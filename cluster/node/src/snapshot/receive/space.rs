@@ -84,7 +84,7 @@ impl SnapshotReceiver {
     /// or possible, and ends the request once it is met or has failed.
     pub(crate) fn plan_compaction(&self, corrupt_segments: &BTreeSet<u32>) -> Option<Plan> {
         let wanted = Some(self.reservation.headroom_wanted.get()).filter(|wanted| *wanted != 0)?;
-        let (engine, store) = (self.storage.engine(), self.storage.store());
+        let (engine, store) = (self.storage.engine(), self.storage.all_stores());
         let missing = wanted.saturating_sub(self.quota.headroom().to_put);
         if missing == 0 || FAILED_CYCLES_MAX <= self.reservation.failed_cycles.get() {
             // Retired segments become free space when their pins are released.
@@ -93,7 +93,7 @@ impl SnapshotReceiver {
         }
         let victims = compaction::victims(
             &engine,
-            &store,
+            store,
             corrupt_segments,
             self.quota.reserved_bytes(),
             missing,

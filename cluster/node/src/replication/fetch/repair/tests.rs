@@ -6,7 +6,10 @@ use crate::server::Node;
 
 fn request_value(node: &Rc<Node>, version: u64) -> Option<Reply> {
     let task = Task::Value { key: Bytes::from_static(b"key"), version };
-    match node.fetcher.attempt_value(&task) {
+    match node
+        .fetcher
+        .attempt_value(node.context.default_shards().group_of(slots::slot(key)), &task)
+    {
         Some(Attempt::Answered(reply)) => Some(reply),
         Some(Attempt::Unserved(Unserved::Busy)) => None,
         _ => panic!("expected a reply or `Busy`"),

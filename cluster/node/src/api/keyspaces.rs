@@ -1,0 +1,90 @@
+//! The types with which an operator lists, creates, alters and drops keyspaces.
+
+pub use evenkeel_core::placement::catalog::{
+    Acks, CatalogError, KeyspaceOptions, Mode, SHARED_NAME, VERSION_SUPPORTED, check_name,
+    printable,
+};
+
+use crate::api::KeyspaceStatus;
+
+/// A change to the keyspaces of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyspaceChange {
+    /// Creates a keyspace. The first one raises the cluster version, which needs every member to be
+    /// connected and upgraded.
+    Create {
+        /// The keyspace's name.
+        name: String,
+        /// How it is replicated.
+        mode: Mode,
+        /// Its other settings.
+        options: KeyspaceOptions,
+    },
+    /// Changes the settings that are given in `options`.
+    Alter {
+        /// The keyspace's name.
+        name: String,
+        /// The new settings.
+        options: KeyspaceOptions,
+    },
+    /// Deletes a keyspace with all of its keys.
+    Drop {
+        /// The keyspace's name.
+        name: String,
+    },
+}
+
+/// A keyspace as one node sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyspaceInfo {
+    /// The number passed to `SELECT`.
+    pub number: u8,
+    /// The name.
+    pub name: String,
+    /// Identifies the keyspace even if its name and number are reused. `None` for the built-in
+    /// keyspaces, whose settings are in the configuration.
+    pub id: Option<u16>,
+    /// How the keyspace is replicated.
+    pub mode: Mode,
+    /// The target number of copies of each shard.
+    pub replicas: u8,
+    /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
+    pub default_ttl_ms: u64,
+    /// When a write is acknowledged, if the mode has that setting.
+    pub acks: Option<Acks>,
+    /// The shards, in hash slot order. A local keyspace has none.
+    pub shards: Vec<KeyspaceShard>,
+    /// The memory budget, the eviction policy, and the keys and counters of this node.
+    pub status: KeyspaceStatus,
+}
+
+/// The nodes of one shard, by name.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct KeyspaceShard {
+    /// The leader or the primary, if this node knows one that is reachable.
+    pub leader: Option<String>,
+    /// The nodes that should hold a copy.
+    pub replicas: Vec<String>,
+    /// In a primary-replica keyspace, the other replicas that have every acknowledged write.
+    pub in_sync: Vec<String>,
+}
+
+impl KeyspaceInfo {
+    /// Describes a keyspace that has the name of `status`, one copy, no shards and no default TTL.
+    pub fn new(number: u8, mode: Mode, status: KeyspaceStatus) -> KeyspaceInfo {
+        KeyspaceInfo {
+            number,
+            name: status.name.clone(),
+            id: None,
+            mode,
+            replicas: 1,
+            default_ttl_ms: 0,
+            acks: None,
+            shards: Vec::new(),
+            status,
+        }
+    }
+}

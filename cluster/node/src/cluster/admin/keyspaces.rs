@@ -1,0 +1,190 @@
+//! Admin commands that change the catalog: the cluster version, the keyspaces and their replicas.
+//!
+//! **Invariant.** The cluster version is raised only while every member is connected and supports
+//! it. It is raised when the first keyspace is created, so that an upgrade can be rolled back until
+//! then.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::placement::catalog::plan::{self, Moves};
+use evenkeel_core::placement::catalog::{
+    CatalogCommand, Change, KeyspaceEntry, KeyspaceOptions, Mode, VERSION_KEYSPACES, printable,
+};
+use evenkeel_core::placement::{MapError, PlacementMap};
+use evenkeel_engine::store::Eviction;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+
+use crate::api::KeyspaceChange;
+use crate::cluster::admin::{Admin, COMMAND_TIMEOUT, MapChange, POLL_INTERVAL};
+use crate::context::Shards;
+
+/// How long a change waits for the connected members to learn of it.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Admin {
+    /// Commits a change of the keyspaces. Returns once the connected members know it, so that a
+    /// client can use a new keyspace through any of them.
+    pub(crate) async fn change_keyspace(
+        self: &Rc<Self>,
+        change: &KeyspaceChange,
+    ) -> Result<(), RequestError> {
+        match change {
+            KeyspaceChange::Create { name, mode, options } => {
+                self.create_keyspace(name, *mode, options).await?;
+            }
+            KeyspaceChange::Alter { name, options } => {
+                check_eviction(options)?;
+                self.change_catalog(|map| {
+                    let old = find(map, name, "altered")?;
+                    let new = plan::alter(map, old, options).map_err(rejected)?;
+                    Ok((new != *old).then_some(Change::Alter(new)))
+                })
+                .await?;
+            }
+            KeyspaceChange::Drop { name } => {
+                let id = find(&self.placement.map(), name, "dropped")?.id;
+                // By id, so that a retry does not drop a later keyspace with the same name.
+                self.change_catalog(|map| Ok(map.catalog().get(id).map(|_| Change::Drop(id))))
+                    .await?;
+            }
+        }
+        let epoch = self.placement.map().epoch();
+        let spread = async {
+            while !self.peers.have_map_epoch(epoch) {
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _others_follow_later = runtime::timeout(SPREAD_TIMEOUT, spread).await;
+        Ok(())
+    }
+
+    /// Commits the new assignments of shards that `build` plans.
+    pub(super) async fn move_catalog_shards(
+        &self,
+        build: impl Fn(&PlacementMap) -> Result<Moves, RequestError>,
+    ) -> Result<(), RequestError> {
+        self.change_catalog(|map| {
+            let shards = build(map)?.shards;
+            Ok((!shards.is_empty()).then_some(Change::SetReplicas(shards)))
+        })
+        .await
+    }
+
+    async fn create_keyspace(
+        self: &Rc<Self>,
+        name: &str,
+        mode: Mode,
+        options: &KeyspaceOptions,
+    ) -> Result<(), RequestError> {
+        check_eviction(options)?;
+        // Validate first, so that an invalid request does not raise the version.
+        plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
+        self.change_catalog(|map| self.plan_version(map, VERSION_KEYSPACES)).await?;
+        let mut planned: Option<KeyspaceEntry> = None;
+        self.change_catalog(|map| {
+            let existing = map.catalog().named(name);
+            if existing.zip(planned.as_ref()).is_some_and(|(found, own)| is_same(found, own)) {
+                return Ok(None); // An earlier attempt was committed, and its reply was lost.
+            }
+            let entry = plan::create(map, name, mode, options).map_err(rejected)?;
+            planned = Some(entry.clone());
+            Ok(Some(Change::Create(entry)))
+        })
+        .await?;
+        if let Some(entry) = planned.filter(|entry| entry.mode == Mode::Paxos) {
+            self.shard_states_of(Shards::of(&entry)).await; // Waits for the first elections.
+        }
+        Ok(())
+    }
+
+    /// Plans to raise the cluster version. Fails unless every member is known to support it.
+    fn plan_version(
+        &self,
+        map: &PlacementMap,
+        version: u32,
+    ) -> Result<Option<Change>, RequestError> {
+        if version <= map.catalog().version() {
+            return Ok(None);
+        }
+        for node in map.nodes().iter().filter(|node| !self.context.is_self(node.replica)) {
+            let obstacle = match self.peers.supported_version(&node.name) {
+                None => "is not connected: start it, or remove it",
+                Some(supported) if supported < version => "runs an older release: upgrade it",
+                Some(_) => continue,
+            };
+            return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                "keyspaces need cluster version {version}, which every member must support, but \
+                 `{}` {obstacle}",
+                node.name
+            )));
+        }
+        Ok(Some(Change::RaiseVersion(version)))
+    }
+
+    /// Plans a change and commits it. Plans again if the map has changed meanwhile. `build` returns
+    /// `None` if the map needs no change.
+    async fn change_catalog(
+        &self,
+        mut build: impl FnMut(&PlacementMap) -> Result<Option<Change>, RequestError>,
+    ) -> Result<(), RequestError> {
+        let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
+        loop {
+            let mut map = self.placement.map().clone();
+            let Some(change) = build(&map)? else { return Ok(()) };
+            let command = CatalogCommand { at_epoch: map.epoch(), change };
+            map.apply_to_catalog(&command).map_err(rejected)?;
+            if let MapChange::Applied(_) =
+                self.commit_encoded(command.encode(), deadline_us).await?
+            {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Returns the keyspace with this name, or the reason why it cannot be altered or dropped.
+fn find<'a>(
+    map: &'a PlacementMap,
+    name: &str,
+    action: &str,
+) -> Result<&'a KeyspaceEntry, RequestError> {
+    if map.keyspaces().iter().any(|built_in| built_in.name == name) {
+        return Err(ErrorKind::Rejected.error(format_args!(
+            "the keyspace `{name}` is built in and cannot be {action}: its settings are under \
+             `keyspaces.{name}` in the configuration"
+        )));
+    }
+    map.catalog().named(name).ok_or_else(|| {
+        ErrorKind::Rejected.error(format_args!(
+            "there is no keyspace `{}`: `evenkeel keyspace list` shows the keyspaces",
+            printable(name)
+        ))
+    })
+}
+
+/// Returns whether two entries agree apart from the placement of their shards, which changes by
+/// itself.
+fn is_same(found: &KeyspaceEntry, planned: &KeyspaceEntry) -> bool {
+    let mut planned = planned.clone();
+    let has_same_shard_count = planned.shards.len() == found.shards.len();
+    planned.shards.clone_from(&found.shards);
+    has_same_shard_count && planned == *found
+}
+
+fn check_eviction(options: &KeyspaceOptions) -> Result<(), RequestError> {
+    let names: Vec<&str> = Eviction::ALL.iter().map(|policy| policy.name()).collect();
+    match options.eviction.as_deref().filter(|name| !names.contains(name)) {
+        None => Ok(()),
+        Some(name) => Err(ErrorKind::Rejected.error(format_args!(
+            "unknown eviction policy `{}`: use one of {}",
+            printable(name),
+            names.join(", ")
+        ))),
+    }
+}
+
+fn rejected(refusal: MapError) -> RequestError {
+    ErrorKind::Rejected.error(refusal)
+}

@@ -1,0 +1,86 @@
+//! The mapping between hash slots, shards and consensus groups.
+//!
+//! A group's number is its keyspace's id in the high 16 bits and its shard's number plus one in the
+//! low 16 bits. `default` has the id 0, so its shard `n` is group `n + 1`, and group 0 is free for
+//! the placement map. The number is also the group's stream in the log.
+
+use std::ops::Range;
+
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, ShardId};
+use evenkeel_core::placement::slots::SLOT_COUNT;
+
+/// The consensus group that stores the placement map.
+pub(crate) const PLACEMENT_GROUP: u32 = 0;
+
+/// The id of the keyspace `default`.
+pub(crate) const DEFAULT_ID: KeyspaceId = KeyspaceId(0);
+
+/// The shards of one keyspace that is replicated by consensus.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shards {
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) count: u32,
+}
+
+impl Shards {
+    pub(crate) fn of_default(count: u32) -> Shards {
+        Shards { keyspace: DEFAULT_ID, count }
+    }
+
+    pub(crate) fn of(entry: &KeyspaceEntry) -> Shards {
+        Shards { keyspace: entry.id, count: entry.shards.len() as u32 }
+    }
+
+    /// Returns the numbers of the shards' groups.
+    pub(crate) fn groups(self) -> Range<u32> {
+        let first = (u32::from(self.keyspace.0) << 16) + 1;
+        first..first + self.count
+    }
+
+    /// Returns the group that owns a hash slot. Must agree with `PlacementMap::shard_of`.
+    pub(crate) fn group_of(self, slot: u16) -> u32 {
+        self.groups().start + u32::from(slot) * self.count / u32::from(SLOT_COUNT)
+    }
+
+    /// Returns the hash slots of a group. They are empty unless it is one of these shards.
+    pub(crate) fn slots_of(self, group: u32) -> Range<u16> {
+        if !self.groups().contains(&group) {
+            return 0..0;
+        }
+        let shard = group - self.groups().start;
+        let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(self.count) as u16;
+        first(shard)..first(shard + 1)
+    }
+}
+
+/// Returns the keyspace of a group. The placement group counts as part of `default`.
+pub(crate) fn keyspace_of(group: u32) -> KeyspaceId {
+    KeyspaceId((group >> 16) as u16)
+}
+
+/// Returns the shard that a group replicates, or `None` for the placement group.
+pub(crate) fn shard_of(group: u32) -> Option<ShardId> {
+    Some(ShardId { keyspace: keyspace_of(group), shard: (group as u16).checked_sub(1)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_slot_belongs_to_exactly_one_group() {
+        for (id, count) in [(0, 1), (0, 3), (0, 64), (0, 1000), (0, 4096), (1, 7), (u16::MAX, 256)]
+        {
+            let (shards, mut next) = (Shards { keyspace: KeyspaceId(id), count }, 0);
+            for (shard, group) in (0..).zip(shards.groups()) {
+                assert_eq!(shard_of(group), Some(ShardId { keyspace: KeyspaceId(id), shard }));
+                let slots = shards.slots_of(group);
+                assert_eq!(slots.start, next, "group {group} of {count}");
+                assert!(slots.clone().all(|slot| shards.group_of(slot) == group));
+                next = slots.end;
+            }
+            assert_eq!(next, SLOT_COUNT);
+            assert!(shards.slots_of(PLACEMENT_GROUP).is_empty());
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Resolves the number of a client's keyspace to the code that serves it.
+
+use std::cell::Cell;
+
+use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
+
+use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT};
+use crate::context::Shards;
+
+/// How the commands of a keyspace are served. A new replication mode adds a variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// By one consensus group for each shard.
+    Consensus(Shards),
+    /// By the built-in node-local cache.
+    Cache,
+    /// By a primary-replica or local keyspace of the catalog.
+    Memory(KeyspaceId),
+}
+
+/// The route of each keyspace number.
+pub(super) struct Routes([Cell<Option<Route>>; 256]);
+
+impl Routes {
+    pub(super) fn new(map: &PlacementMap) -> Routes {
+        let routes = Routes(std::array::from_fn(|_| Cell::new(None)));
+        routes.update(map);
+        routes
+    }
+
+    pub(super) fn get(&self, number: u8) -> Option<Route> {
+        self.0[usize::from(number)].get()
+    }
+
+    pub(super) fn update(&self, map: &PlacementMap) {
+        let set = |number: u8, route| self.0[usize::from(number)].set(Some(route));
+        self.0.iter().for_each(|route| route.set(None));
+        set(KEYSPACE_DEFAULT, Route::Consensus(Shards::of_default(map.shards().len() as u32)));
+        set(KEYSPACE_CACHE, Route::Cache);
+        for entry in map.catalog().keyspaces() {
+            match entry.mode {
+                Mode::Paxos => set(entry.number, Route::Consensus(Shards::of(entry))),
+                _ => set(entry.number, Route::Memory(entry.id)),
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The node's interface for listing and changing keyspaces.
+
+use std::rc::Rc;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::VOTER_COUNT_WANTED;
+use evenkeel_core::placement::catalog::{KeyspaceEntry, Shard};
+use evenkeel_engine::store::Store;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+
+use crate::api::{
+    KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo, KeyspaceShard,
+    KeyspaceStatus, Mode, ShardState, SnapshotBegun,
+};
+use crate::command::unknown_keyspace_error;
+use crate::context::{Shards, eviction_of};
+use crate::diagnostics::counters::quantiles;
+use crate::placement::Route;
+use crate::server::Node;
+
+impl Node {
+    /// Returns the cluster version, which every member supports.
+    pub fn cluster_version(&self) -> u32 {
+        self.placement.map().catalog().version()
+    }
+
+    /// Returns whether a keyspace has this number.
+    pub fn has_keyspace(&self, number: u8) -> bool {
+        self.placement.route(number).is_some()
+    }
+
+    /// Returns the number of the keyspace with this name.
+    pub fn keyspace_number(&self, name: &str) -> Option<u8> {
+        let map = self.placement.map();
+        let built_in = map.keyspaces().iter().find(|keyspace| keyspace.name == name);
+        built_in.map(|it| it.number).or_else(|| Some(map.catalog().named(name)?.number))
+    }
+
+    /// Returns all keyspaces, sorted by number. Takes time linear in the number of shards.
+    pub fn keyspaces(&self) -> Vec<KeyspaceInfo> {
+        let [default, cache] = self.built_in_statuses();
+        let default = KeyspaceInfo {
+            replicas: VOTER_COUNT_WANTED as u8,
+            shards: self.consensus_shards(self.context.default_shards()),
+            ..KeyspaceInfo::new(KEYSPACE_DEFAULT, Mode::Paxos, default)
+        };
+        let mut keyspaces = vec![default, KeyspaceInfo::new(KEYSPACE_CACHE, Mode::Local, cache)];
+        let map = self.placement.map();
+        keyspaces
+            .extend(map.catalog().keyspaces().iter().map(|entry| self.describe_keyspace(entry)));
+        keyspaces.sort_by_key(|keyspace| keyspace.number);
+        keyspaces
+    }
+
+    /// Creates, alters or drops a keyspace. Returns once the connected members know the change.
+    ///
+    /// # Errors
+    /// The error says whether the change was not applied or its outcome is unknown.
+    pub async fn change_keyspace(
+        self: Rc<Node>,
+        change: KeyspaceChange,
+    ) -> Result<(), RequestError> {
+        self.admin.change_keyspace(&change).await
+    }
+
+    /// Returns the state of every shard of a Paxos keyspace, as reported by its leader.
+    ///
+    /// # Errors
+    /// The keyspace does not exist or has another mode.
+    pub async fn keyspace_shard_states(
+        self: Rc<Node>,
+        keyspace: u8,
+    ) -> Result<Vec<ShardState>, RequestError> {
+        Ok(self.admin.shard_states_of(self.durable_shards(keyspace)?).await)
+    }
+
+    /// Like `Operation::SnapshotBegin`, for a shard of any Paxos keyspace. The token works with
+    /// `Operation::SnapshotNext` and `Operation::SnapshotEnd`.
+    ///
+    /// # Errors
+    /// The keyspace or the shard does not exist, the keyspace is in memory only, or no leader
+    /// answers.
+    pub async fn begin_backup(
+        self: Rc<Node>,
+        keyspace: u8,
+        shard: u16,
+    ) -> Result<SnapshotBegun, RequestError> {
+        self.backup_client.begin_backup(self.durable_shards(keyspace)?, shard).await
+    }
+
+    /// Returns the status of `default` and of `cache`.
+    pub(super) fn built_in_statuses(&self) -> [KeyspaceStatus; 2] {
+        [
+            keyspace_status(KEYSPACE_NAMES[0], &self.storage.store()),
+            keyspace_status(KEYSPACE_NAMES[1], &self.cache.store()),
+        ]
+    }
+
+    fn durable_shards(&self, keyspace: u8) -> Result<Shards, RequestError> {
+        match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) => Ok(shards),
+            Some(Route::Cache | Route::Memory(_)) => Err(ErrorKind::Rejected
+                .error(format_args!("keyspace {keyspace} is in memory only and has no log"))),
+            None => Err(unknown_keyspace_error(keyspace.into())),
+        }
+    }
+
+    fn describe_keyspace(&self, entry: &KeyspaceEntry) -> KeyspaceInfo {
+        let (shards, status) = match entry.mode {
+            Mode::Paxos => (
+                self.consensus_shards(Shards::of(entry)),
+                keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
+            ),
+            _ => (
+                entry.shards.iter().map(|shard| self.primary_replica_shard(shard)).collect(),
+                KeyspaceStatus { name: entry.name.clone(), ..KeyspaceStatus::default() },
+            ),
+        };
+        // The store may not be open yet, or may not have the latest settings.
+        let (bytes_max, eviction) = (entry.memory_bytes_max, eviction_of(entry).name());
+        KeyspaceInfo {
+            id: Some(entry.id.0),
+            replicas: entry.replicas,
+            default_ttl_ms: entry.default_ttl_ms,
+            acks: (entry.mode == Mode::PrimaryReplica).then_some(entry.acks),
+            shards,
+            ..KeyspaceInfo::new(
+                entry.number,
+                entry.mode,
+                KeyspaceStatus { bytes_max, eviction, ..status },
+            )
+        }
+    }
+
+    fn consensus_shards(&self, shards: Shards) -> Vec<KeyspaceShard> {
+        let describe = |number| KeyspaceShard {
+            leader: self.leader_reports.leader_of(number).map(|it| self.placement.name_of(it)),
+            replicas: self.placement.names(&self.placement.wanted_voters(number)),
+            in_sync: Vec::new(),
+        };
+        shards.groups().map(describe).collect()
+    }
+
+    fn primary_replica_shard(&self, shard: &Shard) -> KeyspaceShard {
+        let is_reachable = |node: &ReplicaId| self.placement.is_responsive(*node);
+        let primary = shard.primary.as_ref();
+        let leader = primary.map(|primary| primary.node).filter(is_reachable);
+        KeyspaceShard {
+            leader: leader.map(|node| self.placement.name_of(node)),
+            replicas: self.placement.names(&shard.replicas.voters),
+            in_sync: primary.map_or(Vec::new(), |it| self.placement.names(&it.in_sync.voters)),
+        }
+    }
+}
+
+fn keyspace_status(name: &str, store: &Store) -> KeyspaceStatus {
+    let (stats, lag) = (store.stats(), store.expiry_lag());
+    KeyspaceStatus {
+        name: name.to_owned(),
+        keys: store.len() as u64,
+        volatile_keys: store.volatile_len() as u64,
+        bytes_used: store.bytes_used(),
+        bytes_max: store.memory_bytes_max(),
+        eviction: store.eviction().name(),
+        eviction_now: store.eviction_now().name(),
+        hits: stats.hits + stats.hits_log,
+        misses: stats.misses,
+        evicted: stats.evicted,
+        expired: stats.expired,
+        expiry_lag_ms: quantiles(lag),
+    }
+}

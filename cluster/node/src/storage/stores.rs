@@ -1,0 +1,92 @@
+//! The stores of the keyspaces that are kept in the log.
+
+use std::cell::{OnceCell, Ref, RefCell, RefMut};
+
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::store::{Allowance, Eviction, Store, StoreOptions, StoreSet, Tier};
+
+use crate::context::{CellMap, DEFAULT_ID, Shards};
+
+/// Maximum number of stores besides that of `default`: one for each keyspace number, and as many for
+/// dropped keyspaces that are not closed yet.
+const STORE_COUNT_MAX: usize = 512;
+
+/// The store of `default` and those of the Paxos keyspaces in the catalog.
+pub(crate) struct Stores {
+    default: RefCell<Store>,
+    others: CellMap<KeyspaceId, Store>,
+    /// Stands in for a closed keyspace, which tasks in flight may still look up. It stays empty.
+    closed: OnceCell<RefCell<Store>>,
+}
+
+impl Stores {
+    pub(super) fn new(default: Store) -> Stores {
+        let others = CellMap::new(STORE_COUNT_MAX);
+        Stores { default: RefCell::new(default), others, closed: OnceCell::new() }
+    }
+
+    pub(crate) fn get(&self, keyspace: KeyspaceId) -> Ref<'_, Store> {
+        if keyspace == DEFAULT_ID {
+            return self.default.borrow();
+        }
+        self.others.get(keyspace).unwrap_or_else(|| self.closed().borrow())
+    }
+
+    pub(crate) fn get_mut(&self, keyspace: KeyspaceId) -> RefMut<'_, Store> {
+        if keyspace == DEFAULT_ID {
+            return self.default.borrow_mut();
+        }
+        self.others.get_mut(keyspace).unwrap_or_else(|| self.closed().borrow_mut())
+    }
+
+    /// Iterates over the ids of the keyspaces, beginning with `default`.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = KeyspaceId> {
+        std::iter::once(DEFAULT_ID).chain(self.others.keys())
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.others.room() != 0
+    }
+
+    pub(crate) fn insert(&self, keyspace: KeyspaceId, store: Store) {
+        self.others.insert(keyspace, store);
+    }
+
+    /// Drops a store. Its records become garbage, which the next checkpoints free.
+    pub(crate) fn remove(&self, keyspace: KeyspaceId) {
+        drop(self.others.remove(keyspace));
+    }
+
+    /// Divides a checkpoint's allowance among these keyspaces. Those with a corrupt page go first.
+    pub(crate) fn choose_bases(&self, mut keyspaces: Vec<KeyspaceId>, mut allowance: Allowance) {
+        keyspaces.sort_by_key(|keyspace| !self.get(*keyspace).has_corrupt_pages());
+        for keyspace in keyspaces {
+            let mut store = self.get_mut(keyspace);
+            store.choose_bases(allowance);
+            allowance.room = allowance.room.saturating_sub(store.chosen_bytes());
+            allowance.usual = allowance.usual.saturating_sub(store.chosen_bytes());
+        }
+    }
+
+    fn closed(&self) -> &RefCell<Store> {
+        let shards = Shards::of_default(1);
+        self.closed.get_or_init(|| RefCell::new(new_store(shards, 0, Eviction::Fifo)))
+    }
+}
+
+impl StoreSet for Stores {
+    fn for_each_store(&self, visit: &mut dyn FnMut(&Store)) {
+        visit(&self.default.borrow());
+        self.others.values().for_each(|store| visit(&store));
+    }
+}
+
+/// Creates an empty store that is backed by the log and tracks its changes for checkpoints.
+pub(crate) fn new_store(shards: Shards, memory_bytes_max: u64, eviction: Eviction) -> Store {
+    let tier = Tier::BackedByLog;
+    let mut store =
+        Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of: slots::slot });
+    store.track_changes(&shards.groups().map(|group| shards.slots_of(group)).collect::<Vec<_>>());
+    store
+}

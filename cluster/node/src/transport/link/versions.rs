@@ -1,0 +1,50 @@
+//! What each peer has reported about its release and its placement map.
+//!
+//! `Hello::version_max` is the highest cluster version that the sender supports. Release 0.1.0
+//! sends 1, and accepts any higher value.
+
+use std::cell::Cell;
+
+use evenkeel_wire::peer::messages::Hello;
+
+use super::Peers;
+
+/// A peer's latest reports. Both are 0 until it has connected.
+#[derive(Default)]
+pub(super) struct Reported {
+    pub(super) version: Cell<u32>,
+    map_epoch: Cell<u64>,
+}
+
+impl Peers {
+    /// Returns the highest cluster version that a member supports, or `None` if it is not connected.
+    pub(crate) fn supported_version(&self, name: &str) -> Option<u32> {
+        self.link(name).filter(|link| link.is_responsive()).map(|link| link.reported.version.get())
+    }
+
+    /// Checks that the sender can read what this cluster sends. An error is the reason for refusing
+    /// it.
+    pub(in crate::transport) fn check_version(&self, hello: &Hello) -> Result<(), String> {
+        let (theirs, cluster) = (hello.version_max, self.cluster_version.get());
+        if cluster <= theirs {
+            return Ok(());
+        }
+        Err(format!(
+            "its release supports cluster versions up to {theirs}, but this cluster has version \
+             {cluster}; upgrade it"
+        ))
+    }
+
+    /// Records the epoch of a peer's map.
+    pub(crate) fn note_map_epoch(&self, name: &str, epoch: u64) {
+        if let Some(link) = self.links.borrow().iter().find(|link| link.name == name) {
+            link.reported.map_epoch.set(epoch);
+        }
+    }
+
+    /// Returns whether every connected member has reported a map of at least this epoch.
+    pub(crate) fn have_map_epoch(&self, epoch: u64) -> bool {
+        let links = self.member_links.borrow();
+        links.iter().all(|link| !link.is_responsive() || epoch <= link.reported.map_epoch.get())
+    }
+}
