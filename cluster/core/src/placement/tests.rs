@@ -352,7 +352,7 @@ fn decoding_validates_the_map() {
         assert!(unordered.contains("expected voters in order"), "{unordered}");
     }
     let newer = |bytes: &[u8], version| [&[version], &bytes[1..]].concat();
-    let error = refused(PlacementMap::decode(&newer(&bytes, 3)));
+    let error = refused(PlacementMap::decode(&newer(&bytes, 4)));
     assert_eq!(error, "not a placement map: expected format version 1, 2 or 3 at byte 1");
     let error = MapCommand::decode(&newer(&remove(7, "node-9").encode(), 2)).unwrap_err();
     assert_eq!(error.to_string(), "not a placement map: expected format version 1 at byte 1");

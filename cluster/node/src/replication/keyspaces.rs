@@ -137,6 +137,7 @@ impl PaxosKeyspaces {
     fn new_group(&self, number: u32, start: Start) -> Group {
         let (replica, voters) = (self.context.replica(), self.placement.first_voters(number));
         let (applied, promised) = (LogIndex(0), Default::default());
+        observe(replica, number, || Fact::Voters { slot: applied, voters: voters.clone() });
         let recovered = Recovered {
             hard_state: HardState { promised },
             snapshot: SnapshotMark { slot: applied, configuration: voters.clone() },

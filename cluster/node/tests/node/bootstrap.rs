@@ -112,7 +112,7 @@ impl PeerConnection {
                 node: replica,
                 name: FAKE_PEER.to_owned(),
                 version_min: version,
-                version_max: version,
+                version_max: evenkeel_node::api::VERSION_SUPPORTED,
                 map_epoch: 1,
                 to: name.to_owned(),
                 peer_address: String::new(),

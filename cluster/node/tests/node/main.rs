@@ -17,6 +17,7 @@ mod disk_tier;
 mod expiry;
 mod follower_reads;
 mod key_range;
+mod keyspaces;
 mod recovery;
 mod redirect;
 mod replies;

@@ -28,7 +28,7 @@ fn value(index: usize) -> String {
 }
 
 /// Requests a scrub pass and returns the status after it has finished.
-async fn scrub(node: &Rc<Node>) -> ScrubStatus {
+pub(crate) async fn scrub(node: &Rc<Node>) -> ScrubStatus {
     let request = |begin| Rc::clone(node).operate(Operation::Scrub { begin });
     let Operated::Scrub(begun) = request(true).await.unwrap() else {
         panic!("expected a scrub status")
@@ -49,7 +49,7 @@ async fn scrub(node: &Rc<Node>) -> ScrubStatus {
 
 /// Flips a bit in every `step`th log block, skipping empty blocks. Returns the number of blocks
 /// corrupted.
-fn corrupt_blocks(disk: &MemoryDisk, step: usize) -> usize {
+pub(crate) fn corrupt_blocks(disk: &MemoryDisk, step: usize) -> usize {
     let segments = disk.sizes().into_iter().filter(|(area, _)| matches!(area, Area::Segment(_)));
     let mut count = 0;
     for (area, _) in segments {

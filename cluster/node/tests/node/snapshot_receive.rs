@@ -147,7 +147,7 @@ impl Sender {
             node: from,
             name: FAKE_PEER.to_owned(),
             version_min: version,
-            version_max: version,
+            version_max: evenkeel_node::api::VERSION_SUPPORTED,
             map_epoch: 1,
             to: String::new(),
             peer_address: String::new(),

@@ -117,9 +117,10 @@ fn node_with_votes_is_removed_only_after_a_drain() {
     let remove = |map: &mut PlacementMap| {
         map.apply(&MapCommand::Remove { at_epoch: map.epoch(), name: "n4".to_owned() })
     };
-    assert!(matches!(remove(&mut map), Err(MapError::HasVotes { shards: 6, .. })));
+    let shards = map.catalog().vote_count(ReplicaId(4));
+    assert_eq!(remove(&mut map), Err(MapError::HasVotes { name: "n4".to_owned(), shards }));
     let moves = plan::drain(&map, ReplicaId(4), |_| true);
-    assert_eq!((moves.shards.len(), moves.stuck.len()), (6, 0));
+    assert_eq!((moves.shards.len(), moves.stuck.len()), (shards, 0));
     apply(&mut map, Change::SetReplicas(moves.shards)).expect("valid");
     assert_eq!(plan::drain(&map, ReplicaId(3), |node| node.0 != 4).stuck.len(), 8);
     let mut balanced = map.clone();

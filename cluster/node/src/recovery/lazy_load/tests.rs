@@ -80,8 +80,9 @@ fn lazy_loading_restores_all_keys() {
     runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         assert_eq!(node.status().shards_loading, SHARD_COUNT as usize);
-        let is_last =
-            |key: &String| node.context.group_of(slots::slot(key.as_bytes())) == SHARD_COUNT;
+        let is_last = |key: &String| {
+            node.context.default_shards().group_of(slots::slot(key.as_bytes())) == SHARD_COUNT
+        };
         let key = (40..60)
             .map(|index| format!("{index}"))
             .find(is_last)
@@ -102,7 +103,8 @@ fn changes_during_loading_release_no_segment() {
     let (key, segment) = runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;
-        let group_of = |key: &String| node.context.group_of(slots::slot(key.as_bytes()));
+        let group_of =
+            |key: &String| node.context.default_shards().group_of(slots::slot(key.as_bytes()));
         let keys =
             |number| (0..).map(|key| format!("{key}")).filter(move |key| group_of(key) == number);
         let (large, value) = (keys(1).take(3).collect::<Vec<_>>(), "v".repeat(40 << 10));
@@ -147,8 +149,9 @@ fn requested_shard_loads_first_and_wakes_the_request() {
         common::serving(&[&node]).await;
         node.context.begin_stop(); // Prevents checkpoints.
         let keys = (0..).map(|key| format!("{key}"));
-        for key in
-            keys.filter(|key| node.context.group_of(slots::slot(key.as_bytes())) == 1).take(2_000)
+        for key in keys
+            .filter(|key| node.context.default_shards().group_of(slots::slot(key.as_bytes())) == 1)
+            .take(2_000)
         {
             assert_eq!(common::run(&node, &["SET", &key, "v"]).await, Reply::OK);
         }

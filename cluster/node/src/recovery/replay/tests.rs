@@ -77,7 +77,7 @@ fn superseded_pages_are_kept_for_the_next_replay() {
     assert_eq!(recovery.unreadable_record, None);
     assert_eq!(recovery.page_segments, BTreeSet::from([PAGE.segment]));
     assert!(
-        !recovery.store.live().contains_key(&PAGE.segment),
+        !recovery.stores.default.live().contains_key(&PAGE.segment),
         "the index no longer refers to the page"
     );
     assert!(!recovery.needs(PAGE));

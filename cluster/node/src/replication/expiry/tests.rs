@@ -21,7 +21,7 @@ fn overdue_keys_of_other_shards_do_not_block_expiry() {
         let config = common::config(&common::cluster(1, 2), 0);
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         common::serving(&[&node]).await;
-        let group = |key: &str| node.context.group_of(slots::slot(key.as_bytes()));
+        let group = |key: &str| node.context.default_shards().group_of(slots::slot(key.as_bytes()));
         let keys =
             |number| (0..).map(|index| format!("{index}")).filter(move |key| group(key) == number);
         node.groups.get_mut(2).role = Role::Follower { leader: None };
@@ -129,8 +129,11 @@ fn skipped_deadlines_are_not_rescanned_continuously() {
             common::serving(&[&node]).await;
             let put = |number, prefix: &str, count, expires_at_ms| {
                 let keys = (0..).map(|index| format!("{prefix}{index}").into_bytes());
-                for key in
-                    keys.filter(|key| node.context.group_of(slots::slot(key)) == number).take(count)
+                for key in keys
+                    .filter(|key| {
+                        node.context.default_shards().group_of(slots::slot(key)) == number
+                    })
+                    .take(count)
                 {
                     let pointer = Some((Location::default(), 0));
                     node.storage.store_mut().put(
@@ -171,8 +174,14 @@ fn scan_collects_only_keys_that_can_be_proposed() {
     runtime::block_on(async {
         let node = node_with_overdue(1_000, 4_000).await;
         let size = || {
-            node.expiry.scan_deadlines(Due::default(), 1, &node.expiry.led_group_times()).expired
-                [&1]
+            node.expiry
+                .scan_deadlines(
+                    node.context.default_shards(),
+                    Due::default(),
+                    1,
+                    &node.expiry.led_group_times(node.context.default_shards()),
+                )
+                .expired[&1]
                 .size
         };
         assert!((KEYS_SIZE_MAX - 4_005..=KEYS_SIZE_MAX).contains(&size()));

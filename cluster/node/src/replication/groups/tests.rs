@@ -16,7 +16,9 @@ fn entry_location_limit_releases_the_largest_group() {
         common::serving(&[&node]).await;
         let set = async |number: u32, count| {
             let mut keys = (0..).map(|key| format!("{key}"));
-            let key = keys.find(|key| node.context.group_of(slots::slot(key.as_bytes())) == number);
+            let key = keys.find(|key| {
+                node.context.default_shards().group_of(slots::slot(key.as_bytes())) == number
+            });
             for _ in 0..count {
                 common::run(&node, &["SET", key.as_ref().unwrap(), "v"]).await;
             }

@@ -4,6 +4,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::*;
 use crate::api::Execution;
+use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::command::{check_transaction_reply_size, reply_too_large};
 use crate::common;
 use crate::pipeline::PipelineOrder;

@@ -8,7 +8,7 @@ fn request_value(node: &Rc<Node>, version: u64) -> Option<Reply> {
     let task = Task::Value { key: Bytes::from_static(b"key"), version };
     match node
         .fetcher
-        .attempt_value(node.context.default_shards().group_of(slots::slot(key)), &task)
+        .attempt_value(node.context.default_shards().group_of(slots::slot(b"key")), &task)
     {
         Some(Attempt::Answered(reply)) => Some(reply),
         Some(Attempt::Unserved(Unserved::Busy)) => None,
