@@ -1,9 +1,9 @@
 //! The runtime abstraction: tasks, timers, network, clocks and randomness.
 //!
 //! This is the only production crate that knows whether it runs in a simulation. The production
-//! backend is tokio on a single thread. With `--cfg madsim`, the backend is this crate's own
-//! executor, virtual time, network and clocks, running inside madsim (see `simulated`). Both
-//! backends have the same API and semantics.
+//! backend is tokio on a single thread. With `--cfg madsim`, madsim runs the tasks and keeps the
+//! virtual time, and this crate simulates the network and each node's clocks (see `simulated`).
+//! Both backends have the same API and semantics.
 //!
 //! **Invariant.** Apart from disk I/O, all of a node's external input passes through this crate, so
 //! a whole cluster can be replayed from one seed.

@@ -1,6 +1,8 @@
 //! The simulated backend, and the API through which the simulator controls nodes and injects
 //! faults.
 //!
+//! madsim schedules the tasks, kills, pauses and restarts the nodes, and keeps the virtual time.
+//!
 //! Each run has its own host thread (see `run`). Its first task is the *supervisor*, which drives
 //! the simulation and creates nodes with `create_node`. *True time* is the virtual time since the
 //! start of the run, in nanoseconds (`now_ns`). Only the supervisor uses it; nodes read their own
@@ -8,32 +10,32 @@
 //!
 //! ```text
 //! clocks    per-node clocks: offset, drift, jumps, freezes
+//! cpu       slow CPUs
 //! dns       name resolution and its faults
-//! executor  task scheduling and virtual time
 //! network   links, partitions, resets, duplicates
 //! nodes     create, kill, restart, pause, fail
 //! record    the event hash and the most recent events
 //! streams   independent random streams derived from the seed
-//! timers    the queue of future actions
+//! timers    true time and the queue of future actions
 //! ```
 //!
 //! **Invariant.** A run is a function of its seed. Every choice is drawn from a seeded stream,
 //! every iterated collection is ordered, and nothing depends on the host.
 
-pub use self::executor::{NodeId, now_ns, this_node};
 pub use self::nodes::{
-    Failure, Kill, create_node, delays, failures, incarnation, is_running, kill, name,
+    Failure, Kill, NodeId, create_node, delays, failures, incarnation, is_running, kill, name,
     next_failure, pause, restart, resume, set_address, slow_down, supervisor, suspend, terminate,
+    this_node,
 };
 pub use self::run::{Run, run, run_keeping, seed};
-pub use self::timers::{schedule, sleep_true};
+pub use self::timers::{now_ns, schedule, sleep_true};
 pub use crate::compat::simulated::*;
 
 pub(crate) mod backend;
 pub mod bugs;
 pub mod clocks;
+mod cpu;
 pub mod dns;
-mod executor;
 pub mod network;
 mod nodes;
 pub mod record;

@@ -10,12 +10,12 @@
 //! resends and that its checksums detect corruption.
 
 use std::collections::BTreeSet;
+use std::task::Waker;
 
 use self::connection::{Connection, Connections, Packet, Side};
 use self::listener::Listeners;
 use self::routes::Routes;
 use super::NodeId;
-use super::executor::Wakeup;
 use super::record::record;
 use super::timers::Action;
 use super::world::{World, world};
@@ -193,7 +193,7 @@ fn schedule_delivery(world: &World, end: End, at_ns: u64) {
     world.timers().add(at_ns, Action::Deliver { connection, side });
 }
 
-fn wake(waiter: &mut Option<Wakeup>) {
+fn wake(waiter: &mut Option<Waker>) {
     if let Some(waker) = waiter.take() {
         waker.wake();
     }

@@ -1,4 +1,5 @@
-//! Simulated nodes: processes that start, pause, fail and are killed, and their hosts.
+//! Simulated nodes: processes that start, pause, fail and are killed, and their hosts. Each is a
+//! madsim node, to which this module adds an address, clocks, a CPU and the state of its host.
 //!
 //! **Invariant.** A killed node has no further effect, even through its destructors. Its tasks are
 //! dropped some time *after* the kill, so every resource outside its memory records the incarnation
@@ -11,16 +12,32 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use super::NodeId;
-use super::backend::catch_failure;
+use madsim::runtime::Handle;
+
+use super::backend::NodeFuture;
 use super::clocks::Clock;
-use super::executor::{Process, Work};
+use super::cpu::Cpu;
 use super::record::record;
 use super::streams::{Purpose, Stream};
-use super::world::{World, world};
+use super::world::{World, try_world, world};
+
+/// Identifies a simulated node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct NodeId(pub(crate) u64);
+
+impl NodeId {
+    pub(crate) const SUPERVISOR: NodeId = NodeId(0);
+}
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
 
 /// The kill mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,20 +84,21 @@ pub fn create_node<F: Future + 'static>(
 ) -> NodeId {
     let world = world();
     assert!(world.node_at(address).is_none(), "{address} is another node's address");
-    let main = Rc::new(main);
-    // `main` is not called until the process's first poll.
-    let main = move || -> Work {
-        let main = Rc::clone(&main);
-        Box::pin(async move {
-            main().await;
-        })
+    let main = Arc::new(main);
+    // madsim calls this with its node table locked, so `main` is not called until the first poll.
+    let process = move || {
+        let main = Arc::clone(&main);
+        async move {
+            NodeFuture::new(async move { drop(main().await) }).await;
+            record_exit();
+        }
     };
+    let madsim_id = Handle::current().create_node().name(name).init(process).build().id();
     let id = NodeId(world.nodes.borrow().len() as u64);
     let mut clock = Clock::default();
     clock.restart(world.now_ns());
-    let node = Node::new(world.seed, id, name, address, clock, Rc::new(main));
+    let node = Node::new(world.seed, id, madsim_id, name, address, clock);
     world.nodes.borrow_mut().push(node);
-    node.start(world);
     record("create", id, || format!("{name} at {address}"));
     id
 }
@@ -115,8 +133,8 @@ pub fn restart(id: NodeId) {
     node.terminating.set(false);
     node.state.set(State::Running);
     record("restart", id, || format!("incarnation {}", node.incarnation.get()));
-    *node.process.borrow_mut() = Process::new(id);
-    node.start(world);
+    node.cpu.restart();
+    Handle::current().restart(node.madsim_id);
 }
 
 /// Pauses a running node. Its tasks stop and no packet reaches it, but its clocks and timers keep
@@ -124,7 +142,7 @@ pub fn restart(id: NodeId) {
 pub fn pause(id: NodeId) {
     if replace_state(id, State::Running, State::Paused) {
         record("pause", id, || "");
-        world().node(id).process.borrow().pause();
+        Handle::current().pause(world().node(id).madsim_id);
     }
 }
 
@@ -135,7 +153,7 @@ pub fn suspend(id: NodeId) {
         let world = world();
         let node = world.node(id);
         node.clock.borrow_mut().suspend(world.now_ns());
-        node.process.borrow().pause();
+        Handle::current().pause(node.madsim_id);
     }
 }
 
@@ -146,7 +164,7 @@ pub fn resume(id: NodeId) {
         let world = world();
         let node = world.node(id);
         node.clock.borrow_mut().wake(world.now_ns());
-        node.process.borrow().resume();
+        Handle::current().resume(node.madsim_id);
     }
 }
 
@@ -154,14 +172,12 @@ pub fn resume(id: NodeId) {
 /// other tasks wait. The setting persists across restarts. Zero restores normal speed.
 pub fn slow_down(id: NodeId, poll_time: Duration) {
     record("turn", id, || format!("{poll_time:?}"));
-    let node = world().node(id);
-    node.poll_ns.set(poll_time.as_nanos() as u64);
-    node.process.borrow().slow_down(node.poll_ns.get());
+    world().node(id).cpu.slow_down(poll_time.as_nanos() as u64);
 }
 
 /// Returns how often a task of the current incarnation had to wait for the slow CPU.
 pub fn delays(id: NodeId) -> u64 {
-    world().node(id).process.borrow().delays()
+    world().node(id).cpu.delays()
 }
 
 /// Asks a node to shut down, like SIGTERM. `process::terminated` becomes ready on that node.
@@ -228,6 +244,19 @@ pub(crate) fn names() -> Vec<(String, String)> {
     nodes.iter().map(|node| (node.id.to_string(), node.name.clone())).collect()
 }
 
+/// Resumes all nodes in madsim after a run has ended. Dropping the runtime would otherwise drop the
+/// tasks of paused nodes, and no code may run after the end, not even a destructor.
+pub(crate) fn release_paused_tasks(madsim: &Handle) {
+    let nodes = world().nodes.borrow();
+    let paused = nodes.iter().filter(|node| node.state.get() == State::Paused);
+    paused.for_each(|node| madsim.resume(node.madsim_id));
+}
+
+/// Returns the node whose task is being polled.
+pub fn this_node() -> NodeId {
+    try_world().map_or(NodeId::SUPERVISOR, |world| world.this_node().id)
+}
+
 /// Returns the supervisor's node id. The supervisor has the address 192.0.2.1 and perfect clocks,
 /// and cannot be killed.
 pub fn supervisor() -> NodeId {
@@ -249,10 +278,12 @@ enum State {
 /// The simulator's state for one node.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
+    pub(crate) madsim_id: madsim::task::NodeId,
     pub(crate) name: String,
     pub(crate) address: Cell<IpAddr>,
     pub(crate) incarnation: Cell<u64>,
     pub(crate) clock: RefCell<Clock>,
+    pub(crate) cpu: Cpu,
     /// The number of reads of the monotonic clock, over all incarnations. `wall_reads` counts those
     /// of the wall clock.
     pub(crate) clock_reads: Cell<u64>,
@@ -262,28 +293,25 @@ pub(crate) struct Node {
     state: Cell<State>,
     terminating: Cell<bool>,
     terminate_wakers: RefCell<Vec<Waker>>,
-    /// Extra virtual time per poll, in nanoseconds.
-    poll_ns: Cell<u64>,
-    /// The current process.
-    process: RefCell<Rc<Process>>,
-    main: Rc<dyn Fn() -> Work>,
 }
 
 impl Node {
     pub(crate) fn new(
         seed: u64,
         id: NodeId,
+        madsim_id: madsim::task::NodeId,
         name: &str,
         address: IpAddr,
         clock: Clock,
-        main: Rc<dyn Fn() -> Work>,
     ) -> &'static Node {
         Box::leak(Box::new(Node {
             id,
+            madsim_id,
             name: name.to_owned(),
             address: Cell::new(address),
             incarnation: Cell::new(1),
             clock: RefCell::new(clock),
+            cpu: Cpu::default(),
             clock_reads: Cell::new(0),
             wall_reads: Cell::new(0),
             random: RefCell::new(random_stream(seed, id, 1)),
@@ -291,23 +319,7 @@ impl Node {
             state: Cell::new(State::Running),
             terminating: Cell::new(false),
             terminate_wakers: RefCell::default(),
-            poll_ns: Cell::new(0),
-            process: RefCell::new(Process::new(id)),
-            main,
         }))
-    }
-
-    /// Starts the node's process.
-    fn start(&self, world: &World) {
-        let (process, main) = (Rc::clone(&self.process.borrow()), (self.main)());
-        process.slow_down(self.poll_ns.get());
-        let own = Rc::clone(&process);
-        let main_task = async move {
-            catch_failure(main).await;
-            record_exit();
-            own.end();
-        };
-        world.executor.spawn(process, Box::pin(main_task));
     }
 
     /// Returns true if the host responds to packets, even if only with a reset.
@@ -361,7 +373,7 @@ pub(crate) fn fail(reason: &str) {
     failures.wakers.drain(..).for_each(Waker::wake);
 }
 
-/// Records that the current node's `main` has returned. Its other tasks are dropped next, which
+/// Records that the current node's `main` has returned. madsim drops its other tasks next, which
 /// closes their sockets normally.
 fn record_exit() {
     let node = world().this_node();
@@ -388,7 +400,11 @@ fn end_process(world: &World, id: NodeId, how: Kill) {
     node.incarnation.set(incarnation);
     *node.random.borrow_mut() = random_stream(node.seed, node.id, incarnation);
     node.terminate_wakers.borrow_mut().clear();
-    world.executor.kill(&node.process.borrow());
+    let madsim = Handle::current();
+    // madsim would drop the tasks of a paused node at once, in the caller's context and with its
+    // node table locked. After `resume` it drops them in their own context, like all others.
+    madsim.resume(node.madsim_id);
+    madsim.kill(node.madsim_id);
 }
 
 fn replace_state(id: NodeId, from: State, to: State) -> bool {

@@ -8,9 +8,9 @@ use std::thread;
 use madsim::Config;
 use madsim::runtime::Runtime;
 
-use super::nodes;
 use super::record::{self, Event, EventHash};
 use super::world::{self, world};
+use super::{nodes, timers};
 
 /// The result of a run.
 #[derive(Debug)]
@@ -53,11 +53,14 @@ where
 {
     let simulation = move || {
         let runtime = Runtime::with_seed_and_config(seed, Config::default());
-        let executor = &world::begin(seed).executor;
-        record::set_capacity(event_count);
-        let supervisor = async { main().await };
-        let outcome =
-            catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { executor.run(supervisor) })));
+        let supervisor = async {
+            world::begin(seed);
+            record::set_capacity(event_count);
+            madsim::task::spawn_local(timers::drive());
+            // Boxed, because madsim would copy a large future on the stack several times.
+            Box::pin(main()).await
+        };
+        let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(supervisor)));
         let run = Run {
             outcome,
             hash: record::hash(),
@@ -65,6 +68,7 @@ where
             recent: record::recent(),
             names: nodes::names(),
         };
+        nodes::release_paused_tasks(runtime.handle());
         world::end();
         run
     };

@@ -22,7 +22,7 @@ pub enum Purpose {
     Node = 6,
     /// The topology and configuration of the simulation.
     World = 7,
-    /// The choice of the next task and the duration of each poll.
+    /// Not used by the runtime: madsim picks the next task with its own generator.
     Scheduler = 8,
 }
 

@@ -1,17 +1,18 @@
 //! The state of one simulation run. It is thread-local, because a run stays on one host thread.
 //!
-//! The state is never freed. Its tasks would be dropped outside any node, where their destructors
-//! have no clock or simulation to use. The leak is acceptable because a process runs few seeds.
+//! The state is never freed, and neither are the tasks that are pending when the run ends. They
+//! would be dropped outside any node, where their destructors have no clock or simulation to use.
+//! The leak is acceptable because campaigns and the shrinker start a process for each run.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::net::IpAddr;
-use std::rc::Rc;
+
+use madsim::time::TimeHandle;
 
 use super::NodeId;
 use super::clocks::Clock;
 use super::dns::Dns;
-use super::executor::{Executor, Work, now_ns, this_node};
 use super::network::Network;
 use super::nodes::{Failures, Node};
 use super::record::{CompactDetail, Origin, Recorder};
@@ -30,8 +31,9 @@ pub(crate) struct World {
     /// The true Unix time at the start of the run, in milliseconds.
     pub(crate) wall_base_ms: u64,
     pub(crate) supervisor: NodeId,
-    pub(crate) executor: Executor,
-    /// Indexed by node id.
+    time: TimeHandle,
+    timers: RefCell<Timers>,
+    /// Indexed by node id, and sorted by madsim's node id.
     pub(crate) nodes: RefCell<Vec<&'static Node>>,
     pub(crate) network: RefCell<Network>,
     pub(crate) dns: RefCell<Dns>,
@@ -43,12 +45,12 @@ impl World {
     /// Returns the true time, in nanoseconds since the start of the run.
     #[inline]
     pub(crate) fn now_ns(&self) -> u64 {
-        now_ns()
+        self.time.elapsed().as_nanos() as u64
     }
 
     #[inline]
     pub(crate) fn timers(&self) -> RefMut<'_, Timers> {
-        self.executor.timers.borrow_mut()
+        self.timers.borrow_mut()
     }
 
     #[inline]
@@ -58,7 +60,9 @@ impl World {
 
     #[inline]
     pub(crate) fn this_node(&self) -> &'static Node {
-        self.node(this_node())
+        let (nodes, madsim_id) = (self.nodes.borrow(), madsim::plugin::node());
+        let index = nodes.binary_search_by_key(&madsim_id, |node| node.madsim_id);
+        nodes[index.expect("every madsim node comes from simulated::create_node")]
     }
 
     pub(crate) fn node_at(&self, address: IpAddr) -> Option<&'static Node> {
@@ -77,16 +81,18 @@ impl World {
     }
 }
 
-/// Creates the simulation state for this thread.
-pub(crate) fn begin(seed: u64) -> &'static World {
-    let supervisor = this_node();
-    let main = Rc::new(|| -> Work { unreachable!("the supervisor is never restarted") });
-    let node = Node::new(seed, supervisor, "world", SUPERVISOR_ADDRESS, Clock::default(), main);
+/// Creates the simulation state for this thread. Must be called by the supervisor's task.
+pub(crate) fn begin(seed: u64) {
+    let (supervisor, madsim_id) = (NodeId::SUPERVISOR, madsim::plugin::node());
+    let clock = Clock::default();
+    let node = Node::new(seed, supervisor, madsim_id, "world", SUPERVISOR_ADDRESS, clock);
+    let time = TimeHandle::current();
     let world = Box::leak(Box::new(World {
         seed,
         wall_base_ms: wall_base_ms(seed),
         supervisor,
-        executor: Executor::new(seed),
+        timers: RefCell::new(Timers::new(time.clone())),
+        time,
         nodes: RefCell::new(vec![node]),
         network: RefCell::new(Network::new(seed)),
         dns: RefCell::default(),
@@ -94,7 +100,6 @@ pub(crate) fn begin(seed: u64) -> &'static World {
         failures: RefCell::default(),
     }));
     WORLD.set(Some(world));
-    world
 }
 
 /// Detaches the simulation state from this thread.

@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a failed run prints its last events")]
 #![expect(clippy::unwrap_used, reason = "tests and their helper functions fail by panicking")]
 
+mod tasks;
 mod time;
 
 use std::cell::Cell;

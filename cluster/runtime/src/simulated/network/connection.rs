@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::task::Waker;
 
 use crate::simulated::NodeId;
-use crate::simulated::executor::Wakeup;
 
 /// All connections, indexed by id. Ids are never reused.
 pub(super) struct Connections(Vec<Option<Box<Connection>>>);
@@ -89,8 +89,8 @@ pub(super) struct Side {
     pub(super) ended: bool,
     /// Set if the connection is broken. Every later call returns it, after `inbox` has been read.
     pub(super) error: Option<io::ErrorKind>,
-    pub(super) reader: Option<Wakeup>,
-    pub(super) writer: Option<Wakeup>,
+    pub(super) reader: Option<Waker>,
+    pub(super) writer: Option<Waker>,
 }
 
 /// The sender's state for one direction of a connection.

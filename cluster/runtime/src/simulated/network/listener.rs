@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use super::connection::Payload;
 use super::{End, Network, wake};
 use crate::simulated::NodeId;
-use crate::simulated::executor::Wakeup;
 use crate::simulated::nodes::Node;
 use crate::simulated::world::World;
 
@@ -29,7 +28,7 @@ struct Listener {
     incarnation: u64,
     /// Established connections that are waiting for `accept`, with their peer addresses.
     queue: VecDeque<(End, SocketAddr)>,
-    waker: Option<Wakeup>,
+    waker: Option<Waker>,
 }
 
 /// The outcome of a connection request (SYN) at its destination.
@@ -91,7 +90,7 @@ impl Network {
         if let Some(accepted) = listener.queue.pop_front() {
             return Poll::Ready(accepted);
         }
-        listener.waker = Some(Wakeup::of(context));
+        listener.waker = Some(context.waker().clone());
         Poll::Pending
     }
 

@@ -12,7 +12,6 @@ use bytes::BytesMut;
 use super::connection::{Payload, Socket};
 use super::{End, Network, wake};
 use crate::simulated::NodeId;
-use crate::simulated::executor::Wakeup;
 use crate::simulated::timers::Action;
 use crate::simulated::world::World;
 
@@ -37,7 +36,7 @@ impl Network {
         if side.established {
             return Poll::Ready(Ok(()));
         }
-        side.reader = Some(Wakeup::of(context));
+        side.reader = Some(context.waker().clone());
         Poll::Pending
     }
 
@@ -61,7 +60,7 @@ impl Network {
             if side.ended {
                 return Poll::Ready(Ok(0));
             }
-            side.reader = Some(Wakeup::of(context));
+            side.reader = Some(context.waker().clone());
             return Poll::Pending;
         }
 
@@ -117,7 +116,7 @@ impl Network {
         }
         let limit = link.window_bytes.max(1).saturating_sub(side.outbound.outstanding);
         if limit == 0 {
-            side.writer = Some(Wakeup::of(context));
+            side.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
         if route.chance(link.reset_ppm) {

@@ -7,8 +7,8 @@ use crate::simulated::streams::{Purpose, Stream};
 /// timeouts, and their table entries must be reused.
 #[test]
 fn timers_match_btree_map() {
-    let (mut timers, mut model) = (Timers::default(), BTreeMap::new());
-    let mut random = Stream::new(1, Purpose::Scheduler, 0);
+    let (mut timers, mut model) = (Queue::default(), BTreeMap::new());
+    let mut random = Stream::new(1, Purpose::Workload, 0);
     let (mut now_ns, mut count_max) = (0, 0);
     for number in 0..100_000 {
         let at_ns = now_ns + random.below(4 * HORIZON_NS);
@@ -28,7 +28,7 @@ fn timers_match_btree_map() {
         assert!(timers.pop_due(now_ns).is_none());
         assert_eq!(timers.next_ns(), model.keys().next().map(|id| id.at_ns()));
         assert_eq!(timers.ids.len(), count_max, "table entries are reused");
-        assert!(timers.queue.len() <= model.len(), "{}", timers.queue.len());
+        assert!(timers.sorted.len() <= model.len(), "{}", timers.sorted.len());
     }
     assert!(10 * HORIZON_NS < now_ns, "the horizon has moved");
 }
@@ -37,12 +37,12 @@ fn timers_match_btree_map() {
 /// run is.
 #[test]
 fn distant_timers_stay_beyond_horizon() {
-    let mut timers = Timers::default();
-    timers.add(60_000_000_000, Action::Deliver { connection: 0, side: 0 });
+    let mut timers = Queue::default();
+    timers.insert(60_000_000_000, Action::Deliver { connection: 0, side: 0 });
     assert!(timers.pop_due(100).is_none());
-    timers.add(1_000_000_000, Action::Deliver { connection: 1, side: 0 });
+    timers.insert(1_000_000_000, Action::Deliver { connection: 1, side: 0 });
     assert_eq!(timers.next_ns(), Some(1_000_000_000));
-    assert!(timers.queue.is_empty());
+    assert!(timers.sorted.is_empty());
 }
 
 fn connection(action: Option<Action>) -> Option<u64> {
