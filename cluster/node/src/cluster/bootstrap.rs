@@ -432,3 +432,6 @@ async fn send_join(
     };
     runtime::timeout(REQUEST_TIMEOUT, exchange).await.ok().flatten()
 }
+
+#[cfg(test)]
+mod tests;

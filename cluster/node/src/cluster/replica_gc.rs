@@ -100,3 +100,6 @@ impl ReplicaGc {
             && !self.placement.is_dropped(number)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -212,3 +212,6 @@ impl ForwardResult {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

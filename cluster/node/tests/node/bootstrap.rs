@@ -1,7 +1,7 @@
 //! Cluster bootstrap: initial members that restart, start late or change address. In some tests,
 //! fake peers stand in for the other members.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
@@ -86,6 +86,47 @@ fn a_hello_for_another_node_closes_the_connection() {
         assert_eq!(addressed.request_join().await.id, 1);
         let mut misaddressed = PeerConnection::open_to(to, 0, "other-node").await;
         assert!(misaddressed.is_closed().await, "the connection must be closed");
+        drop(node);
+    });
+}
+
+/// An abandoned connection can deliver old frames seconds later, such as a leadership transfer.
+#[test]
+fn a_newer_connection_of_a_replica_supersedes_the_older_one() {
+    runtime::block_on(async {
+        let cluster = cluster();
+        drop(runtime::spawn(run_fake_peer(common::peer(&cluster.members[1]))));
+        let node = start_all(&cluster, 0..1).await;
+        let to = common::peer(&cluster.members[0]);
+        let mut old = PeerConnection::open(to, REPLICA_ID).await;
+        old.send_any_frame().await;
+        old.expect_silence().await;
+        let mut new = PeerConnection::open(to, REPLICA_ID).await;
+        new.send_any_frame().await;
+        new.expect_silence().await;
+        old.send_any_frame().await;
+        assert!(old.is_closed().await, "the old connection must be closed");
+        drop(node);
+    });
+}
+
+/// An incarnation that joined while this node was away is only in the newer map.
+#[test]
+fn a_node_requests_a_newer_map_from_an_incarnation_that_it_does_not_know() {
+    runtime::block_on(async {
+        let cluster = cluster();
+        let is_requested = Rc::new(Cell::new(false));
+        let at = common::peer(&cluster.members[1]);
+        drop(runtime::spawn(run_watching_peer(at, Rc::clone(&is_requested))));
+        let node = start_all(&cluster, 0..1).await;
+        let mut peer = PeerConnection::open(common::peer(&cluster.members[0]), REPLICA_ID).await;
+        let requested = async {
+            while !is_requested.get() {
+                peer.send(&Frame::Hello(Hello { map_epoch: 5, ..Hello::default() })).await;
+                runtime::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(20), requested).await.expect("the map is requested");
         drop(node);
     });
 }
@@ -282,17 +323,23 @@ async fn start_all(cluster: &ClusterConfig, indexes: Range<usize>) -> Vec<Rc<Nod
 
 /// Listens at `at` as a fake peer that knows no member and so accepts every join request.
 async fn run_fake_peer(at: SocketAddr) {
+    run_watching_peer(at, Rc::default()).await;
+}
+
+/// Like `run_fake_peer`, and sets the flag when a node requests the placement map.
+async fn run_watching_peer(at: SocketAddr, is_map_requested: Rc<Cell<bool>>) {
     let listener = TcpListener::bind(at).await.unwrap();
     while let Ok((stream, _)) = listener.accept().await {
-        drop(runtime::spawn(answer_joins(stream)));
+        drop(runtime::spawn(answer_joins(stream, Rc::clone(&is_map_requested))));
     }
 }
 
-async fn answer_joins(stream: TcpStream) {
+async fn answer_joins(stream: TcpStream, is_map_requested: Rc<Cell<bool>>) {
     let (mut reader, mut writer) = stream.into_split();
     let mut buffer = BytesMut::new();
     while matches!(reader.read(&mut buffer).await, Ok(1..)) {
         while let Some(frame) = peer::decode(&mut buffer).unwrap() {
+            is_map_requested.update(|earlier| earlier || matches!(frame, Frame::MapRequest(_)));
             if let Frame::Join(join) = frame {
                 let reply = JoinReply { id: join.id, ..JoinReply::default() };
                 let mut bytes = BytesMut::new();

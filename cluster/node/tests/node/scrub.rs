@@ -174,3 +174,44 @@ fn unrepairable_values_are_reported_and_can_be_overwritten() {
         wait_for_condition(&node, ConditionKind::DataDamaged, false).await;
     });
 }
+
+/// Bad reads can be transient even on all disks at once, so the request waits instead of reporting
+/// that the value is lost.
+#[test]
+fn a_read_is_retried_while_all_replicas_return_corrupt_data() {
+    runtime::block_on(async {
+        let (cluster, disks) = (cluster(3, 1), [(); 3].map(|()| MemoryDisk::new()));
+        let start = |index: usize| {
+            let disk = Box::new(disks[index].clone());
+            runtime::spawn(Node::start(low_memory_config(&cluster, index), disk))
+        };
+        let mut nodes = Vec::new();
+        for node in [0, 1, 2].map(start) {
+            nodes.push(node.await.unwrap().unwrap());
+        }
+        serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
+        let value = "stored on disk only ".repeat(10_000);
+        assert_eq!(run(&nodes[0], &["SET", "key", &value]).await, Reply::OK);
+        while nodes.iter().any(|node| node.status().keyspaces[0].keys == 0) {
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+        let places = disks.each_ref().map(|disk| (disk, find(disk, b"stored on disk only")));
+        let write = |byte| {
+            places.iter().for_each(|(disk, (area, at))| disk.overwrite(*area, *at, &[byte]));
+        };
+        write(b'S');
+        let mut read = std::pin::pin!(run(&nodes[0], &["GET", "key"]));
+        let early = runtime::timeout(Duration::from_millis(500), &mut read).await;
+        assert!(early.is_err(), "the read must wait");
+        write(b's');
+        assert_eq!(read.await, Reply::bulk(value));
+    });
+}
+
+/// Returns the area and the offset at which `text` first occurs on the disk.
+fn find(disk: &MemoryDisk, text: &[u8]) -> (Area, usize) {
+    let within = |(area, _)| {
+        Some((area, disk.bytes(area).windows(text.len()).position(|bytes| bytes == text)?))
+    };
+    disk.sizes().into_iter().find_map(within).expect("the text is on the disk")
+}

@@ -131,3 +131,65 @@ fn every_batch_carries_the_durable_sequence_number() {
         assert!(matches!(frame, Some(Frame::Consensus(batch)) if batch.durable == durable));
     }
 }
+
+/// Returns the peers of a node whose map has one other member, and the link to that member.
+fn peers_with_one_link() -> (Rc<Peers>, Rc<Link>) {
+    let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
+    let peers = Rc::new(Peers::new(me, &[]));
+    peers.update(&PlacementMap::initial(vec![node(1, "me"), node(2, "other")], 1).expect("a map"));
+    let link = peers.link("other").expect("the member is in the map");
+    (peers, link)
+}
+
+/// Otherwise a peer that was paused or down would wait for TCP to retransmit the lost SYN.
+#[test]
+fn an_inbound_connection_restarts_a_pending_dial() {
+    runtime::block_on(async {
+        let (peers, link) = peers_with_one_link();
+        let is_restarted =
+            async || runtime::timeout(Duration::ZERO, link.redial.notified()).await.is_ok();
+        assert!(!is_restarted().await);
+        peers.on_hello(&Hello { node: 2, name: "other".to_owned(), ..Hello::default() });
+        assert!(is_restarted().await);
+    });
+}
+
+/// After a long partition, TCP's retransmission backoff would keep the old connection silent.
+#[test]
+fn a_peer_that_receives_nothing_gets_a_new_connection() {
+    runtime::block_on(async {
+        let (peers, link) = peers_with_one_link();
+        let stays_connected = |hears_nothing| {
+            let name = "other".to_owned();
+            peers.on_hello(&Hello { node: 2, name, hears_nothing, ..Hello::default() });
+            link.check_connected().is_ok()
+        };
+        link.connected.set(true);
+        link.connected_at_us.set(runtime::clock::monotonic_us().max(1));
+        assert!(stays_connected(true), "a new connection may not have delivered anything yet");
+        runtime::sleep(Duration::from_micros(SILENCE_US_MAX + 1_000)).await;
+        assert!(stays_connected(false));
+        assert!(!stays_connected(true));
+    });
+}
+
+/// A node that is still starting closes connections at once, and frames written to those are lost.
+/// A later close must not start a redial by itself, which can cost a healthy leader its quorum.
+#[test]
+fn only_an_immediate_close_counts_as_a_refusal() {
+    runtime::block_on(async {
+        let listener = runtime::net::TcpListener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let silence = Duration::from_micros(SILENCE_US_MAX);
+        for is_immediate in [true, false] {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (accepted, _) = listener.accept().await.unwrap();
+            let (mut reader, _writer) = stream.into_split();
+            let mut refusal = pin!(wait_for_refusal(&mut reader));
+            if !is_immediate {
+                assert!(runtime::timeout(silence + silence / 4, &mut refusal).await.is_err());
+            }
+            drop(accepted);
+            assert_eq!(runtime::timeout(silence, refusal).await.is_ok(), is_immediate);
+        }
+    });
+}
