@@ -188,7 +188,7 @@ fn config(world: &World, index: NodeIndex) -> NodeConfig {
         Member { name: node_name(member), peer: at(PEER_PORT), client: at(CLIENT_PORT) }
     });
     let heartbeat = knobs.heartbeat_us;
-    // Derived from the seed directly: an extra random draw would change the regression seeds.
+    // Derived from the seed directly, so that a repro file needs no setting for it.
     let eviction = EVICTION_POLICIES[(world.plan.seed % EVICTION_POLICIES.len() as u64) as usize];
     NodeConfig {
         name: node_name(index),

@@ -507,6 +507,5 @@ fn any_drift(random: &mut Random, bound_ppm: u32) -> i32 {
     ppm as i32
 }
 
-/// The stream that selects unusual cluster sizes. Its name is chosen so that the regression seeds
-/// keep three nodes.
+/// The stream that selects unusual cluster sizes.
 const SIZE: &str = "size 2";

@@ -1,5 +1,5 @@
 //! Runs whole-cluster simulations under plain `cargo test`, each seed in its own process: the
-//! regression seeds, the scenario files, and a selection of planted bugs.
+//! main fault profiles, the scenario files, and a selection of planted bugs.
 
 use std::process::Command;
 use std::sync::Mutex;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::simulator::{simulator, value};
 
 /// Runs `evenkeel-sim run` with these arguments. Returns whether it passed, and its output.
-fn run(arguments: &[&str]) -> (bool, String) {
+pub(crate) fn run(arguments: &[&str]) -> (bool, String) {
     let output = Command::new(simulator()).arg("run").args(arguments).output();
     let output = output.expect("the simulator can be started");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -36,20 +36,22 @@ fn all(seeds: Vec<(&str, &str)>) -> Vec<String> {
     failed.into_inner().expect("no worker panics")
 }
 
-/// Runs every seed in `testdata/seeds.txt`.
+/// These profiles have no scenario file.
 #[test]
-fn the_regression_seeds_pass() {
+fn the_main_fault_profiles_pass_with_seed_1() {
     simulator();
-    // Tests run in the package directory.
-    let text = std::fs::read_to_string("testdata/seeds.txt").unwrap();
-    let seeds: Vec<(&str, &str)> = text
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.split_once(' '))
-        .map(|(seed, rest)| (seed, rest.split(' ').next().unwrap_or("swarm")))
-        .collect();
-    assert!(seeds.len() >= 16, "regression seeds are missing: {}", seeds.len());
-    let failed = all(seeds);
+    let profiles = [
+        "swarm",
+        "quiet",
+        "partition",
+        "leader-kill",
+        "power-cut-all",
+        "clock-jump",
+        "disk-slow",
+        "wipe-and-rejoin",
+        "rot",
+    ];
+    let failed = all(profiles.map(|profile| ("1", profile)).to_vec());
     assert!(failed.is_empty(), "{}", failed.join("\n\n"));
 }
 

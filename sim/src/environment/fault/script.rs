@@ -96,8 +96,7 @@ impl FaultScript {
         FaultScript::Ghosts,
     ];
 
-    /// The scripts that run only in their own scenarios. Keeping them out of the swarm leaves the
-    /// faults of the regression seeds unchanged.
+    /// The scripts that run only in their own scenarios.
     pub const STANDALONE: &[FaultScript] = &[
         FaultScript::GhostChain,
         FaultScript::OldAck,

@@ -9,8 +9,7 @@ use super::{Plan, Planned};
 use crate::environment::fault::{DnsFault, Fault};
 use crate::random::Random;
 
-/// The random stream for these choices. Its name is chosen so that the regression seeds use IP
-/// addresses.
+/// The random stream for these choices.
 const NAMES: &str = "names 27253";
 
 /// Returns whether the plan uses host names, and if so adds DNS faults to `faults`.

@@ -104,8 +104,7 @@ const SWARM: &[Family] = &[
     Family::Series(FaultScript::AbsentVoter),
 ];
 
-/// The machine-level families, each with the stream that enables it. The stream names are chosen so
-/// that the regression seeds have none of them.
+/// The machine-level families, each with the stream that enables it.
 const MACHINE_FAMILIES: &[(&str, Family)] = &[
     ("new addresses 984", Family::NewAddresses),
     ("disk swaps 1561", Family::DiskSwaps),
@@ -113,8 +112,7 @@ const MACHINE_FAMILIES: &[(&str, Family)] = &[
     ("suspensions 769", Family::Suspensions),
 ];
 
-/// The stream that enables lost flushes. Its name is chosen so that older regression seeds have
-/// none.
+/// The stream that enables lost flushes.
 const LOST_FLUSHES: &str = "lying flushes 443";
 
 /// Returns the families of a scenario. The swarm enables a random subset, so that no family always

@@ -133,12 +133,10 @@ impl Default for Knobs {
 /// Choices for the number of replica readers and their staleness bound in milliseconds.
 const READERS: &[(usize, u64)] =
     &[(0, 0), (0, 0), (0, 0), (0, 0), (2, 0), (64, 0), (2, 300), (3, 2_000)];
-/// The stream that picks from `READERS`. Its name is chosen so that the regression seeds have no
-/// replica readers.
+/// The stream that picks from `READERS`.
 const REPLICAS: &str = "replicas 9586020";
 
 pub(super) fn draw(random: &mut Random) -> Knobs {
-    // A separate stream, whose name is chosen so that the regression seeds keep their settings.
     let at_rest = random.child("at rest 97").below(8);
     let (replica_readers, staleness_ms) = *random.child(REPLICAS).pick(READERS);
     let cache_disk = random.child("cache 4").below(8) == 0; // Likewise.

@@ -1,7 +1,7 @@
 //! Selects the auxiliary workloads of a run.
 //!
-//! **Invariant.** These choices are drawn last, each from its own stream. The stream names are
-//! chosen so that the regression seeds have none of these workloads and stay unchanged.
+//! **Invariant.** These choices are drawn last, each from its own stream, so a new workload leaves
+//! the rest of a seed's plan unchanged.
 
 use super::{ObjectKind, Plan, Scenario};
 use crate::random::Random;
