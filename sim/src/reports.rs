@@ -2,6 +2,8 @@
 //! coverage.
 
 pub mod coverage;
+#[cfg(any(madsim, test))]
+pub(crate) mod events;
 pub mod failure;
 #[cfg(madsim)]
 pub(crate) mod fault_effects;

@@ -39,6 +39,7 @@ use crate::environment::fault_windows::FaultWindows;
 use crate::environment::{hosts, injector};
 use crate::random::Random;
 use crate::reports::coverage::{Coverage, Kind};
+use crate::reports::events::EventLog;
 use crate::reports::failure::{Failure, Summary};
 use crate::reports::fault_effects;
 use crate::reports::repro::DecisionRecord;
@@ -50,6 +51,7 @@ use crate::workloads::{
 
 pub(crate) mod check_phase;
 pub mod costs;
+mod failure;
 mod observer;
 mod signal;
 
@@ -115,6 +117,8 @@ pub(crate) struct World {
     pub(crate) scanned_nodes: RefCell<BTreeSet<NodeIndex>>,
     /// Timestamped notes for the failure report.
     notes: RefCell<Vec<String>>,
+    /// The events that a failure report can show.
+    events: RefCell<EventLog>,
     fault_count: Cell<usize>,
     /// Which faults were injected, and which took effect.
     pub(crate) coverage: RefCell<Coverage>,
@@ -281,6 +285,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         range_checker: RefCell::default(),
         scanned_nodes: RefCell::default(),
         notes: RefCell::default(),
+        events: RefCell::default(),
         fault_count: Cell::new(0),
         coverage: RefCell::default(),
         addresses: Cell::new(0),
@@ -332,6 +337,7 @@ impl World {
             print_line(&line);
         }
         self.notes.borrow_mut().push(line);
+        self.events.borrow_mut().add_note(simulated::now_ns(), what);
     }
 
     /// Notes that a fault is being injected.
@@ -350,56 +356,6 @@ impl World {
         if effects > 0 {
             self.coverage.borrow_mut().activate(kind, effects);
         }
-    }
-
-    /// Records a failure with its report. Only the first failure is kept.
-    pub(crate) fn fail(&self, oracle: &str, claim: String, operations: Vec<String>) {
-        self.fail_with(oracle, claim, operations, Vec::new());
-    }
-
-    pub(crate) fn fail_with(
-        &self,
-        oracle: &str,
-        claim: String,
-        operations: Vec<String>,
-        history: Vec<String>,
-    ) {
-        let Ok(mut first_failure) = self.first_failure.try_borrow_mut() else { return };
-        if first_failure.is_some() {
-            return;
-        }
-        let replicas = self.invariants.try_borrow().map(|invariants| invariants.table());
-        let operations = match (operations.is_empty(), self.history.try_borrow()) {
-            (true, Ok(recorded)) => recorded.tail(6),
-            _ => operations,
-        };
-        self.has_failed.set();
-        *first_failure = Some(Failure {
-            oracle: oracle.to_owned(),
-            claim,
-            at_s: now_s(),
-            ledger: operations,
-            history,
-            faults: self.notes.try_borrow().map(|notes| notes.clone()).unwrap_or_default(),
-            events: self.last_events(),
-            replicas: replicas.unwrap_or_default(),
-            seed: self.plan.seed,
-            ..Failure::default()
-        });
-    }
-
-    /// Returns the last twelve events of each cluster node.
-    fn last_events(&self) -> Vec<String> {
-        const EVENT_COUNT: usize = 12;
-        let recent = simulated::record::recent();
-        let mut lines = Vec::new();
-        for host in &self.hosts {
-            let Some(id) = host.id.get() else { continue };
-            let of_host: Vec<_> = recent.iter().filter(|event| event.node == *id).collect();
-            let skipped = of_host.len().saturating_sub(EVENT_COUNT);
-            lines.extend(of_host[skipped..].iter().map(|event| shortened(&event.to_string())));
-        }
-        lines
     }
 
     fn report(&self) -> Report {
@@ -539,11 +495,6 @@ pub(crate) fn address(node: NodeIndex) -> IpAddr {
 
 fn now_s() -> f64 {
     simulated::now_ns() as f64 / 1e9
-}
-
-fn shortened(line: &str) -> String {
-    const CHARACTER_COUNT_MAX: usize = 160;
-    line.chars().take(CHARACTER_COUNT_MAX).collect()
 }
 
 /// Prints a line immediately. A closed stdout must not affect the simulation.

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use super::history_text::{KeysOperation, print};
 use super::linearizability::Verdict;
-use super::model::verdict::{is_linearizable, verify, verify_brief};
+use super::model::verdict::{contradicting, is_linearizable, verify, verify_brief};
 use super::model::{Answer, Step};
+use crate::reports::failure::marked;
 
 mod sessions;
 #[cfg(test)]
@@ -75,16 +76,53 @@ pub struct Violation {
     pub oracle: &'static str,
     /// A one-sentence description.
     pub claim: String,
-    /// The entries that contradict each other, with times.
+    /// The entries of the counterexample, with times. Those that contradict each other begin with
+    /// `*`.
     pub lines: Vec<String>,
-    /// The same entries in the `history_text` format, for adding to the test corpus.
+    /// The counterexample in the `history_text` format, for adding to the test corpus.
     pub history: Vec<String>,
     /// Virtual time of the last reply among those entries. Nothing later is needed to show the
     /// violation.
     pub known: Option<Duration>,
 }
 
+/// A violation and the operations that cause it.
+#[derive(Debug)]
+#[cfg_attr(not(madsim), allow(dead_code, reason = "only simulated runs report events"))]
+pub(crate) struct Finding {
+    pub(crate) violation: Violation,
+    pub(crate) object: usize,
+    /// The operations that contradict each other, in the order of their invocations.
+    pub(crate) conflicts: Vec<Conflict>,
+}
+
+/// An operation that contradicts others.
+#[derive(Debug)]
+#[cfg_attr(not(madsim), allow(dead_code, reason = "only simulated runs report events"))]
+pub(crate) struct Conflict {
+    pub(crate) client: u32,
+    /// Virtual time of invocation and completion in nanoseconds.
+    pub(crate) invoked_ns: u64,
+    pub(crate) ended_ns: u64,
+    /// The request and its answer, as in `get x -> a.`.
+    pub(crate) text: String,
+}
+
 impl Entry {
+    /// Returns the request and its answer.
+    fn text(&self) -> String {
+        print(&self.operation).splitn(3, "  ").nth(2).unwrap_or_default().to_owned()
+    }
+
+    fn conflict(&self) -> Conflict {
+        Conflict {
+            client: self.operation.client,
+            invoked_ns: self.invoked_ns,
+            ended_ns: self.ended_ns.unwrap_or(self.invoked_ns),
+            text: self.text(),
+        }
+    }
+
     /// Returns the time at which the operation ended.
     fn known(&self) -> Option<Duration> {
         self.ended_ns.map(Duration::from_nanos)
@@ -259,6 +297,16 @@ impl History {
         key_count: usize,
         briefly: bool,
     ) -> Result<(), Violation> {
+        self.examine(object_count, key_count, briefly).map_err(|finding| finding.violation)
+    }
+
+    /// Like `verify`, and also returns the operations that contradict each other.
+    pub(crate) fn examine(
+        &self,
+        object_count: usize,
+        key_count: usize,
+        briefly: bool,
+    ) -> Result<(), Box<Finding>> {
         self.check_sessions()?;
         let verify = if briefly { verify_brief } else { verify };
         let mut histories = vec![Vec::new(); object_count];
@@ -271,16 +319,19 @@ impl History {
             match verify(key_count, &all) {
                 Verdict::Linearizable => (),
                 Verdict::Broken(example) => {
-                    return Err(self.violation(object, key_count, &example));
+                    let needed =
+                        if briefly { example.clone() } else { contradicting(key_count, &all) };
+                    return Err(Box::new(self.finding(object, key_count, &example, &needed)));
                 }
                 Verdict::Undecided(steps) => {
-                    return Err(Violation {
+                    let violation = Violation {
                         oracle: "undecided",
                         claim: format!("object {object}: no verdict after {steps} steps"),
                         lines: Vec::new(),
                         history: all.iter().map(print).collect(),
                         known: None,
-                    });
+                    };
+                    return Err(Box::new(Finding { violation, object, conflicts: Vec::new() }));
                 }
             }
         }
@@ -295,14 +346,20 @@ impl History {
             .collect()
     }
 
-    fn violation(&self, object: usize, key_count: usize, example: &[KeysOperation]) -> Violation {
+    fn finding(
+        &self,
+        object: usize,
+        key_count: usize,
+        example: &[KeysOperation],
+        needed: &[KeysOperation],
+    ) -> Finding {
+        // The adjusted start of a stale read can equal that of another operation.
+        let is_same = |entry: &Entry, other: &KeysOperation| {
+            (other.invoked, other.returned) == (entry.operation.invoked, entry.operation.returned)
+        };
         let involved = self.entries.iter().filter(|entry| {
             entry.object == object
-                && example.iter().any(|other| {
-                    // The adjusted start of a stale read can equal that of another operation.
-                    (other.invoked, other.returned)
-                        == (entry.operation.invoked, entry.operation.returned)
-                })
+                && example.iter().chain(needed).any(|other| is_same(entry, other))
         });
         let involved: Vec<&Entry> = involved.collect();
         // If the history is valid up to the final reads and they contradict it, acknowledged data
@@ -318,13 +375,18 @@ impl History {
         } else {
             ("linearizability", format!("object {object}: the history is not linearizable"))
         };
-        Violation {
+        let contradicts = |entry: &Entry| needed.iter().any(|other| is_same(entry, other));
+        let conflicts = involved.iter().filter(|entry| contradicts(entry));
+        let conflicts = conflicts.map(|entry| entry.conflict()).collect();
+        let line = |entry: &&Entry| marked(contradicts(entry), &describe(entry));
+        let violation = Violation {
             oracle,
             claim,
-            lines: involved.iter().map(|entry| describe(entry)).collect(),
+            lines: involved.iter().map(line).collect(),
             history: example.iter().map(print).collect(),
             known: involved.iter().filter_map(|entry| entry.known()).max(),
-        }
+        };
+        Finding { violation, object, conflicts }
     }
 
     /// Formats the last `count` entries for a failure report.
@@ -337,8 +399,7 @@ impl History {
 fn describe(entry: &Entry) -> String {
     let seconds = |ns: u64| ns as f64 / 1e9;
     let ended = entry.ended_ns.map_or("        ?".to_owned(), |ns| format!("{:>9.3}", seconds(ns)));
-    let line = print(&entry.operation);
-    let what = line.splitn(3, "  ").nth(2).unwrap_or_default();
+    let what = entry.text();
     let reason = entry.reason.as_deref().map_or(String::new(), |reason| format!("  ({reason})"));
     format!(
         "{:>9.3}..{ended}s  client {}  object {}  {what}{reason}",

@@ -4,14 +4,15 @@
 //! run stops at the cause and not at a symptom that a client sees later.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 use evenkeel_node::observe::{Fact, Observation};
 
-use crate::environment::fault::{NodeIndex, node_name};
+use self::names::{NodeNames, ShardName};
+use crate::environment::fault::NodeIndex;
 
+pub(crate) mod names;
 mod shard;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ pub struct Invariants {
     /// Incarnations that another member has recorded. Their promises and acks may have counted
     /// towards a quorum.
     known_members: BTreeSet<ReplicaId>,
+    pub(crate) names: NodeNames,
     observations: u64,
 }
 
@@ -135,7 +137,10 @@ impl Invariants {
         self.observations += 1;
         let shard = self.shards.entry(observation.shard).or_default();
         let replica = observation.replica;
-        shard.replicas.entry(replica).or_insert_with(|| Replica::new(node));
+        shard.replicas.entry(replica).or_insert_with(|| {
+            self.names.add(replica, node);
+            Replica::new(node)
+        });
         let result = match &observation.fact {
             Fact::Role { role, ballot } => shard.role(replica, role, *ballot),
             Fact::PromiseDurable(ballot) => shard.promise(replica, *ballot),
@@ -183,7 +188,7 @@ impl Invariants {
             | Fact::ExpiryNotLogged => Ok(()),
         };
         result.map_err(|violation| InvariantViolation {
-            claim: format!("shard {}: {}", Name(observation.shard), violation.claim),
+            claim: format!("shard {}: {}", ShardName(observation.shard), violation.claim),
             ..violation
         })
     }
@@ -282,12 +287,14 @@ impl Invariants {
         if last != Some(wanted) {
             return Err(format!(
                 "shard {}: the voters are {last:?}, expected {wanted:?}",
-                Name(number)
+                ShardName(number)
             ));
         }
         match shard.leaders.last_key_value() {
             Some((_, (leader, _))) if wanted.contains(*leader) => Ok(()),
-            other => Err(format!("shard {}: the leader {other:?} is not a voter", Name(number))),
+            other => {
+                Err(format!("shard {}: the leader {other:?} is not a voter", ShardName(number)))
+            }
         }
     }
 
@@ -318,7 +325,7 @@ impl Invariants {
     pub fn converged(&self) -> Result<(), String> {
         for (&number, shard) in &self.shards {
             let Some(voters) = shard.configurations.last_key_value() else {
-                return Err(format!("shard {}: the voters are unknown", Name(number)));
+                return Err(format!("shard {}: the voters are unknown", ShardName(number)));
             };
             let last = shard.committed.last().map(LogIndex).unwrap_or_default();
             for voter in &voters.1.voters {
@@ -327,7 +334,7 @@ impl Invariants {
                 if applied < last {
                     return Err(format!(
                         "shard {}: replica {} has applied {} of {}",
-                        Name(number),
+                        ShardName(number),
                         voter.0,
                         applied.0,
                         last.0
@@ -341,22 +348,18 @@ impl Invariants {
     /// Formats the state of all replicas as a table with a header line.
     pub fn table(&self) -> Vec<String> {
         let mut lines = vec![format!(
-            "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>9} {:>8}  state",
-            "shard", "node", "replica", "role", "promised", "committed", "applied"
+            "{:>9}  {:<8}  {:<10} {:>12} {:>9} {:>8}  state",
+            "shard", "node", "role", "promised", "committed", "applied"
         )];
         for (&number, shard) in &self.shards {
             for (id, replica) in &shard.replicas {
+                let Ballot { round, replica: proposer } = replica.promised;
                 lines.push(format!(
-                    "{:>9}  {:>7}  {:>8}  {:<10} {:>12} {:>9} {:>8}  {:016x}",
-                    Name(number).to_string(),
-                    node_name(replica.node),
-                    id.0 % 100_000_000,
+                    "{:>9}  {:<8}  {:<10} {:>12} {:>9} {:>8}  {:016x}",
+                    ShardName(number).to_string(),
+                    self.names.of(*id),
                     role_name(replica.role),
-                    format!(
-                        "{}/{}",
-                        replica.promised.round,
-                        replica.promised.replica.0 % 1_000_000
-                    ),
+                    format!("{round}/{}", self.names.of(proposer)),
                     replica.committed.0,
                     replica.applied.0,
                     replica.state,
@@ -374,18 +377,6 @@ fn role_name(role: Option<Role>) -> &'static str {
         Some(Role::Follower { leader: None }) => "leaderless",
         Some(Role::Candidate) => "candidate",
         Some(Role::Leader) => "leader",
-    }
-}
-
-/// Displays a consensus group as a shard name. Group 0 holds the placement map.
-struct Name(u32);
-
-impl fmt::Display for Name {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            0 => write!(formatter, "placement"),
-            number => write!(formatter, "{}", number - 1),
-        }
     }
 }
 

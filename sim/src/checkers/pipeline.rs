@@ -87,7 +87,7 @@ pub enum KeyCommand {
 }
 
 impl KeyCommand {
-    fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         *self != KeyCommand::Plain(Action::Get)
     }
 

@@ -1,15 +1,21 @@
 //! The failure report and the summary line of a run. A report shows, in order: the violation, the
-//! client operations, the faults, the nodes' last events, the replica states, and the command that
-//! reproduces it.
+//! client operations, the faults, the events around the violation, the replica states, and the
+//! command that reproduces it.
+//!
+//! **Invariant.** When a section is too long, marked lines are kept in preference to all others.
 
 use std::fmt;
 use std::process::Command;
 use std::time::Duration;
 
-/// Each section shows only its last this many lines.
+/// Each section shows at most this many lines.
 const LINE_COUNT_MAX: usize = 64;
-/// Each line is truncated to this many characters.
+/// The same limit for client operations, of which few besides the marked ones matter.
+const OPERATION_COUNT_MAX: usize = 24;
+/// The middle of a line is omitted beyond this many characters.
 const CHARACTER_COUNT_MAX: usize = 200;
+/// The first character of a line that is part of the contradiction.
+const MARK: char = '*';
 
 /// The report of a failed run.
 #[derive(Debug, Clone, Default)]
@@ -22,11 +28,11 @@ pub struct Failure {
     pub at_s: f64,
     /// The client operations involved, formatted with their times.
     pub ledger: Vec<String>,
-    /// The same operations in the `history_text` format.
+    /// The counterexample in the `history_text` format.
     pub history: Vec<String>,
     /// The faults so far, with virtual time.
     pub faults: Vec<String>,
-    /// The last events of the nodes involved.
+    /// The events around the violation.
     pub events: Vec<String>,
     /// One line per replica.
     pub replicas: Vec<String>,
@@ -41,38 +47,73 @@ pub struct Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(formatter, "{} ({}), at {:.3} s", self.claim, self.oracle, self.at_s)?;
-        section(formatter, "client operations", &self.ledger)?;
-        section(formatter, "the same operations, for testdata/histories", &self.history)?;
-        section(formatter, "faults", &self.faults)?;
-        section(formatter, "last events", &self.events)?;
-        section(formatter, "replicas", &self.replicas)?;
+        section(formatter, "client operations", &self.ledger, OPERATION_COUNT_MAX)?;
+        // A part of a history is of no use as a test. The timeline has all of it.
+        if self.history.len() <= LINE_COUNT_MAX {
+            let name = "the counterexample, for testdata/histories";
+            section(formatter, name, &self.history, LINE_COUNT_MAX)?;
+        }
+        section(formatter, "faults", &self.faults, LINE_COUNT_MAX)?;
+        section(formatter, "events around the violation", &self.events, LINE_COUNT_MAX)?;
+        section(formatter, "replicas", &self.replicas, LINE_COUNT_MAX)?;
         writeln!(formatter, "\n  seed    {}", self.seed)?;
         writeln!(formatter, "  commit  {}", self.commit)?;
         write!(formatter, "  replay  {}", self.command)
     }
 }
 
-fn section(formatter: &mut fmt::Formatter<'_>, name: &str, lines: &[String]) -> fmt::Result {
+/// Prefixes a line with the mark if it is part of the contradiction, and with a space otherwise.
+pub(crate) fn marked(is_marked: bool, line: &str) -> String {
+    format!("{} {line}", if is_marked { MARK } else { ' ' })
+}
+
+fn section(
+    formatter: &mut fmt::Formatter<'_>,
+    name: &str,
+    lines: &[String],
+    count_max: usize,
+) -> fmt::Result {
     if lines.is_empty() {
         return Ok(());
     }
-    writeln!(formatter, "\n  {name}")?;
-    let skipped = lines.len().saturating_sub(LINE_COUNT_MAX);
-    if skipped > 0 {
-        writeln!(formatter, "    ... {skipped} earlier lines omitted")?;
+    let has_marks = lines.iter().any(|line| line.starts_with(MARK));
+    writeln!(
+        formatter,
+        "\n  {name}{}",
+        if has_marks { " (* marks the contradiction)" } else { "" }
+    )?;
+    let mut next = 0;
+    for index in shown(lines, count_max).into_iter().chain([lines.len()]) {
+        if next < index {
+            writeln!(formatter, "    ... {} lines omitted", index - next)?;
+        }
+        lines.get(index).map_or(Ok(()), |line| writeln!(formatter, "    {}", shortened(line)))?;
+        next = index + 1;
     }
-    lines[skipped..].iter().try_for_each(|line| writeln!(formatter, "    {}", shortened(line)))
+    Ok(())
 }
 
-/// Collapses the padding in values and truncates the line.
+/// Returns the positions of the lines that are nearest to a marked line, or else to the end.
+fn shown(lines: &[String], count_max: usize) -> Vec<usize> {
+    let mut positions: Vec<usize> = (0..lines.len()).rev().collect();
+    let marks: Vec<usize> =
+        positions.iter().copied().filter(|&index| lines[index].starts_with(MARK)).collect();
+    positions.sort_by_cached_key(|index| marks.iter().map(|mark| mark.abs_diff(*index)).min());
+    positions.truncate(count_max);
+    positions.sort_unstable();
+    positions
+}
+
+/// Collapses the padding in values and omits the middle of a long line. The end stays, because
+/// values that are appended to differ there.
 fn shortened(line: &str) -> String {
-    let squeezed = |mut text: String, character: char| {
-        if !(character == '_' && text.ends_with('_')) {
-            text.push(character);
-        }
-        text
-    };
-    line.chars().fold(String::new(), squeezed).chars().take(CHARACTER_COUNT_MAX).collect()
+    let mut characters: Vec<char> = line.chars().collect();
+    characters.dedup_by(|one, other| *one == '_' && *other == '_');
+    if CHARACTER_COUNT_MAX < characters.len() {
+        let half = CHARACTER_COUNT_MAX / 2;
+        characters.splice(half..characters.len() - half, " ... ".chars());
+    }
+    characters.into_iter().collect()
 }
 
 /// The statistics of a run, printed as its summary line.
@@ -188,5 +229,30 @@ mod tests {
             from += found.unwrap_or_else(|| panic!("`{part}` is missing or too early in\n{text}"));
         }
         assert!(!text.contains("histories"), "empty parts are left out");
+    }
+
+    #[test]
+    fn a_long_section_keeps_its_marked_lines_and_their_neighbours() {
+        let ledger =
+            (0..1_000).map(|index| marked([10, 900].contains(&index), &format!("op{index}")));
+        let text = Failure { ledger: ledger.collect(), ..Failure::default() }.to_string();
+        for part in ["(* marks", "op9\n    * op10\n      op11\n", "* op900\n", "lines omitted"] {
+            assert!(text.contains(part), "`{part}` is missing in\n{text}");
+        }
+        assert_eq!(text.matches("  op").count() + 2, OPERATION_COUNT_MAX, "{text}");
+    }
+
+    #[test]
+    fn a_long_section_without_marks_keeps_its_last_lines() {
+        let faults = (0..100).map(|index| format!("fault{index}")).collect();
+        let text = Failure { faults, ..Failure::default() }.to_string();
+        assert!(text.contains("faults\n    ... 36 lines omitted\n    fault36\n"), "{text}");
+    }
+
+    #[test]
+    fn a_long_line_keeps_its_beginning_and_its_end() {
+        let line = shortened(&format!("get x_____ -> {}last.", "c1n1.".repeat(100)));
+        assert!(line.starts_with("get x_ -> c1n1.") && line.ends_with("c1n1.last."), "{line}");
+        assert_eq!(line.len(), CHARACTER_COUNT_MAX + " ... ".len());
     }
 }

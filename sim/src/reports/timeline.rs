@@ -100,6 +100,7 @@ pub fn data(run: &Run<'_>) -> Value {
             "ledger": failure.ledger,
             "history": failure.history,
             "faults": failure.faults,
+            "events": failure.events,
             "replicas": failure.replicas,
             "commit": failure.commit,
         })),

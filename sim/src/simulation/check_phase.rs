@@ -10,6 +10,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use super::{Host, World, world};
+use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{full_device, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
@@ -143,8 +144,8 @@ async fn check_rejoin_deposes_nobody(world: &Rc<World>) {
     for (shard, (leader, ballot)) in before {
         if leader != away && after.get(&shard) != Some(&(leader, ballot)) {
             let claim = format!(
-                "group {shard}: {} led in {ballot:?} and was deposed by {}, which had been \
-                 isolated",
+                "shard {}: {} led in {ballot:?} and was deposed by {}, which had been isolated",
+                ShardName(shard),
                 super::host_name(leader),
                 super::host_name(away),
             );
@@ -290,9 +291,10 @@ pub(super) fn verify(world: &World) {
     if world.canary {
         world.history.borrow_mut().falsify();
     }
-    let verdict = world.history.borrow().verify(world.plan.objects.len(), KEY_COUNT, world.briefly);
-    if let Err(violation) = verdict {
-        world.known.set(violation.known);
-        world.fail_with(violation.oracle, violation.claim, violation.lines, violation.history);
+    let verdict =
+        world.history.borrow().examine(world.plan.objects.len(), KEY_COUNT, world.briefly);
+    if let Err(finding) = verdict {
+        world.known.set(finding.violation.known);
+        world.fail_history(*finding);
     }
 }

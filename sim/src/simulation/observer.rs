@@ -2,14 +2,16 @@
 
 use std::fmt;
 
-use evenkeel_core::consensus::{Ballot, ReplicaId, Role};
+use evenkeel_core::consensus::{Ballot, LogIndex, ReplicaId};
 use evenkeel_node::observe::{Fact, Observation};
 use evenkeel_runtime::simulated::record::{CompactDetail, record, record_compact};
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use super::{host_name, world};
+use crate::checkers::invariants::names::ShardName;
 use crate::environment::{hosts, lost_flush};
 use crate::reports::coverage::Kind;
+use crate::reports::events::FactText;
 use crate::workloads::expiry;
 
 /// Records an observation and checks it.
@@ -19,6 +21,9 @@ pub(super) fn observe(observation: Observation) {
     let node = world.hosts.iter().position(|host| host.id.get() == Some(&id));
     let Some(node) = node else { return };
     note(id, &observation);
+    if !world.briefly {
+        world.events.borrow_mut().add_observation(simulated::now_ns(), observation.clone());
+    }
     let host = &world.hosts[node];
     let is_expected = || !host.drive.is_fault_free() && !host.is_scrubbed.get();
     if observation.fact == Fact::ValueDamaged && !is_expected() {
@@ -27,11 +32,11 @@ pub(super) fn observe(observation: Observation) {
             false => "its disk has had no fault",
         };
         let claim = format!(
-            "{} reports a corrupt value in group {}, although {why}",
+            "{} reports a corrupt value in shard {}, although {why}",
             host_name(node),
-            observation.shard
+            ShardName(observation.shard)
         );
-        world.fail("damage", claim, Vec::new());
+        world.fail_observation("damage", claim);
     }
     if observation.fact == Fact::LogDamaged {
         hosts::verify_damage_report(&world, node, "it is repairing its log from its peers");
@@ -48,7 +53,7 @@ pub(super) fn observe(observation: Observation) {
     }
     let result = world.invariants.borrow_mut().note(node, &observation);
     if let Err(violation) = result {
-        world.fail(violation.invariant, violation.claim, Vec::new());
+        world.fail_observation(violation.invariant, violation.claim);
     }
 }
 
@@ -97,14 +102,15 @@ const SERVES: &str = "serves";
 
 fn format_brief(brief: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
     let [shard, replica, index, round, proposer, digest] = brief.numbers;
-    let ballot = Short(Ballot { round, replica: ReplicaId(proposer) });
-    write!(formatter, "group {shard} replica {replica} ")?;
-    match brief.word {
-        ACCEPTS => write!(formatter, "index {index} in {ballot} is {digest:x}"),
-        COMMITS => write!(formatter, "index {index} is {digest:x}"),
-        APPLIES => write!(formatter, "index {index} gives {digest:x}"),
-        _ => write!(formatter, "serves in {ballot}"),
-    }
+    let (slot, ballot) = (LogIndex(index), Ballot { round, replica: ReplicaId(proposer) });
+    let fact = match brief.word {
+        ACCEPTS => Fact::AcceptDurable { slot, ballot, digest },
+        COMMITS => Fact::Chosen { slot, digest },
+        APPLIES => Fact::Applied { slot, state: digest },
+        _ => Fact::LeaseServed { ballot },
+    };
+    let observation = Observation { replica: ReplicaId(replica), shard: shard as u32, fact };
+    write!(formatter, "{}", ObservationText(&observation))
 }
 
 /// Formats an observation as text.
@@ -113,37 +119,6 @@ struct ObservationText<'a>(&'a Observation);
 impl fmt::Display for ObservationText<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Observation { replica, shard, fact } = self.0;
-        write!(formatter, "group {shard} replica {} ", replica.0)?;
-        match fact {
-            Fact::Role { role, ballot } => {
-                let (action, leader_id) = match role {
-                    Role::Leader => ("leads", None),
-                    Role::Candidate => ("requests votes", None),
-                    Role::Follower { leader: None } => ("has no leader", None),
-                    Role::Follower { leader: Some(leader) } => ("follows", Some(leader.0)),
-                };
-                formatter.write_str(action)?;
-                leader_id.map_or(Ok(()), |leader_id| write!(formatter, " {leader_id}"))?;
-                write!(formatter, " in {}", Short(*ballot))
-            }
-            Fact::PromiseDurable(ballot) => write!(formatter, "promised {}", Short(*ballot)),
-            Fact::Restarted { applied, state, promised } => {
-                let promised = Short(*promised);
-                write!(formatter, "up to index {} at {state:x}, promised {promised}", applied.0)
-            }
-            Fact::Voters { slot: index, voters } => {
-                write!(formatter, "voters are {voters:?} since index {}", index.0)
-            }
-            Fact::Met(other) => write!(formatter, "met {}", other.0),
-            other => write!(formatter, "{other:?}"),
-        }
-    }
-}
-
-struct Short(Ballot);
-
-impl fmt::Display for Short {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", self.0.round, self.0.replica.0)
+        write!(formatter, "shard {} replica {} {}", ShardName(*shard), replica.0, FactText(fact))
     }
 }

@@ -191,7 +191,8 @@ fn answers(world: &World, contents: &Contents, object: usize) -> Vec<Answer> {
     (0..KEY_COUNT).map(|key| Answer::Holds(value(key).map(text))).collect()
 }
 
-fn shard_of(world: &World, object: usize) -> u16 {
+/// Returns the shard that holds an object.
+pub(crate) fn shard_of(world: &World, object: usize) -> u16 {
     shard_of_key(world, &name(world, object, 0))
 }
 

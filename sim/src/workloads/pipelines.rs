@@ -15,6 +15,7 @@ use crate::checkers::history::Outcome;
 use crate::checkers::pipeline::{KeyCommand, PipelinedCommand, Pipeliner, short};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
+use crate::reports::failure::marked;
 use crate::simulation::{World, host_name};
 
 /// The prefix of all keys of this workload.
@@ -136,12 +137,21 @@ async fn ask(
     for (number, ((key, key_command), outcome)) in key_commands.iter().zip(&outcomes).enumerate() {
         if let Err(wrong) = client.check_reply(*key, key_command, outcome) {
             let claim = format!("command {} of a pipeline returned {wrong}", number + 1);
-            let line = |((key, key_command), outcome): (&(usize, KeyCommand), &Outcome)| {
-                format!("key {key}  {}  ->  {}", short(key_command), short(outcome))
-            };
-            let lines = key_commands.iter().zip(&outcomes).map(line).collect();
+            let lines = describe(&key_commands, &outcomes, number);
             world.fail("pipelines", claim, lines);
         }
     }
     if is_closed { Vec::new() } else { outcomes }
+}
+
+/// Formats a pipeline for a failure report. The command at `wrong` is marked, and so is the last
+/// write to its key before it.
+fn describe(commands: &[(usize, KeyCommand)], outcomes: &[Outcome], wrong: usize) -> Vec<String> {
+    let wrong_key = commands[wrong].0;
+    let write = commands[..wrong].iter().rposition(|(key, one)| *key == wrong_key && one.writes());
+    let line = |(index, ((key, command), outcome)): (usize, (&(usize, KeyCommand), &Outcome))| {
+        let line = format!("key {key}  {}  ->  {}", short(command), short(outcome));
+        marked(index == wrong || Some(index) == write, &line)
+    };
+    commands.iter().zip(outcomes).enumerate().map(line).collect()
 }

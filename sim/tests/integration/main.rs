@@ -2,6 +2,7 @@
 //! as `cargo sim` builds it.
 #![cfg(not(madsim))]
 
+mod reports;
 mod seeds;
 mod simulator;
 mod tools;

@@ -8,8 +8,9 @@
 
 use std::collections::HashMap;
 
-use super::{Entry, History, Violation, describe};
+use super::{Entry, Finding, History, Violation, describe};
 use crate::checkers::model::{Action, Answer};
+use crate::reports::failure::marked;
 
 /// An object and one of its keys.
 type KeyId = (usize, usize);
@@ -36,7 +37,7 @@ struct Writes<'a> {
 }
 
 impl History {
-    pub(super) fn check_sessions(&self) -> Result<(), Violation> {
+    pub(super) fn check_sessions(&self) -> Result<(), Box<Finding>> {
         if self.entries.iter().all(|entry| entry.staleness_ns == 0) {
             return Ok(());
         }
@@ -60,19 +61,31 @@ impl History {
                     continue;
                 };
                 if let Some(contradicted) = writes.contradiction(key_id, state, last) {
-                    let claim = format!(
-                        "object {}: client {} read a state older than one that it had already seen",
-                        entry.object, entry.operation.client
-                    );
-                    let mut lines = [contradicted, previous, entry].map(describe).to_vec();
-                    lines.dedup();
-                    let (history, known) = (Vec::new(), entry.known());
-                    return Err(Violation { oracle: "sessions", claim, lines, history, known });
+                    return Err(Box::new(finding([contradicted, previous, entry])));
                 }
             }
         }
         Ok(())
     }
+}
+
+/// Describes a read, the last of `entries`, that returned an older state than the other two show.
+fn finding(entries: [&Entry; 3]) -> Finding {
+    let read = entries[2];
+    let mut entries = entries.to_vec();
+    entries.dedup_by(|one, other| std::ptr::eq(*one, *other));
+    let violation = Violation {
+        oracle: "sessions",
+        claim: format!(
+            "object {}: client {} read a state older than one that it had already seen",
+            read.object, read.operation.client
+        ),
+        lines: entries.iter().map(|entry| marked(true, &describe(entry))).collect(),
+        history: Vec::new(),
+        known: read.known(),
+    };
+    let conflicts = entries.iter().map(|entry| entry.conflict()).collect();
+    Finding { violation, object: read.object, conflicts }
 }
 
 impl<'a> Writes<'a> {

@@ -31,6 +31,40 @@ fn a_wrong_final_read_is_a_durability_violation() {
     }
 }
 
+/// Returns the marked lines of the violation, without their times.
+fn marked_operations(history: &History) -> Vec<String> {
+    let finding = history.examine(1, 1, false).unwrap_err();
+    let marked = finding.violation.lines.iter().filter(|line| line.starts_with('*'));
+    let marked: Vec<String> =
+        marked.map(|line| line.split_once("object 0  ").unwrap().1.to_owned()).collect();
+    assert!(finding.conflicts.iter().map(|conflict| &conflict.text).eq(&marked), "{finding:#?}");
+    marked
+}
+
+/// A counterexample cannot drop increments, because each one explains the answer of the next.
+#[test]
+fn a_stale_read_and_the_first_write_that_it_missed_are_marked() {
+    let mut history = History::default();
+    (1..=20).for_each(|sum| answered(&mut history, Action::Increment(1), Answer::Number(sum)));
+    answered(&mut history, Action::Get, holds("18"));
+    assert_eq!(history.verify(1, 1, false).unwrap_err().lines.len(), 21);
+    assert_eq!(marked_operations(&history), ["incr x 1 -> 19", "get x -> 18"]);
+}
+
+/// The last append is too long, as if an earlier one had been applied twice. The counterexample may
+/// lack the first write, but the deletion that this write explains must not be marked.
+#[test]
+fn an_answer_that_nothing_explains_is_marked_with_the_last_writes() {
+    let mut history = History::default();
+    answered(&mut history, Action::Set("first.".into()), Answer::Done);
+    answered(&mut history, Action::Delete, Answer::Happened(true));
+    for (text, size) in ["a.", "b.", "c.", "d.", "e.", "f."].into_iter().zip([2, 4, 6, 8, 10, 14]) {
+        answered(&mut history, Action::Append(text.into()), Answer::Size(size));
+    }
+    let wanted = ["b. -> 4", "c. -> 6", "d. -> 8", "e. -> 10", "f. -> 14"];
+    assert_eq!(marked_operations(&history), wanted.map(|rest| format!("append x {rest}")));
+}
+
 /// Covers the sorting and the search algorithm, each with and without `briefly`.
 #[test]
 fn a_violation_reports_when_it_became_visible() {

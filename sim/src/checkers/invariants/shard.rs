@@ -30,7 +30,7 @@ impl Shard {
         }
         let (leader, led) = *self.leaders.entry(ballot).or_insert((id, process_run));
         if leader != id {
-            let claim = format!("replicas {} and {} lead in ballot {ballot:?}", leader.0, id.0);
+            let claim = format!("replica {} and replica {} lead in {ballot:?}", leader.0, id.0);
             return violation("one-leader-per-ballot", claim);
         }
         if led != process_run {
@@ -172,10 +172,15 @@ impl Shard {
         if needed.iter().flatten().all(|voters| is_quorum(voters)) {
             return Ok(());
         }
+        let describe = |Acceptance { voter, ballot, digest }: &Acceptance| {
+            format!("replica {} in {ballot:?} as {digest:016x}", voter.0)
+        };
         let claim = format!(
             "replica {} reports index {} committed as {digest:016x}, but the durable acceptances \
-             are {:?}",
-            id.0, index.0, accepted
+             are [{}]",
+            id.0,
+            index.0,
+            accepted.iter().map(describe).collect::<Vec<_>>().join(", ")
         );
         violation("chosen-on-a-quorum-of-disks", claim)
     }

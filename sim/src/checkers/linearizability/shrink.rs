@@ -107,7 +107,10 @@ pub(crate) fn first_broken<S: Subject>(
 }
 
 /// Returns the history as it was known at `end`, without later invocations and answers.
-fn until<I: Clone, O: Clone>(history: &[Operation<I, O>], end: u64) -> Vec<Operation<I, O>> {
+pub(crate) fn until<I: Clone, O: Clone>(
+    history: &[Operation<I, O>],
+    end: u64,
+) -> Vec<Operation<I, O>> {
     let begun = history.iter().filter(|operation| operation.invoked < end).cloned();
     begun
         .map(|mut operation| {

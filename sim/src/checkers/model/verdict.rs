@@ -1,18 +1,24 @@
 //! Checks the history of one object and produces a small counterexample.
 
+use std::cmp::Reverse;
 use std::hash::BuildHasher as _;
 
 use super::compile::{SearchResult, compile};
 use super::evidence::{Token, answered, seen, tokens, written};
 use super::{Action, Answer, Keys, Step};
 use crate::checkers::history_text::KeysOperation;
-use crate::checkers::linearizability::shrink::{Names, Subject, first_broken, shrink};
+use crate::checkers::linearizability::shrink::{Names, Subject, first_broken, shrink, until};
 use crate::checkers::linearizability::{Found, Model, STEPS_MAX, Verdict, decide};
 
 /// Budget for shrinking a counterexample, in search steps and in operations examined. When it runs
 /// out, the counterexample is only less minimal.
 const SHRINK_STEPS_MAX: u64 = 4_000_000;
 const SHRINK_OPERATIONS_MAX: u64 = 4_000_000;
+/// Budget of `contradicting`: the answers that it examines, and the search steps for each.
+const WITHDRAWAL_COUNT_MAX: usize = 64;
+const WITHDRAWAL_STEPS_MAX: u64 = 200_000;
+/// With more writes of unknown outcome, some order of them explains almost any answer by chance.
+const WITHDRAWN_WRITE_COUNT_MAX: usize = 4;
 /// Processing this many bytes of values costs about as much as one operation.
 const TEXT_SIZE: u64 = 16;
 
@@ -50,6 +56,53 @@ pub fn verify_brief(
             Verdict::Broken(few.into_iter().filter(is_last).collect())
         }
     }
+}
+
+/// Returns the operations of a non-linearizable history that contradict each other.
+///
+/// The first is the one whose answer made the violation visible. Earlier answers on its keys are
+/// then withdrawn, from the newest to the oldest. One that the violation depends on is part of the
+/// result, and any other stays withdrawn. If it depends on none of the last few writes, the answer
+/// fits none of them, and they are the result.
+///
+/// This needs the whole history. A counterexample can have contradictions of its own, if shrinking
+/// has removed a write that explained a length or a deletion.
+pub(crate) fn contradicting(key_count: usize, history: &[KeysOperation]) -> Vec<KeysOperation> {
+    let Verdict::Broken(mut needed) = verify_brief(key_count, history) else { return Vec::new() };
+    let Some((end, steps)) =
+        needed.last().and_then(|last| Some((last.returned?, last.input.clone())))
+    else {
+        return needed;
+    };
+    let mut prefix = until(history, end);
+    let is_candidate = |operation: &KeysOperation| {
+        operation.returned.is_some_and(|returned| returned < end)
+            && operation.input.iter().any(|(key, _)| steps.iter().any(|(other, _)| key == other))
+    };
+    let mut candidates: Vec<usize> =
+        (0..prefix.len()).filter(|&index| is_candidate(&prefix[index])).collect();
+    candidates.sort_by_key(|&index| Reverse(prefix[index].returned));
+    let mut withdrawn_writes = Vec::new();
+    for index in candidates.into_iter().take(WITHDRAWAL_COUNT_MAX) {
+        let operation = prefix[index].clone();
+        (prefix[index].returned, prefix[index].output) = (None, None);
+        let is_write = !answered(&operation).all(|(step, answer)| is_read(&step.1, answer));
+        match search(key_count, &prefix, WITHDRAWAL_STEPS_MAX) {
+            SearchResult::Nothing(..) => withdrawn_writes.extend(is_write.then_some(operation)),
+            SearchResult::Order => {
+                prefix[index] = operation.clone();
+                needed.push(operation);
+            }
+            SearchResult::GaveUp => break,
+        }
+        if withdrawn_writes.len() == WITHDRAWN_WRITE_COUNT_MAX {
+            break;
+        }
+    }
+    if needed.len() == 1 {
+        needed.extend(withdrawn_writes);
+    }
+    needed
 }
 
 /// Returns true if the history is certainly linearizable.

@@ -1,0 +1,58 @@
+//! Tests that the failure reports of planted bugs point at their cause.
+
+use crate::seeds::run;
+use crate::simulator::value;
+
+/// Returns the report of the first seed in which `oracle` detects the bug, up to its seed line.
+fn report(scenario: &str, bug: &str, oracle: &str) -> String {
+    let output = |seed: u32| run(&[&seed.to_string(), "--scenario", scenario, "--planted", bug]).1;
+    let text = (1..=8).map(output).find(|text| value(text, "oracle") == oracle);
+    let text = text.unwrap_or_else(|| panic!("eight seeds do not find {bug} with {oracle}"));
+    let report = text.split_once("\n  seed ").expect("a report names its seed").0;
+    let is_replica_id = |word: &str| 16 < word.len() && word.parse::<u64>().is_ok();
+    assert!(!report.split(|c: char| !c.is_alphanumeric()).any(is_replica_id), "{report}");
+    assert!(!report.contains("group") && !report.contains("Ballot {"), "{report}");
+    report.to_owned()
+}
+
+/// Returns the lines of the section whose title begins with `title`.
+fn section<'a>(report: &'a str, title: &str) -> Vec<&'a str> {
+    let lines = report.lines().map(str::trim).skip_while(|line| !line.starts_with(title));
+    lines.skip(1).take_while(|line| !line.is_empty()).collect()
+}
+
+fn marked<'a>(lines: &[&'a str]) -> Vec<&'a str> {
+    lines.iter().copied().filter(|line| line.starts_with('*')).collect()
+}
+
+/// The history is checked many seconds after the stale read.
+#[test]
+fn a_stale_read_is_shown_with_the_write_that_it_missed_and_the_events_of_that_time() {
+    let report = report("fresh-replicas", "node/replica-asks-nobody", "linearizability");
+    let operations = marked(&section(&report, "client operations"));
+    assert!((2..=6).contains(&operations.len()), "{report}");
+    assert!(operations.iter().any(|line| line.contains("  get ")), "{report}");
+
+    let events = section(&report, "events around the violation");
+    assert_eq!(marked(&events).len(), 2 * operations.len(), "a request and a reply each: {report}");
+    assert!(marked(&events)[0].contains(" sends to node-"), "{report}");
+    assert!(events[events.len() - 1].starts_with('*'), "nothing later is shown: {report}");
+    for event in ["shard 0  leads in ballot ", "shard 0  commits index "] {
+        assert!(events.iter().any(|line| line.contains(event)), "no `{event}` in {report}");
+    }
+}
+
+#[test]
+fn an_expired_lease_is_shown_with_the_partition_and_the_election_before_it() {
+    let report = report("leader-cut-off", "node/lease-not-checked", "one-lease-at-a-time");
+    let claim: Vec<&str> = report.lines().next().unwrap().split(' ').collect();
+    let nodes: Vec<&str> = claim.into_iter().filter(|word| word.starts_with("node-")).collect();
+    let [deposed, successor] = nodes[..] else { panic!("the claim names two nodes: {report}") };
+
+    let events = section(&report, "events around the violation");
+    let last = |text: &str| events.iter().rposition(|line| line.contains(text)).expect(&report);
+    let served = last(&format!("{deposed}    shard 0  serves a read on its lease"));
+    let elected = last(&format!("{successor}    shard 0  leads"));
+    assert!(last("isolate the leader") < elected && elected < served, "{report}");
+    assert_eq!(marked(&events), [events[served]], "{report}");
+}
