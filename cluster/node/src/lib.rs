@@ -9,7 +9,7 @@
 //! | `health` | conditions that need an operator, reports between peers |
 //! | `cluster` | bootstrap, membership, admin commands |
 //! | `recovery` | log replay, lazy loading, log repair, export |
-//! | `router` | dispatch by keyspace and shard, retries, forwarded requests |
+//! | `router` | dispatch by shard, retries, forwarded requests |
 //! | `maintenance` | checkpoints, compaction, scrubbing |
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
 //! | `replication` | consensus groups: driver, leader, follower reads, expiry |
@@ -17,7 +17,7 @@
 //! | `placement` | the placement map and the known members |
 //! | `transport` | connections to peers, request forwarding |
 //! | `state_machine` | applying entries, client sessions, views of the keys |
-//! | `storage` | the log and the store, disk quota, key spilling |
+//! | `storage` | the log and the stores, disk quota, key spilling |
 //! | `command`, `pipeline`, `encoding` | command evaluation, pipeline order, entry formats; no I/O |
 //! | `diagnostics` | counters and the simulator's hooks |
 //!
