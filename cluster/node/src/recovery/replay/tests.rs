@@ -1,6 +1,9 @@
 use evenkeel_core::consensus::{Consensus, Effect, Input, Message, Micros};
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
+use evenkeel_core::placement::catalog::{
+    CatalogCommand, Change, KeyspaceOptions, VERSION_SUPPORTED, plan,
+};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
@@ -8,6 +11,7 @@ use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
 
 use super::*;
 use crate::encoding::entry::{Conditions, RequestId};
+use crate::state_machine::KeyspacesRecord;
 use crate::state_machine::meta_record::part_size;
 
 const SHARD_COUNT: u32 = 1;
@@ -224,4 +228,51 @@ fn group_without_records_waits_out_the_lease() {
     };
     assert!(!grants_at(Micros(timing.lease.0 - 1)));
     assert!(grants_at(timing.lease));
+}
+
+/// Returns a map of one node with the Paxos keyspace `a`, and that keyspace's only group.
+fn map_with_keyspace() -> (PlacementMap, u32) {
+    let map = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT));
+    let (mut map, mut options) = (map.unwrap(), KeyspaceOptions::default());
+    options.shards = Some(1);
+    let entry = plan::create(&map, "a", Mode::Paxos, &options).unwrap();
+    let group = Shards::of(&entry).groups().start;
+    let command = CatalogCommand { at_epoch: map.epoch(), change: Change::Create(entry) };
+    map.apply_to_catalog(&command).unwrap();
+    (map, group)
+}
+
+/// The map came from a peer, so only the keyspaces record shows that the keyspace is not dropped.
+#[test]
+fn keyspace_that_was_opened_during_log_repair_is_still_fenced_after_a_restart() {
+    let ((map, group), mut store) = (map_with_keyspace(), store());
+    let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
+    let keyspaces = vec![OpenedKeyspace::of(map.catalog().named("a").unwrap(), Start::Lost)];
+    let older = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT)).unwrap();
+    for record in [
+        MetaRecord::Bootstrap { is_initial_member: true, map: older.encode() },
+        MetaRecord::Keyspaces(KeyspacesRecord { map: map.encode(), keyspaces }),
+    ] {
+        recovery.record(&Record { stream: PLACEMENT_GROUP, ..state(&record.encode()) }, LOG);
+    }
+    recovery.discard_dropped();
+    assert_eq!(recovery.unreadable_record, None);
+    assert_eq!(recovery.groups[&group].machine.discarded_upto, fencing::UNKNOWN_LOSS);
+}
+
+#[test]
+fn committed_map_command_of_a_later_release_stops_the_start() {
+    let raise = |version| CatalogCommand { at_epoch: 2, change: Change::RaiseVersion(version) };
+    let (known, later) = (raise(VERSION_SUPPORTED).encode(), raise(VERSION_SUPPORTED + 1).encode());
+    let rejected_by_every_release = vec![1, 4];
+    let cases =
+        [(known, true), (rejected_by_every_release, true), (later, false), (vec![9], false)];
+    for (command, is_readable) in cases {
+        let (mut store, payload) = (store(), entry::placement(&command));
+        let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
+        recovery.map = Some(map_with_keyspace().0);
+        let (kind, stream) = (RecordKind::Entry, PLACEMENT_GROUP);
+        recovery.record(&Record { kind, stream, position: 1, commit: 1, ..state(&payload) }, LOG);
+        assert_eq!(recovery.unreadable_record.is_none(), is_readable, "{command:?}");
+    }
 }
