@@ -81,6 +81,19 @@ fn parses_set_options_like_redis() {
 }
 
 #[test]
+fn the_last_value_of_a_repeated_option_counts() {
+    let expiry = Expiry::At(Deadline::InMs(2_000));
+    let options = SetOptions { expiry, get: true, condition: None };
+    assert_parses("SET k v EX 0 GET ex 2", Command::Set { key: KEY, value: b"v", options });
+    assert_parses("GETEX k EX 1 ex 2", Command::GetEx { key: KEY, expiry });
+    assert_parses("GETEX k PERSIST PERSIST", Command::GetEx { key: KEY, expiry: Expiry::Clear });
+    assert_parses("MEMORY USAGE k SAMPLES 0 SAMPLES 5", Command::MemoryUsage { key: KEY });
+    for line in ["SET k v EX 1 EX", "GETEX k EX 1 EX", "MEMORY USAGE k SAMPLES 0 SAMPLES"] {
+        assert_error(line, "ERR syntax error");
+    }
+}
+
+#[test]
 fn parses_string_commands() {
     assert_parses("gEt k", Command::Get { key: KEY });
     assert_parses("GET \"\"", Command::Get { key: b"" });

@@ -183,12 +183,11 @@ fn flush_command<'a>(args: Args<'a>, command: Command<'a>) -> Result<Command<'a>
 }
 
 fn memory_usage<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
-    match (args.count(), args.list(3).get(0)) {
-        (3, _) => (),
-        (5, Some(arg)) if is_keyword(arg, "samples") => {
-            args.integer(4)?;
+    for index in (3..args.count()).step_by(2) {
+        if !is_keyword(args.arg(index)?, "samples") || args.count() == index + 1 {
+            return Err(CommandError::Syntax);
         }
-        _ => return Err(CommandError::Syntax),
+        args.integer(index + 1)?;
     }
     Ok(Command::MemoryUsage { key: args.key(2)? })
 }

@@ -108,7 +108,7 @@ fn expiry_option(args: Args<'_>, index: usize) -> Result<Option<Deadline>, Comma
 #[inline]
 fn set_options(args: Args<'_>) -> Result<SetOptions, CommandError> {
     let mut options = SetOptions::default();
-    let mut index = 3;
+    let (mut index, mut expiry_index) = (3, None);
     while index < args.count() {
         let arg = args.arg(index)?;
         if is_keyword(arg, "nx") && options.condition.is_none_or(|old| old == SetCondition::Absent)
@@ -120,27 +120,40 @@ fn set_options(args: Args<'_>) -> Result<SetOptions, CommandError> {
             options.condition = Some(SetCondition::Present);
         } else if is_keyword(arg, "get") {
             options.get = true;
-        } else if is_keyword(arg, "keepttl") && !matches!(options.expiry, Expiry::At(_)) {
+        } else if is_keyword(arg, "keepttl") && expiry_index.is_none() {
             options.expiry = Expiry::Keep;
-        } else if options.expiry == Expiry::Clear {
-            let deadline = expiry_option(args, index)?.ok_or(CommandError::Syntax)?;
-            options.expiry = Expiry::At(deadline);
+        } else if options.expiry == Expiry::Clear && is_first_or_repeated(args, arg, expiry_index) {
+            expiry_index = Some(index);
             index += 1;
         } else {
             return Err(CommandError::Syntax);
         }
         index += 1;
     }
+    if let Some(index) = expiry_index {
+        options.expiry = Expiry::At(expiry_option(args, index)?.ok_or(CommandError::Syntax)?);
+    }
     Ok(options)
 }
 
+/// Returns whether `option` is the first expiry option or repeats the one at `earlier`. As in Redis,
+/// only the last value of a repeated option is parsed.
+fn is_first_or_repeated(args: Args<'_>, option: &[u8], earlier: Option<usize>) -> bool {
+    earlier.is_none_or(|index| args.arg(index).is_ok_and(|arg| arg.eq_ignore_ascii_case(option)))
+}
+
 fn getex_expiry(args: Args<'_>) -> Result<Expiry, CommandError> {
-    match args.count() {
-        2 => Ok(Expiry::Keep),
-        3 if is_keyword(args.arg(2)?, "persist") => Ok(Expiry::Clear),
-        4 => expiry_option(args, 2)?.map(Expiry::At).ok_or(CommandError::Syntax),
-        _ => Err(CommandError::Syntax),
+    let (count, options) = (args.count(), args.list(2));
+    let Some(first) = options.get(0) else { return Ok(Expiry::Keep) };
+    if options.iter().all(|arg| is_keyword(arg, "persist")) {
+        return Ok(Expiry::Clear);
     }
+    // As in `SET`, the option may be repeated, and its last value counts.
+    let is_one_option = options.iter().step_by(2).all(|arg| arg.eq_ignore_ascii_case(first));
+    if !is_one_option || !count.is_multiple_of(2) {
+        return Err(CommandError::Syntax);
+    }
+    expiry_option(args, count - 2)?.map(Expiry::At).ok_or(CommandError::Syntax)
 }
 
 fn pairs<'a>(args: Args<'a>) -> Result<crate::arguments::Pairs<'a>, CommandError> {
