@@ -1,8 +1,8 @@
 //! Black-box tests that drive the `evenkeel` binary through sockets, signals and real clients.
 //!
-//! No Evenkeel crate is linked in. The tests have their own small RESP client, so that a codec bug
-//! cannot cancel itself out. Only one cluster runs at a time, because more would overload a
-//! two-core machine. Each has its own directory and loopback ports.
+//! The tests use no product code except the command table. They have their own small RESP client,
+//! so that a codec bug cannot cancel itself out. Only one cluster runs at a time, because more would
+//! overload a two-core machine. Each has its own directory and loopback ports.
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 #![expect(clippy::disallowed_methods, reason = "these tests wait for real processes in real time")]
@@ -15,6 +15,7 @@ mod commands;
 mod configuration;
 mod contention;
 mod crash;
+mod differential;
 mod disk_full;
 mod disk_tier;
 mod encryption;

@@ -77,9 +77,10 @@ impl Resp {
     }
 
     fn line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        self.reader.read_line(&mut line)?;
-        match line.strip_suffix("\r\n") {
+        let mut line = Vec::new();
+        self.reader.read_until(b'\n', &mut line)?;
+        // An error of Redis may repeat a binary argument.
+        match String::from_utf8_lossy(&line).strip_suffix("\r\n") {
             Some(line) => Ok(line.to_owned()),
             None => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
         }

@@ -15,11 +15,11 @@ use crate::cluster::Cluster;
 const SCRIPTS: &str = "clients";
 
 /// Reports a skipped test. Writes directly to stderr to bypass the test runner's output capture.
-fn skipped(what: &str, why: &str) {
+pub(crate) fn skipped(what: &str, why: &str) {
     std::io::stderr().write_all(format!("skipped: {what}: {why}\n").as_bytes()).unwrap();
 }
 
-fn works(command: &mut Command) -> bool {
+pub(crate) fn works(command: &mut Command) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }
 

@@ -1,0 +1,174 @@
+//! The syntax and the semantics of the data commands. Each family has a file with a `MODELS` list.
+//!
+//! **Invariant.** Every data command in the command table has a model; a test checks this.
+
+use evenkeel_wire::table::{self, CommandInfo, FLAG_READONLY, FLAG_WRITE, Group};
+
+use crate::Difference;
+use crate::reply::Expected;
+use crate::state::{Choices, Evaluation, State};
+
+mod expiry;
+mod glob;
+mod keys;
+mod keyspace;
+mod strings;
+pub(crate) mod transactions;
+
+const FAMILIES: &[&[Model]] =
+    &[strings::MODELS, keys::MODELS, expiry::MODELS, keyspace::MODELS, transactions::MODELS];
+
+/// The model of one command.
+pub(crate) struct Model {
+    /// The name in the command table.
+    pub(crate) name: &'static str,
+    /// The required arguments, as placeholders of `generator::arguments`. A trailing `...` repeats
+    /// the whole list.
+    pub(crate) arguments: &'static str,
+    /// The options, each as a keyword in upper case followed by its placeholders.
+    pub(crate) options: &'static [&'static str],
+    apply: Apply,
+}
+
+/// Evaluates a command. It gets the arguments after the name and the subcommand, in a number that
+/// the arity allows.
+type Apply = fn(&mut Evaluation<'_>, &[Vec<u8>]) -> Outcome;
+
+type Outcome = Result<Expected, Rejected>;
+
+/// The command fails with `ERR`. When all keys are absent, only invalid arguments may cause this;
+/// other errors are then an `Expected::Error`. See `can_be_queued`.
+struct Rejected;
+
+const fn model(name: &'static str, arguments: &'static str, apply: Apply) -> Model {
+    Model { name, arguments, options: &[], apply }
+}
+
+impl Model {
+    const fn with(mut self, options: &'static [&'static str]) -> Model {
+        self.options = options;
+        self
+    }
+}
+
+/// Returns the commands and subcommands that read or write keys, and those of transactions.
+pub(crate) fn data_commands() -> impl Iterator<Item = &'static CommandInfo> {
+    let all = table::COMMANDS.iter().flat_map(|info| [info].into_iter().chain(info.subcommands));
+    all.filter(|info| {
+        info.has(FLAG_READONLY) || info.has(FLAG_WRITE) || info.group == Group::Transactions
+    })
+}
+
+pub(crate) fn model_of(info: &CommandInfo) -> Option<&'static Model> {
+    FAMILIES.iter().copied().flatten().find(|model| model.name == info.name)
+}
+
+/// Returns the table entry of a command, or of its subcommand if it has one.
+pub(crate) fn info_of(command: &[Vec<u8>]) -> Option<&'static CommandInfo> {
+    let info = table::lookup(command.first()?)?;
+    if info.subcommands.is_empty() { Some(info) } else { info.subcommand(command.get(1)?) }
+}
+
+/// Returns whether a command reads or writes the whole keyspace instead of the keys that it names.
+pub fn covers_keyspace(command: &[Vec<u8>]) -> bool {
+    info_of(command).is_some_and(is_keyspace_command)
+}
+
+pub(crate) fn is_keyspace_command(info: &CommandInfo) -> bool {
+    info.keys.first == 0 && info.group != Group::Transactions
+}
+
+pub(crate) fn is_write(command: &[Vec<u8>]) -> bool {
+    info_of(command).is_some_and(|info| info.has(FLAG_WRITE))
+}
+
+pub(crate) fn keys_of(command: &[Vec<u8>]) -> Vec<&[u8]> {
+    let Some(keys) = info_of(command).map(|info| info.keys).filter(|keys| keys.first != 0) else {
+        return Vec::new();
+    };
+    let last = if keys.last < 0 { command.len() as i64 } else { 0 } + i64::from(keys.last);
+    let positions = (usize::from(keys.first)..=last.max(0) as usize).step_by(keys.step.into());
+    positions.filter_map(|position| command.get(position).map(Vec::as_slice)).collect()
+}
+
+/// Evaluates a command as the connection receives it: it is rejected, queued or executed.
+pub(crate) fn receive(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Expected {
+    let is_in_transaction = evaluation.state.connection.queue.is_some();
+    match info_of(command).filter(|info| info.takes(command.len())) {
+        Some(info) if !is_in_transaction || !transactions::is_queued(info) => {
+            execute(evaluation, command)
+        }
+        Some(_) if can_be_queued(evaluation, command) => {
+            evaluation.state.connection.queue.get_or_insert_default().push(command.to_vec());
+            Expected::simple("QUEUED")
+        }
+        _ => {
+            evaluation.state.connection.has_rejected_command |= is_in_transaction;
+            Expected::Error("ERR")
+        }
+    }
+}
+
+fn can_be_queued(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
+    let (state, choices) = (State::default(), &mut Choices::default());
+    let mut without_keys = Evaluation { state, choices, ..*evaluation };
+    !evaluation.has(Difference::ArgumentsCheckedWhenQueued)
+        || apply(&mut without_keys, command).is_ok()
+}
+
+fn execute(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Expected {
+    apply(evaluation, command).unwrap_or(Expected::Error("ERR"))
+}
+
+fn apply(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Outcome {
+    let model = info_of(command).and_then(model_of).ok_or(Rejected)?;
+    (model.apply)(evaluation, &command[model.name.split('|').count()..])
+}
+
+/// Parses an integer, which must be in canonical form.
+fn integer(word: &[u8]) -> Result<i64, Rejected> {
+    let number: i64 =
+        str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Rejected)?;
+    if number.to_string().as_bytes() == word { Ok(number) } else { Err(Rejected) }
+}
+
+/// The options of a command, in the order given, each with its value or an empty one.
+struct Options<'a>(Vec<(&'static str, &'a [u8])>);
+
+impl<'a> Options<'a> {
+    /// Parses `words` as any sequence of the options in `syntax`; see `Model::options`.
+    fn parse(words: &'a [Vec<u8>], syntax: &[&'static str]) -> Result<Options<'a>, Rejected> {
+        let (mut words, mut options) = (words.iter(), Vec::new());
+        while let Some(word) = words.next() {
+            let mut known = syntax.iter().map(|all| all.split_once(' ').unwrap_or((all, "")));
+            let found = known.find(|(keyword, _)| word.eq_ignore_ascii_case(keyword.as_bytes()));
+            let (keyword, placeholder) = found.ok_or(Rejected)?;
+            let value =
+                if placeholder.is_empty() { &[][..] } else { words.next().ok_or(Rejected)? };
+            options.push((keyword, value));
+        }
+        Ok(Options(options))
+    }
+
+    fn has(&self, keyword: &str) -> bool {
+        self.value(keyword).is_some()
+    }
+
+    /// Returns the value of an option. If it is repeated, the last one counts.
+    fn value(&self, keyword: &str) -> Option<&'a [u8]> {
+        self.0.iter().rfind(|(found, _)| *found == keyword).map(|(_, value)| *value)
+    }
+
+    /// Parses every value of an option as an integer.
+    fn integers(&self, keyword: &str) -> Result<Vec<i64>, Rejected> {
+        let values = self.0.iter().filter(|(found, _)| *found == keyword);
+        values.map(|(_, value)| integer(value)).collect()
+    }
+
+    /// Returns which of these mutually exclusive options is present.
+    fn one_of(&self, keywords: &[&'static str]) -> Result<Option<&'static str>, Rejected> {
+        let mut present = keywords.iter().copied().filter(|keyword| self.has(keyword));
+        let first = present.next();
+        if present.next().is_some() { Err(Rejected) } else { Ok(first) }
+    }
+}

@@ -1,0 +1,256 @@
+//! Draws sequences of commands from the command table, on a small set of keys.
+//!
+//! **Invariant.** Every sequence is valid after any other: it leaves no transaction open and no key
+//! watched. The keys of a transaction or of an atomic multi-key command share a hash tag.
+
+use evenkeel_wire::table::{CommandInfo, FLAG_WRITE, Group};
+
+use crate::commands::{data_commands, is_keyspace_command, model_of};
+use crate::{Checker, Command};
+
+mod arguments;
+#[cfg(test)]
+mod tests;
+
+/// Maximum number of data commands in a pipeline or a transaction.
+const LENGTH_MAX: usize = 4;
+/// Maximum number of repetitions of a variadic argument.
+const REPEAT_MAX: usize = 6;
+/// Number of keys in a command of `draw_bulk`, and at most in one of `retire_unknown_keys`.
+const BULK_KEY_COUNT: usize = 40;
+
+/// The keys that a generator uses.
+#[derive(Debug, Clone)]
+pub struct GeneratorOptions {
+    /// The start of every key. It must have no braces and no glob characters.
+    pub prefix: String,
+    /// Number of hash tags.
+    pub tag_count: usize,
+    /// Number of keys for each hash tag.
+    pub keys_per_tag: usize,
+    /// Bytes added to every key.
+    pub key_padding: usize,
+    /// The number of the selected keyspace, for `COPY ... DB`.
+    pub database: u8,
+}
+
+/// A seeded source of commands.
+#[derive(Debug)]
+pub struct Generator {
+    options: GeneratorOptions,
+    random_state: u64,
+    /// The current keys of each hash tag.
+    keys: Vec<Vec<Vec<u8>>>,
+    /// The hash tag of the current sequence, as an index into `keys`.
+    tag: usize,
+    /// Whether `any-key` is limited to that tag.
+    is_one_tag: bool,
+    /// Makes the names of replacement keys unique.
+    replaced_count: u64,
+    /// Replaced keys that may still exist.
+    retired: Vec<Vec<u8>>,
+    key_commands: Vec<&'static CommandInfo>,
+    keyspace_commands: Vec<&'static CommandInfo>,
+}
+
+impl Generator {
+    /// Creates a generator.
+    pub fn new(seed: u64, options: GeneratorOptions) -> Generator {
+        let commands = data_commands().filter(|info| info.group != Group::Transactions);
+        let (keyspace_commands, key_commands) = commands.partition(|it| is_keyspace_command(it));
+        let mut generator = Generator {
+            options: options.clone(),
+            random_state: seed,
+            keys: Vec::new(),
+            tag: 0,
+            is_one_tag: false,
+            replaced_count: 0,
+            retired: Vec::new(),
+            key_commands,
+            keyspace_commands,
+        };
+        for number in 0..options.tag_count {
+            // The tags, and so their shards, vary with the seed.
+            let tag = generator.below(100) * options.tag_count + number;
+            let key = |index: usize| {
+                let start = format!("{}{{{tag}}}{index}", options.prefix);
+                let end: &[u8] = if index % 3 == 2 { b"\xff" } else { b"" };
+                [start.as_bytes(), &vec![b'_'; options.key_padding], end].concat()
+            };
+            generator.keys.push((0..options.keys_per_tag).map(key).collect());
+        }
+        generator
+    }
+
+    /// Draws a sequence of commands. A command that covers the keyspace is a sequence of its own.
+    pub fn draw(&mut self) -> Vec<Command> {
+        (self.tag, self.is_one_tag) = (self.below(self.keys.len()), false);
+        let mut commands = match self.below(20) {
+            0 => return self.keyspace_command().into_iter().collect(),
+            1..=5 => self.transaction(),
+            // Deleting commands outnumber those that create a key.
+            6..=8 => vec![self.named("set"), self.named("set")],
+            _ => self.key_commands(1),
+        };
+        // Read back a key, because the replies of writes do not show most of their effects.
+        if self.one_in(2) {
+            let key = self.key();
+            commands.extend(["GET", "PEXPIRETIME"].map(|name| vec![name.into(), key.clone()]));
+        }
+        commands
+    }
+
+    /// Draws one command that writes, deletes or reads many keys of one hash tag.
+    pub fn draw_bulk(&mut self) -> Command {
+        let name = self.pick(&["MSET", "MSET", "MSET", "MSET", "DEL", "MGET", "MGET"]);
+        let (tag, first) = (self.below(self.keys.len()), self.below(self.options.keys_per_tag));
+        let mut command = vec![name.into()];
+        for index in first..first + BULK_KEY_COUNT {
+            command.push(self.keys[tag][index % self.options.keys_per_tag].clone());
+            if name == "MSET" {
+                command.push(self.below(1_000_000).to_string().into_bytes());
+            }
+        }
+        command
+    }
+
+    /// Replaces the keys that `checker` no longer checks. Returns a command that deletes some
+    /// replaced keys, so that they do not fill the server's memory.
+    pub fn retire_unknown_keys(&mut self, checker: &Checker) -> Option<Command> {
+        for key in self.keys.iter_mut().flatten().filter(|key| checker.is_unknown(key)) {
+            self.replaced_count += 1;
+            let stem = key.split(|byte| *byte == b'#').next().unwrap_or_default();
+            let new = [stem, format!("#{}", self.replaced_count).as_bytes()].concat();
+            self.retired.push(std::mem::replace(key, new));
+        }
+        let keys = self.retired.iter().take(BULK_KEY_COUNT).cloned();
+        (!self.retired.is_empty()).then(|| [b"DEL".to_vec()].into_iter().chain(keys).collect())
+    }
+
+    /// Records that a command of `retire_unknown_keys` has succeeded.
+    pub fn confirm_deletion(&mut self, command: &Command) {
+        self.retired.retain(|key| !command.contains(key));
+    }
+
+    fn keyspace_command(&mut self) -> Option<Command> {
+        let info = self.pick(&self.keyspace_commands.clone());
+        // Frequent flushes would leave most keys absent.
+        (!info.has(FLAG_WRITE) || self.one_in(4)).then(|| self.command(info))
+    }
+
+    fn key_commands(&mut self, count_min: usize) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for _ in 0..count_min + self.below(LENGTH_MAX + 1 - count_min) {
+            let index = self.below(self.key_commands.len());
+            commands.push(self.command(self.key_commands[index]));
+        }
+        commands
+    }
+
+    fn transaction(&mut self) -> Vec<Command> {
+        self.is_one_tag = true;
+        let mut commands = Vec::new();
+        if !self.one_in(4) {
+            let key = self.key();
+            commands = self.watch_and_change(&key);
+            match self.below(10) {
+                0 => commands.push(self.named("unwatch")),
+                1 => commands.extend([self.named("multi"), self.named("discard")]),
+                2 => commands.push(self.named("watch")),
+                _ => (),
+            }
+        }
+        commands.push(self.named("multi"));
+        commands.extend(self.key_commands(0));
+        if self.one_in(16) {
+            let name = self.pick(&["multi", "watch", "unwatch"]);
+            commands.push(self.named(name));
+        }
+        let name = if self.one_in(10) { "discard" } else { "exec" };
+        commands.push(self.named(name));
+        if self.one_in(16) {
+            let name = self.pick(&["discard", "exec"]);
+            commands.push(self.named(name));
+        }
+        commands
+    }
+
+    /// Returns a `WATCH` of `key` and the commands around it. Some change the key and restore it.
+    fn watch_and_change(&mut self, key: &[u8]) -> Vec<Command> {
+        let on_key = |name: &str| vec![name.into(), key.to_vec()];
+        let (watch, delete) = (on_key("WATCH"), on_key("DEL"));
+        let set = vec![b"SET".to_vec(), key.to_vec(), self.argument("value")];
+        match self.below(6) {
+            0 => vec![delete.clone(), watch, set, delete],
+            1 => vec![set.clone(), watch, set],
+            2 => vec![set.clone(), watch, delete, set],
+            _ => [vec![watch], self.key_commands(0)].concat(),
+        }
+    }
+
+    fn named(&mut self, name: &str) -> Command {
+        self.command(data_commands().find(|info| info.name == name).expect("a data command"))
+    }
+
+    fn command(&mut self, info: &CommandInfo) -> Command {
+        let model = model_of(info).unwrap_or_else(|| panic!("`{}` has no model", info.name));
+        let mut command: Command = info.name.split('|').map(|name| self.keyword(name)).collect();
+        let name_count = command.len();
+        let (arguments, count) = match model.arguments.strip_suffix("...") {
+            Some(arguments) => (arguments, 1 + self.below(REPEAT_MAX)),
+            None => (model.arguments, 1),
+        };
+        for _ in 0..count {
+            command.extend(arguments.split_whitespace().map(|name| self.argument(name)));
+        }
+        // Options come in any order, and may repeat or conflict.
+        let count = if model.options.is_empty() { 0 } else { self.pick(&[0, 1, 1, 1, 2, 2, 3]) };
+        for _ in 0..count {
+            let mut words = self.pick(model.options).split(' ');
+            command.extend(words.next().map(|keyword| self.keyword(keyword)));
+            command.extend(words.map(|name| self.argument(name)));
+        }
+        if info.group != Group::Transactions {
+            match self.below(60) {
+                0 if name_count < command.len() => drop(command.pop()),
+                // The extra word is a key, because some commands take it as one.
+                1 => command.push(self.key()),
+                _ => (),
+            }
+        }
+        command
+    }
+
+    fn keyword(&mut self, word: &str) -> Vec<u8> {
+        if self.one_in(8) { word.to_lowercase() } else { word.to_uppercase() }.into_bytes()
+    }
+
+    /// Returns a key with the hash tag of the current sequence.
+    fn key(&mut self) -> Vec<u8> {
+        let index = self.below(self.options.keys_per_tag);
+        self.keys[self.tag][index].clone()
+    }
+
+    fn any_key(&mut self) -> Vec<u8> {
+        let tag = if self.is_one_tag { self.tag } else { self.below(self.keys.len()) };
+        let index = self.below(self.options.keys_per_tag);
+        self.keys[tag][index].clone()
+    }
+
+    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.below(all.len())]
+    }
+
+    fn one_in(&mut self, count: usize) -> bool {
+        self.below(count) == 0
+    }
+
+    /// Returns a number below `bound`, from SplitMix64.
+    fn below(&mut self, bound: usize) -> usize {
+        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random_state;
+        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ mixed >> 31) % bound as u64) as usize
+    }
+}

@@ -1,0 +1,101 @@
+use std::collections::BTreeSet;
+use std::fs;
+
+use super::*;
+use crate::commands::{info_of, keys_of};
+use crate::{Server, text};
+
+const SEED: u64 = 1;
+
+fn generator(seed: u64) -> Generator {
+    let options = GeneratorOptions {
+        prefix: "p:".to_owned(),
+        tag_count: 4,
+        keys_per_tag: 3,
+        key_padding: 0,
+        database: 0,
+    };
+    Generator::new(seed, options)
+}
+
+fn commands(seed: u64, sequence_count: usize) -> Vec<Command> {
+    println!("seed {seed}");
+    let mut generator = generator(seed);
+    (0..sequence_count).flat_map(|_| generator.draw()).collect()
+}
+
+#[test]
+fn every_data_command_has_a_model() {
+    let missing = data_commands().filter(|info| model_of(info).is_none());
+    let missing: Vec<&str> = missing.map(|info| info.name).collect();
+    assert!(missing.is_empty(), "add {missing:?} to a file in tests/model/src/commands");
+}
+
+#[test]
+fn every_data_command_is_drawn_with_each_of_its_options() {
+    let mut drawn = BTreeSet::new();
+    for command in commands(SEED, 20_000) {
+        let name = info_of(&command).unwrap().name;
+        drawn.insert((name, Vec::new()));
+        drawn.extend(command.into_iter().map(|word| (name, word)));
+    }
+    for info in data_commands() {
+        let options = model_of(info).unwrap().options.iter();
+        for keyword in options.map(|option| option.split(' ').next().unwrap()).chain([""]) {
+            assert!(drawn.contains(&(info.name, keyword.into())), "{} {keyword}", info.name);
+        }
+    }
+}
+
+/// The command table does not list options, so this reads the parsers of the data commands.
+#[test]
+fn every_keyword_of_the_parser_is_an_option_of_a_model() {
+    let options = data_commands().filter_map(model_of).flat_map(|model| model.options);
+    let known: BTreeSet<&str> = options.filter_map(|option| option.split(' ').next()).collect();
+    let mut parsed = BTreeSet::new();
+    for file in fs::read_dir("../../proto/wire/src/command/parse").unwrap() {
+        let path = file.unwrap().path();
+        if path.is_file() && !path.ends_with("connection.rs") && !path.ends_with("server.rs") {
+            let source = fs::read_to_string(path).unwrap();
+            let calls = source.split("is_keyword(").skip(1);
+            parsed.extend(calls.filter_map(|call| call.split('"').nth(1)).map(str::to_uppercase));
+        }
+    }
+    assert!(parsed.contains("KEEPTTL"), "the parser's keywords were not found");
+    parsed.retain(|keyword| !known.contains(keyword.as_str()));
+    assert!(parsed.is_empty(), "no model has the options {parsed:?}");
+}
+
+#[test]
+fn the_seed_determines_the_commands() {
+    assert_eq!(commands(SEED, 100), commands(SEED, 100));
+    assert_ne!(commands(SEED, 100), commands(SEED + 1, 100));
+}
+
+#[test]
+fn multi_key_commands_interleave_hash_tags() {
+    let tag = |key: &[u8]| key.split(|byte| *byte == b'}').next().unwrap().to_vec();
+    let is_interleaved = |command: &&Command| {
+        let tags: Vec<_> = keys_of(command).into_iter().map(tag).collect();
+        tags.windows(3).any(|three| three[0] == three[2] && three[0] != three[1])
+    };
+    let all = commands(SEED, 5_000);
+    let names = all.iter().filter(is_interleaved).map(|command| info_of(command).unwrap().name);
+    let expected = BTreeSet::from(["del", "exists", "mget", "mset", "touch", "unlink"]);
+    assert_eq!(names.collect::<BTreeSet<_>>(), expected);
+}
+
+#[test]
+fn an_unknown_key_is_replaced_and_deleted() {
+    let (mut generator, mut checker) = (generator(SEED), Checker::new(Server::Evenkeel, b"p:"));
+    let key = generator.key();
+    checker.record_unknown(&vec![b"INCR".to_vec(), key.clone()]);
+    let deletion = generator.retire_unknown_keys(&checker).unwrap();
+    assert_eq!(deletion, [b"DEL".to_vec(), key.clone()]);
+    for command in (0..200).flat_map(|_| generator.draw()) {
+        assert!(!command.contains(&key), "{}", text::print_command(&command));
+    }
+    assert_eq!(generator.retire_unknown_keys(&checker).as_ref(), Some(&deletion));
+    generator.confirm_deletion(&deletion);
+    assert_eq!(generator.retire_unknown_keys(&checker), None);
+}

@@ -1,0 +1,34 @@
+//! A reference model of the data commands, and a seeded generator of such commands. The simulator
+//! and the differential test use both. See docs/design/command-checking.md.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `checker` | compares replies with the model, and tracks unknown outcomes |
+//! | `generator` | draws commands from the command table |
+//! | `commands` | the syntax and the semantics of each command, one file per family |
+//! | `state` | the modelled keys, and one evaluation of a command |
+//! | `reply` | replies, and sets of allowed replies |
+//! | `difference` | the intended differences between Evenkeel and Redis |
+//! | `scan` | joins the pages of a `SCAN` |
+//! | `text` | commands as text, for reports and repro files |
+//!
+//! **Invariant.** The crate takes only names, arities, flags and key positions from the product.
+
+mod checker;
+mod commands;
+mod difference;
+mod generator;
+mod reply;
+pub mod scan;
+mod state;
+pub mod text;
+
+pub use self::checker::{Checker, Mismatch};
+pub use self::commands::covers_keyspace;
+pub use self::difference::{Difference, Server};
+pub use self::generator::{Generator, GeneratorOptions};
+pub use self::reply::Reply;
+pub use self::state::{Interval, Time};
+
+/// A command's name and arguments.
+pub type Command = Vec<Vec<u8>>;

@@ -1,0 +1,190 @@
+//! The modelled state, and one evaluation of a command on it.
+//!
+//! The model cannot know the server's exact time. Where the result depends on it, an evaluation
+//! calls `choose`, and `Choices` repeats the evaluation for every combination of results.
+//!
+//! **Invariant.** Every change of a key goes through `put` or `remove`, so `WATCH` notices it even
+//! if the old value is restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use crate::{Command, Difference, Reply, Server};
+
+/// A point in time that is known only within bounds, in Unix milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Interval {
+    /// The inclusive lower bound.
+    pub earliest_ms: i64,
+    /// The inclusive upper bound.
+    pub latest_ms: i64,
+}
+
+/// What the client knows about the server's clock during a command.
+#[derive(Debug, Clone, Copy)]
+pub struct Time {
+    /// The time at which the server evaluated the command.
+    pub now: Interval,
+    /// How far a stored expiry time may move, because the clocks of successive leaders disagree.
+    pub skew_ms: i64,
+}
+
+/// A key's value and expiry time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Entry {
+    pub(crate) value: Vec<u8>,
+    pub(crate) deadline: Option<Interval>,
+}
+
+/// One possible state of the keys and of the connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct State {
+    pub(crate) keys: BTreeMap<Rc<[u8]>, Rc<Entry>>,
+    /// Keys that have expired. The server may still store and count them.
+    pub(crate) expired: BTreeSet<Rc<[u8]>>,
+    pub(crate) connection: Connection,
+}
+
+/// The transaction state of the connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Connection {
+    /// The queued commands, after `MULTI`.
+    pub(crate) queue: Option<Vec<Command>>,
+    /// A command was rejected after `MULTI`.
+    pub(crate) has_rejected_command: bool,
+    pub(crate) watch: Watch,
+}
+
+/// The state that `UNWATCH` resets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Watch {
+    pub(crate) keys: BTreeSet<Vec<u8>>,
+    /// A watched key was written or removed.
+    pub(crate) must_abort: bool,
+    /// Both results of `EXEC` are correct, unless `must_abort` is set.
+    pub(crate) may_abort: bool,
+    /// A `WATCH` got an error.
+    pub(crate) has_failed: bool,
+}
+
+/// What the model knows about the server, apart from its state.
+#[derive(Debug, Clone)]
+pub(crate) struct Context {
+    pub(crate) server: Server,
+    /// Keys without this prefix belong to other clients.
+    pub(crate) prefix: Vec<u8>,
+    /// Keys that a write with an unknown outcome may change at any time.
+    pub(crate) unknown: BTreeSet<Vec<u8>>,
+}
+
+/// Enumerates all sequences of binary choices, depth first.
+#[derive(Debug, Default)]
+pub(crate) struct Choices {
+    path: Vec<bool>,
+    used: usize,
+}
+
+/// One evaluation of a command.
+pub(crate) struct Evaluation<'a> {
+    pub(crate) state: State,
+    pub(crate) context: &'a Context,
+    pub(crate) time: Time,
+    /// The server's reply, for commands in which the server is free to choose part of it.
+    pub(crate) observed: &'a Reply,
+    pub(crate) choices: &'a mut Choices,
+}
+
+impl Context {
+    pub(crate) fn is_modelled(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.prefix) && !self.unknown.contains(key)
+    }
+}
+
+impl Choices {
+    /// Moves to the next sequence. Returns false if there is none.
+    pub(crate) fn advance(&mut self) -> bool {
+        self.used = 0;
+        while self.path.pop_if(|choice| *choice).is_some() {}
+        self.path.last_mut().map(|choice| *choice = true).is_some()
+    }
+
+    fn next(&mut self) -> bool {
+        if self.used == self.path.len() {
+            self.path.push(false);
+        }
+        self.used += 1;
+        self.path[self.used - 1]
+    }
+}
+
+impl Evaluation<'_> {
+    /// Returns false in one evaluation and true in another.
+    pub(crate) fn choose(&mut self) -> bool {
+        self.choices.next()
+    }
+
+    /// Returns whether the server has this behaviour. The argument documents the call site.
+    pub(crate) fn has(&self, _: Difference) -> bool {
+        self.context.server == Server::Evenkeel
+    }
+
+    /// Allows a behaviour that only some releases of Redis and Valkey have. Always false for
+    /// Evenkeel.
+    pub(crate) fn depends_on_release(&mut self) -> bool {
+        self.context.server == Server::Redis && self.choose()
+    }
+
+    /// Returns whether `one` is strictly before `other`.
+    pub(crate) fn is_before(&mut self, one: Interval, other: Interval) -> bool {
+        one.latest_ms < other.earliest_ms || one.earliest_ms < other.latest_ms && self.choose()
+    }
+
+    /// Returns a key's entry, after removing the key if it has expired.
+    pub(crate) fn get(&mut self, key: &[u8]) -> Option<Entry> {
+        let entry = Entry::clone(self.state.keys.get(key)?);
+        if self.is_expired(&entry) {
+            self.remove(key);
+            self.state.expired.insert(key.into());
+            return None;
+        }
+        Some(entry)
+    }
+
+    pub(crate) fn value(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        self.get(key).map(|entry| entry.value)
+    }
+
+    pub(crate) fn put(&mut self, key: &[u8], entry: Entry) {
+        if !self.is_expired(&entry) {
+            self.record_change(key);
+            self.state.expired.remove(key);
+            self.state.keys.insert(key.into(), Rc::new(entry));
+            return;
+        }
+        // A server may store an entry that has already expired, or skip the write.
+        self.allow_abort(key);
+        self.remove(key);
+        self.state.expired.insert(key.into());
+    }
+
+    pub(crate) fn remove(&mut self, key: &[u8]) {
+        if self.state.keys.remove(key).is_some() {
+            self.record_change(key);
+        }
+    }
+
+    /// Records a command that the server may or may not count as a change of the key.
+    pub(crate) fn allow_abort(&mut self, key: &[u8]) {
+        let watch = &mut self.state.connection.watch;
+        watch.may_abort |= watch.keys.contains(key);
+    }
+
+    fn record_change(&mut self, key: &[u8]) {
+        let watch = &mut self.state.connection.watch;
+        watch.must_abort |= watch.keys.contains(key);
+    }
+
+    fn is_expired(&mut self, entry: &Entry) -> bool {
+        entry.deadline.is_some_and(|deadline| !self.is_before(self.time.now, deadline))
+    }
+}

@@ -1,0 +1,171 @@
+//! Sends the same generated commands to Evenkeel and to Redis or Valkey, and checks the replies of
+//! each against the reference model. See docs/design/command-checking.md.
+//!
+//! `EVENKEEL_MODEL_SEED` and `EVENKEEL_MODEL_SEQUENCES` select another or a longer run.
+
+use std::process::{Command as Program, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use evenkeel_model::{
+    self as model, Checker, Command, Difference, Generator, GeneratorOptions, Interval, Server,
+    Time, scan, text,
+};
+
+use crate::binary::{Process, TempDir};
+use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::resp::{Reply, Resp};
+use crate::third_party_clients::{skipped, works};
+
+const SEED: u64 = 1;
+/// Number of command sequences for each keyspace.
+const SEQUENCE_COUNT: u64 = 1_000;
+/// Number of earlier commands in a failure message.
+const CONTEXT_COUNT: usize = 40;
+/// Servers and the test truncate their clocks to milliseconds at different moments.
+const ROUNDING_MS: i64 = 2;
+
+const ORDERED: &[&str] =
+    &["--set", "keyspaces.default.ordered=true", "--set", "keyspaces.cache.ordered=true"];
+
+/// A running Redis or Valkey.
+struct Reference {
+    program: &'static str,
+    port: u16,
+    _process: Process,
+}
+
+/// Starts those of `redis-server` and `valkey-server` that are on the `PATH`.
+fn start_references(temp: &TempDir) -> Vec<Reference> {
+    let is_installed = |program: &&str| works(Program::new(program).arg("--version"));
+    let start = |program| {
+        let port = free_ports(1);
+        let mut command = Program::new(program);
+        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
+        let process = Process::spawn(command.current_dir(&temp.path).stdin(Stdio::null()));
+        wait_until("the reference server accepts clients", || Resp::connect(port).is_ok());
+        Reference { program, port, _process: process }
+    };
+    let found: Vec<_> =
+        ["redis-server", "valkey-server"].into_iter().filter(is_installed).map(start).collect();
+    if found.is_empty() {
+        skipped("comparison with Redis", "not installed (`apt-get install redis-server`)");
+    }
+    found
+}
+
+/// A connection to one server, with its model.
+struct Target {
+    name: String,
+    resp: Resp,
+    checker: Checker,
+    history: Vec<String>,
+}
+
+impl Target {
+    fn connect(name: &str, server: Server, port: u16, database: u8) -> Target {
+        let mut resp = Resp::connect(port).unwrap();
+        for command in ["FLUSHALL", &format!("SELECT {database}")] {
+            assert_eq!(resp.ask(command), Reply::Simple("OK".to_owned()));
+        }
+        let name = format!("{name}, database {database}");
+        Target { name, resp, checker: Checker::new(server, b""), history: Vec::new() }
+    }
+
+    /// Sends a pipeline, checks its replies and returns the last one.
+    fn send(&mut self, commands: &[Command]) -> Option<model::Reply> {
+        let earliest_ms = now_ms() - ROUNDING_MS;
+        let replies = self.resp.pipeline(commands).unwrap();
+        let mut replies: Vec<model::Reply> = replies.into_iter().map(convert).collect();
+        if let ([command], [reply]) = (commands, &mut replies[..]) {
+            while let Some(next) = scan::next_call(command, reply) {
+                *reply = scan::join(reply, convert(self.resp.pipeline(&[next]).unwrap().remove(0)));
+            }
+        }
+        let now = Interval { earliest_ms, latest_ms: now_ms() + ROUNDING_MS };
+        for (command, reply) in commands.iter().zip(&replies) {
+            if let Err(mismatch) = self.checker.check(command, reply, Time { now, skew_ms: 0 }) {
+                let earlier = &self.history[self.history.len().saturating_sub(CONTEXT_COUNT)..];
+                panic!("{}: {mismatch}, after:\n{}", self.name, earlier.join("\n"));
+            }
+            self.history.push(format!("{} -> {reply}", text::print_command(command)));
+        }
+        replies.pop()
+    }
+}
+
+fn convert(reply: Reply) -> model::Reply {
+    match reply {
+        Reply::Simple(text) => model::Reply::Simple(text),
+        Reply::Error(text) => model::Reply::Error(text),
+        Reply::Integer(number) => model::Reply::Integer(number),
+        Reply::Bulk(bytes) => model::Reply::Bulk(bytes),
+        Reply::Null => model::Reply::Null,
+        Reply::Array(replies) => model::Reply::Array(replies.into_iter().map(convert).collect()),
+    }
+}
+
+fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
+}
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("the variable is a number"))
+}
+
+/// Returns a connection to Evenkeel, followed by one to each reference server.
+fn connect_all(cluster: &Cluster, references: &[Reference], database: u8) -> Vec<Target> {
+    let evenkeel = Target::connect("evenkeel", Server::Evenkeel, cluster.port, database);
+    let others = references.iter();
+    let others = others.map(|it| Target::connect(it.program, Server::Redis, it.port, database));
+    [evenkeel].into_iter().chain(others).collect()
+}
+
+/// Without a reference server, this still checks Evenkeel against the model.
+#[test]
+fn evenkeel_and_redis_reply_as_the_model_does() {
+    let seed = setting("EVENKEEL_MODEL_SEED", SEED);
+    let count = setting("EVENKEEL_MODEL_SEQUENCES", SEQUENCE_COUNT);
+    println!(
+        "replay: EVENKEEL_MODEL_SEED={seed} EVENKEEL_MODEL_SEQUENCES={count} \
+         cargo test -p evenkeel-tests --test black_box differential::"
+    );
+    let (data, temp) = (TempDir::new(), TempDir::new());
+    let cluster = Cluster::start_with(&data.path, 3, ORDERED);
+    let references = start_references(&temp);
+    for database in [0, 1] {
+        let mut targets = connect_all(&cluster, &references, database);
+        let prefix = String::new();
+        let options =
+            GeneratorOptions { prefix, tag_count: 4, keys_per_tag: 3, key_padding: 0, database };
+        let mut generator = Generator::new(seed ^ u64::from(database) << 32, options);
+        for number in 0..count {
+            let commands = generator.draw();
+            // Every other sequence is one pipeline.
+            let length = if number % 2 == 0 { commands.len().max(1) } else { 1 };
+            for pipeline in commands.chunks(length) {
+                targets.iter_mut().for_each(|target| drop(target.send(pipeline)));
+            }
+        }
+        for Target { name, checker, history, .. } in targets {
+            println!("{name}: {} replies checked", checker.checked_count());
+            assert_eq!(checker.checked_count(), history.len() as u64, "{name}: unchecked replies");
+        }
+    }
+}
+
+/// Keeps the list of differences from outliving them.
+#[test]
+fn every_intended_difference_exists() {
+    let (data, temp) = (TempDir::new(), TempDir::new());
+    let cluster = Cluster::start_with(&data.path, 1, ORDERED);
+    let references = start_references(&temp);
+    for difference in Difference::ALL {
+        let commands = text::parse(difference.example()).unwrap();
+        let last_reply = |mut target: Target| {
+            commands.chunks(1).filter_map(|command| target.send(command)).last().unwrap()
+        };
+        let replies: Vec<_> =
+            connect_all(&cluster, &references, 0).into_iter().map(last_reply).collect();
+        assert!(!replies[1..].contains(&replies[0]), "{difference:?}: {replies:?}");
+    }
+}
