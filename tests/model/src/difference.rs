@@ -1,7 +1,7 @@
 //! The intended differences between Evenkeel and Redis.
 //!
 //! **Invariant.** The model depends on the server only through `Evaluation::has`, for a difference
-//! in this list, and through `Evaluation::depends_on_release`.
+//! in this list, and through `Evaluation::choose_for_redis`.
 
 /// The server whose replies are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -128,9 +128,9 @@ impl Evaluation<'_> {
         self.context.server == Server::Evenkeel
     }
 
-    /// Allows a behaviour that only some releases of Redis and Valkey have. Always false for
-    /// Evenkeel.
-    pub(crate) fn depends_on_release(&mut self) -> bool {
+    /// Like `choose`, but always false for Evenkeel. It allows a behaviour that Redis and Valkey have
+    /// only in some releases or at some times.
+    pub(crate) fn choose_for_redis(&mut self) -> bool {
         self.context.server == Server::Redis && self.choose()
     }
 

@@ -80,7 +80,11 @@ fn memory_usage(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     if samples.iter().any(|count| *count < 0) && !it.has(Difference::SamplesIgnored) {
         return Err(Rejected);
     }
-    inspect(it, &words[0], Expected::Between(words[0].len() as i64..=i64::MAX))
+    let key = &words[0][..];
+    // Redis reports an expired key until it has deleted it.
+    let is_stored =
+        it.get(key).is_some() || it.state.expired.contains(key) && it.choose_for_redis();
+    Ok(if is_stored { Expected::Between(key.len() as i64..=i64::MAX) } else { Expected::NULL })
 }
 
 fn encoding(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {

@@ -105,7 +105,7 @@ fn get_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let deadline = deadline_option(it, &options);
     let Some(old) = it.get(&words[0]) else {
         // Some releases look up the key before they validate the time.
-        let is_rejected = deadline.is_err() && !it.depends_on_release();
+        let is_rejected = deadline.is_err() && !it.choose_for_redis();
         return if is_rejected { Err(Rejected) } else { Ok(Expected::NULL) };
     };
     let deadline = deadline?;

@@ -36,7 +36,7 @@ fn reject_in_transaction(it: &mut Evaluation<'_>) -> Result<(), Rejected> {
         return Ok(());
     }
     // Newer releases of Valkey also discard the transaction.
-    it.state.connection.has_rejected_command |= it.depends_on_release();
+    it.state.connection.has_rejected_command |= it.choose_for_redis();
     Err(Rejected)
 }
 
