@@ -320,6 +320,9 @@ impl Checkpointer {
                 is_slice = slice.is_some();
                 slice.map_or_else(|| store.write_pages(&step_slots, size_min, append), Ok)
             });
+            if is_slice {
+                tracing::debug!(group = number, bytes = written, "wrote a slice of index pages");
+            }
             if written.is_some() && !is_slice {
                 slots.start = step_slots.end;
             }
