@@ -46,7 +46,7 @@ use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::Plan;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    cache, client_hosts, counters, expiry, flushdb, pipelines, ranges, renewals,
+    cache, client_hosts, commands, counters, expiry, flushdb, pipelines, ranges, renewals,
 };
 
 pub(crate) mod check_phase;
@@ -150,6 +150,7 @@ pub(crate) struct World {
     pub(crate) expiring_keys: RefCell<Vec<expiry::Key>>,
     pub(crate) increments: RefCell<Vec<counters::AttemptCount>>,
     pub(crate) flush_checker: RefCell<FlushChecker>,
+    pub(crate) commands: RefCell<commands::Shared>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
     /// Number of active faults.
@@ -243,6 +244,7 @@ async fn run_phases(world: &Rc<World>) {
     counters::start_all(world);
     renewals::start_all(world);
     flushdb::start_all(world);
+    commands::start_all(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;
@@ -304,6 +306,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         expiring_keys: RefCell::default(),
         increments: RefCell::default(),
         flush_checker: RefCell::default(),
+        commands: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),
         silence: Cell::new(None),
@@ -390,7 +393,7 @@ impl World {
     /// Returns the decision log so far.
     fn decisions(&self) -> Vec<DecisionRecord> {
         let asked = self.decision_log.borrow();
-        asked.iter().map(DecisionRecord::new).collect()
+        self.commands.borrow().merge_into(asked.iter().map(DecisionRecord::new).collect())
     }
 
     /// Returns the objects in use: all of them, or only those in the replayed decision log.

@@ -11,6 +11,8 @@ pub(crate) mod cache;
 pub(crate) mod client_hosts;
 pub mod clients;
 #[cfg(madsim)]
+pub(crate) mod commands;
+#[cfg(madsim)]
 pub(crate) mod counters;
 #[cfg(madsim)]
 pub(crate) mod expiry;

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use crate::checkers::history_text::{parse_action, print_step};
 use crate::checkers::model::Step;
 use crate::environment::fault::{Fault, node_name};
-use crate::scenarios::plan::{Plan, Planned};
+use crate::scenarios::plan::{NamedWorkload, Plan, Planned, named_workloads};
 use crate::workloads::clients::{Choice, Decision};
 use crate::workloads::operation::{Role, WorkloadOp};
 use crate::workloads::requests::{Request, Shape};
@@ -72,8 +72,9 @@ pub struct DecisionRecord {
     /// How the steps map to commands.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shape: Shape,
-    /// The steps in the `history_text` format. An entry with neither steps nor an auxiliary
-    /// operation means that the client closed its session and connected to the node.
+    /// The steps in the `history_text` format, or the commands of a `NamedWorkload`. An entry with
+    /// neither steps nor an auxiliary operation means that the client closed its session and
+    /// connected to the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub steps: String,
     /// The operation, if the client belongs to an auxiliary workload.
@@ -123,7 +124,8 @@ impl DecisionRecord {
     /// Returns the auxiliary workload's checker and the object. Entries in different groups share
     /// no keys.
     pub fn key_group(&self) -> (Option<&'static str>, usize) {
-        (self.role().map(Role::oracle), self.object)
+        let named = NamedWorkload::of(self).map(|_| named_workloads::ORACLE);
+        (named.or(self.role().map(Role::oracle)), self.object)
     }
 
     /// Returns the entry with its values padded by `size` bytes. Appends are left unchanged,

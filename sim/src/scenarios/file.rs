@@ -32,7 +32,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::plan::{Knobs, ObjectKind, Plan, Planned, Scenario};
+use super::plan::{Knobs, NamedWorkload, ObjectKind, Plan, Planned, Scenario};
 use crate::environment::buggify;
 use crate::environment::fault::{Fault, NodeIndex, node_name};
 use crate::random::Random;
@@ -147,6 +147,8 @@ struct Content {
     /// Number of repetitions of `objects`.
     objects_times: Option<usize>,
     #[serde(default)]
+    workloads: Vec<NamedWorkload>,
+    #[serde(default)]
     knobs: Knobs,
     #[serde(default)]
     promises: Guarantees,
@@ -225,7 +227,7 @@ impl ScenarioFile {
             think: content.think,
             objects: content.objects.repeat(content.objects_times.unwrap_or(1)),
             duration: content.lasts,
-            knobs: content.knobs,
+            knobs: content.knobs.with_workloads(&content.workloads),
             clocks: vec![(0, 0); content.nodes],
             faults,
             written: Some(ScenarioFileInfo { name: self.name.clone(), promises: content.promises }),
@@ -273,6 +275,9 @@ fn check(content: &Content) -> Result<(), String> {
             "unknown buggify point `{name}`; available: {}",
             buggify::names().join(", ")
         ));
+    }
+    if content.knobs.flushes && !content.workloads.is_empty() {
+        return Err("`flushes` deletes the keys of `workloads`: remove one of them".to_owned());
     }
     if content.about.is_empty() || content.lasts.is_zero() {
         return Err("`about` and `lasts` must not be empty".to_owned());

@@ -14,10 +14,12 @@ use crate::environment::fault::{Fault, LinkFaults, NodeIndex};
 use crate::random::Random;
 
 pub use self::knobs::Knobs;
+pub use self::named_workloads::NamedWorkload;
 
 mod dns;
 mod families;
 mod knobs;
+pub(crate) mod named_workloads;
 #[cfg(test)]
 mod tests;
 mod workloads;

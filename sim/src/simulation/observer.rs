@@ -50,6 +50,7 @@ pub(super) fn observe(observation: Observation) {
     }
     if observation.fact == Fact::ExpiryNotLogged {
         expiry::allow_reappearance(&world);
+        world.commands.borrow_mut().has_unlogged_expiry = true;
     }
     let result = world.invariants.borrow_mut().note(node, &observation);
     if let Err(violation) = result {

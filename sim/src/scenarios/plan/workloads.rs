@@ -41,4 +41,7 @@ pub(super) fn select(plan: &mut Plan, random: &Random, is_unscripted: bool) {
     if one_in(4, LOCKS) {
         plan.objects[0] = ObjectKind::Lock;
     }
+    if is_unscripted {
+        super::named_workloads::select(plan, random);
+    }
 }

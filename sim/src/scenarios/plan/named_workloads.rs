@@ -1,0 +1,130 @@
+//! Workloads that a plan enables by name.
+//!
+//! `Knobs` cannot get new fields without breaking its users, so these workloads are stored in its
+//! list of buggify points, under the prefix `workload/`.
+
+use super::{Knobs, Plan};
+use crate::random::Random;
+use crate::reports::repro::DecisionRecord;
+
+/// The checker of both workloads.
+pub(crate) const ORACLE: &str = "commands";
+
+const PREFIX: &str = "workload/";
+/// Memory budget in bytes that holds the keys of `Commands`, including replaced ones.
+const COMMANDS_BYTES_MIN: u64 = 64 << 10;
+/// Memory budget in bytes that holds the keys of `ManyKeys`, including replaced ones.
+const MANY_KEYS_BYTES_MIN: u64 = 16 << 20;
+
+/// A workload whose replies are checked against the reference model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum NamedWorkload {
+    /// Every data command and option, on a few keys in several shards.
+    Commands,
+    /// So many long keys in one hash slot that a checkpoint writes their index pages in slices.
+    ManyKeys,
+}
+
+impl NamedWorkload {
+    pub(crate) const ALL: [NamedWorkload; 2] = [NamedWorkload::Commands, NamedWorkload::ManyKeys];
+
+    /// Returns the workload's name in scenario files.
+    pub fn name(self) -> &'static str {
+        match self {
+            NamedWorkload::Commands => "commands",
+            NamedWorkload::ManyKeys => "many-keys",
+        }
+    }
+
+    /// Returns the numbers of its clients in a decision log. No main client has such a number.
+    pub(crate) fn clients(self) -> std::ops::Range<u32> {
+        match self {
+            NamedWorkload::Commands => 1_000..1_003,
+            NamedWorkload::ManyKeys => 1_010..1_011,
+        }
+    }
+
+    /// Returns the workload of an entry in a decision log. The entry's steps are then commands in
+    /// the format of `evenkeel_model::text`.
+    pub(crate) fn of(record: &DecisionRecord) -> Option<NamedWorkload> {
+        NamedWorkload::ALL.into_iter().find(|workload| workload.clients().contains(&record.client))
+    }
+
+    /// Returns whether this entry of `Knobs::buggify_points` stands for a workload.
+    pub(crate) fn is_entry(entry: &str) -> bool {
+        NamedWorkload::ALL.iter().any(|workload| workload.entry() == entry)
+    }
+
+    fn entry(self) -> String {
+        format!("{PREFIX}{}", self.name())
+    }
+}
+
+impl Knobs {
+    /// Returns whether the workload is enabled.
+    pub fn has_workload(&self, workload: NamedWorkload) -> bool {
+        self.buggify_points().contains(&workload.entry())
+    }
+
+    /// Returns these knobs with the workloads enabled.
+    #[must_use]
+    pub fn with_workloads(mut self, workloads: &[NamedWorkload]) -> Knobs {
+        workloads.iter().for_each(|workload| self.enable(workload.entry()));
+        self
+    }
+
+    fn enable(&mut self, entry: String) {
+        if !self.buggify_points().contains(&entry) {
+            self.buggify_points_mut().push(entry);
+        }
+    }
+}
+
+/// Enables the workloads in some of the plans whose memory and log can hold their keys.
+pub(super) fn select(plan: &mut Plan, random: &Random) {
+    let knobs = &mut plan.knobs;
+    let is_drawn = |workload: NamedWorkload, count| random.child(workload.name()).below(count) == 0;
+    if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(NamedWorkload::Commands, 2) {
+        knobs.enable(NamedWorkload::Commands.entry());
+    }
+    let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
+    if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {
+        knobs.enable(NamedWorkload::ManyKeys.entry());
+        // Otherwise a run ends before its first checkpoint.
+        knobs.enable("engine/short-replay".to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Scenario, plan};
+    use super::*;
+    use crate::environment::buggify;
+    use crate::scenarios::file::ScenarioFile;
+
+    #[test]
+    fn some_seeds_have_each_workload_but_none_with_flushdb() {
+        let all: Vec<Knobs> = (0..1_000).map(|seed| plan(seed, Scenario::Swarm).knobs).collect();
+        for workload in NamedWorkload::ALL {
+            let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
+            assert!((30..300).contains(&with.len()), "{workload:?}: {}", with.len());
+            assert!(with.iter().all(|knobs| !knobs.flushes));
+            let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
+            let points = buggify::names();
+            assert!(entries.all(|it| points.contains(it) || NamedWorkload::is_entry(it)));
+        }
+    }
+
+    #[test]
+    fn a_scenario_file_enables_workloads_by_name() {
+        let head = "{ about: A test., nodes: 1, lasts: 1s, clients: 1, think: 1ms, objects: [text]";
+        let parse = |rest| ScenarioFile::parse("test", &format!("{head}, {rest} }}"));
+        let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
+        assert_eq!(NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)), [false, true]);
+        assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));
+        let with_flushes = parse("workloads: [commands], knobs: { flushes: true }");
+        assert!(with_flushes.unwrap_err().contains("flushes"));
+    }
+}
