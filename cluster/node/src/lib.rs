@@ -50,7 +50,7 @@ mod storage;
 mod transport;
 
 pub use self::compat::root::*;
-pub use self::diagnostics::{buggify, bugs, observe};
+pub use self::diagnostics::{buggify, bugs, command_bugs, observe};
 
 /// Reading the keys of a stopped node.
 pub mod export {

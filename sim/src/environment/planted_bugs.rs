@@ -3,6 +3,7 @@
 use evenkeel_core::bugs::{self as core_bugs, Bug as CoreBug};
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
+use evenkeel_node::command_bugs::{self, CommandBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
@@ -77,6 +78,9 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
 
 /// Returns the scenario that is most likely to expose this bug, if one is listed.
 pub fn home(name: &str) -> Option<&'static str> {
+    if command_bug(name).is_some() {
+        return Some("commands");
+    }
     PREFERRED_SCENARIOS.iter().find(|(bug, _)| *bug == name).map(|(_, scenario)| *scenario)
 }
 
@@ -88,7 +92,12 @@ pub fn names() -> Vec<String> {
     let engine = engine.map(|bug| format!("engine/{}", bug.name()));
     let node = NodeBug::ALL.iter().map(|bug| format!("node/{}", bug.name()));
     let runtime = RuntimeBug::ALL.iter().map(|bug| format!("runtime/{}", bug.name()));
-    core.chain(engine).chain(node).chain(runtime).collect()
+    let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
+    core.chain(engine).chain(node).chain(runtime).chain(command).collect()
+}
+
+fn command_bug(name: &str) -> Option<CommandBug> {
+    CommandBug::ALL.iter().find(|(_, known)| *known == name).map(|(bug, _)| *bug)
 }
 
 /// Enables the named bug in this process. Returns false if the name is unknown.
@@ -101,7 +110,9 @@ pub fn plant(name: &str) -> bool {
     engine_bugs::plant(engine.copied());
     node_bugs::plant(node.copied());
     runtime_bugs::plant(runtime.copied());
-    core.is_some() || engine.is_some() || node.is_some() || runtime.is_some()
+    let command = command_bug(name);
+    command_bugs::plant(command);
+    core.is_some() || engine.is_some() || node.is_some() || runtime.is_some() || command.is_some()
 }
 
 /// Returns the bugs whose code sites this process has reached. No other bug could have changed the
@@ -115,5 +126,7 @@ pub fn passed() -> Vec<String> {
     let node = node.map(|bug| format!("node/{}", bug.name()));
     let runtime = RuntimeBug::ALL.iter().filter(|bug| runtime_bugs::was_passed(**bug));
     let runtime = runtime.map(|bug| format!("runtime/{}", bug.name()));
-    core.chain(engine).chain(node).chain(runtime).collect()
+    let command = CommandBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let command = command.map(|(_, name)| (*name).to_owned());
+    core.chain(engine).chain(node).chain(runtime).chain(command).collect()
 }

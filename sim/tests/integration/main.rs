@@ -2,6 +2,7 @@
 //! as `cargo sim` builds it.
 #![cfg(not(madsim))]
 
+mod commands;
 mod reports;
 mod seeds;
 mod simulator;

@@ -9,6 +9,7 @@ use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{EvalError, EvalResult, Evaluation, ValueLocation, rejected};
+use crate::diagnostics::command_bugs::CommandBug;
 
 /// Maximum length in bytes of a string that `OBJECT ENCODING` reports as `embstr`. Longer strings
 /// are `raw`.
@@ -175,7 +176,8 @@ impl<'a> Evaluation<'_, 'a> {
     /// Copies an existing key, including its expiry time.
     fn copy_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), EvalError<'a>> {
         if let Some(loaded) = self.lookup_value(from)? {
-            self.put(to, loaded.value.to_vec(), loaded.expires_at_ms);
+            let drops_ttl = CommandBug::RenameDropsTtl.is_planted();
+            self.put(to, loaded.value.to_vec(), if drops_ttl { 0 } else { loaded.expires_at_ms });
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use crate::command::{
     EvalError, EvalResult, Evaluation, LoadedKey, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE,
     ValueLocation, number, rejected, reply_too_large,
 };
+use crate::diagnostics::command_bugs::CommandBug;
 
 impl<'a> Evaluation<'_, 'a> {
     pub(super) fn get(&mut self, key: &'a [u8]) -> EvalResult<'a> {
@@ -42,6 +43,7 @@ impl<'a> Evaluation<'_, 'a> {
         }
         let expires_at_ms = match options.expiry {
             Expiry::Clear => self.default_expiry(key),
+            Expiry::Keep if CommandBug::KeepTtlIgnored.is_planted() => 0,
             Expiry::Keep => present.unwrap_or_else(|| self.default_expiry(key)),
             Expiry::At(deadline) => self.at_ms(key, deadline),
         };

@@ -14,6 +14,7 @@ use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
 
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::diagnostics::command_bugs::CommandBug;
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
 use crate::encoding::entry::{Context, LeaderTerm, WriteContext, ballot, context, put_ballot};
@@ -262,6 +263,7 @@ pub(crate) fn watch_token(
             ABSENT | found.version
         }
         Some(found) => found.version,
+        None if CommandBug::WatchMissesDeletedKey.is_planted() => ABSENT,
         None => ABSENT | vanished.get(&slot).copied().unwrap_or(0),
     }
 }

@@ -16,6 +16,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_node::api::Execution;
 use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_node::command_bugs::CommandBug;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -39,7 +40,9 @@ pub(super) fn discard(session: &mut Session) -> Outcome {
     if session.transaction.take().is_none() {
         return Outcome::error("ERR DISCARD without MULTI");
     }
-    session.watches = Watches::default();
+    if !CommandBug::DiscardKeepsWatches.is_planted() {
+        session.watches = Watches::default();
+    }
     Outcome::Reply(Reply::OK)
 }
 

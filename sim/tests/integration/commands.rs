@@ -1,0 +1,49 @@
+//! Tests of the workloads that check replies against the reference model. None depends on what a
+//! particular seed does.
+
+use std::process::Command;
+
+use evenkeel_node::command_bugs::CommandBug;
+
+use crate::simulator::{simulator, value};
+
+/// Most seeds find each bug, so this many suffice.
+const SEED_COUNT: u64 = 5;
+
+/// Runs the simulator and returns its output, followed by its log.
+fn run(arguments: &[&str]) -> String {
+    let mut command = Command::new(simulator());
+    command.args(arguments).env("RUST_LOG", "evenkeel_node::maintenance::checkpoint=debug");
+    let output = command.output().expect("the simulator can be started");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
+#[test]
+fn the_model_finds_every_planted_command_bug() {
+    for (_, bug) in CommandBug::ALL {
+        let is_found = (1..=SEED_COUNT).any(|seed| {
+            let text = run(&["run", &seed.to_string(), "--scenario", "commands", "--planted", bug]);
+            value(&text, "oracle") == "commands"
+        });
+        assert!(is_found, "{SEED_COUNT} seeds did not find {bug}");
+    }
+}
+
+#[test]
+fn many_keys_make_checkpoints_write_slices() {
+    let text = run(&["run", "1", "--scenario", "many-keys", "--log"]);
+    assert!(text.contains("seed=1 ok"), "{text}");
+    assert!(text.contains("wrote a slice of index pages"), "{text}");
+}
+
+/// The canary makes the run fail at its end, so the repro file has the whole decision log.
+#[test]
+fn recorded_commands_reproduce_the_run() {
+    let path = format!("{}/commands-{}.json", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let case = ["run", "1", "--scenario", "commands", "--planted", "canary"];
+    let first = run(&[&case[..], &["--requests", "--capsule", &path]].concat());
+    assert!(std::fs::read_to_string(&path).unwrap().contains("WATCH model:"), "{first}");
+    let again = run(&["replay", &path]);
+    assert_ne!(value(&first, "hash"), "");
+    assert_eq!(value(&first, "hash"), value(&again, "hash"), "{again}");
+}
