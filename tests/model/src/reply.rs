@@ -111,6 +111,9 @@ impl fmt::Display for Expected {
         match self {
             Expected::Exactly(reply) => write!(formatter, "{reply}"),
             Expected::Error(code) => write!(formatter, "(error) {code}"),
+            Expected::Between(range) if range.start() == range.end() => {
+                write!(formatter, "{}", range.start())
+            }
             Expected::Between(range) => write!(formatter, "{} to {}", range.start(), range.end()),
             Expected::OneOf(all) => write!(formatter, "{}", joined(all, " or ")),
             Expected::Array(all) => write!(formatter, "[{}]", joined(all, ", ")),

@@ -27,7 +27,7 @@ const CHECK_PHASE_MAX: Duration = Duration::from_secs(120);
 const SCAN_CALL_COUNT_MAX: usize = 100;
 /// Number of commands that are kept for a failure report, and the most that it shows.
 const HISTORY_COUNT: usize = 400;
-const REPORTED_COUNT: usize = 16;
+const REPORTED_COUNT: usize = 24;
 /// Maximum length of a command or a reply in a failure report.
 const CHARACTER_COUNT_MAX: usize = 200;
 
@@ -41,11 +41,14 @@ pub(super) struct Client {
     pub(super) failure_count: u64,
     uses_pipelines: bool,
     clock_error_ms: i64,
+    sequence_count: u64,
     history: VecDeque<Exchange>,
 }
 
 /// A command and its result, for a failure report.
 struct Exchange {
+    /// The number of the sequence that the command was part of.
+    sequence: u64,
     span_ns: (u64, u64),
     command: Command,
     reply: model::Reply,
@@ -60,6 +63,7 @@ impl Client {
             failure_count: 0,
             uses_pipelines,
             clock_error_ms: clock_error_ms(&world.plan) as i64,
+            sequence_count: 0,
             history: VecDeque::new(),
         }
     }
@@ -72,6 +76,7 @@ impl Client {
         commands: &[Command],
     ) -> Option<Session> {
         self.moved = None;
+        self.sequence_count += 1;
         for pipeline in commands.chunks(if self.uses_pipelines { commands.len() } else { 1 }) {
             let (start_ns, start_ms) = (simulated::now_ns(), runtime::clock::wall_ms() as i64);
             let replies = exchange(&mut session, pipeline).await;
@@ -132,36 +137,43 @@ impl Client {
         if self.history.len() == HISTORY_COUNT {
             self.history.pop_front();
         }
-        self.history.push_back(Exchange { span_ns, command: command.clone(), reply });
+        let (sequence, command) = (self.sequence_count, command.clone());
+        self.history.push_back(Exchange { sequence, span_ns, command, reply });
     }
 
-    /// Formats the last command, its transaction if any, and the earlier commands on their keys.
+    /// Formats the last command and the earlier ones on its keys. For `EXEC`, those are the keys of
+    /// its whole sequence.
     fn related_commands(&self) -> Vec<String> {
-        let is = |it: &Exchange, name: &str| it.command[0].eq_ignore_ascii_case(name.as_bytes());
-        let mut is_in_transaction = self.history.back().is_some_and(|last| is(last, "EXEC"));
-        let (mut keys, mut lines) = (Vec::new(), Vec::new());
+        let last = self.history.back().expect("the wrong reply is in the history");
+        let (mut keys, mut related) = (Vec::new(), Vec::new());
+        // The `EXEC` or `DISCARD` after the current command, until it is listed.
+        let mut end = None;
         for exchange in self.history.iter().rev() {
             let words = exchange.command.iter();
             let own: Vec<_> = words.filter(|it| it.starts_with(super::PREFIX.as_bytes())).collect();
-            if lines.is_empty() || is_in_transaction || own.iter().any(|key| keys.contains(key)) {
-                // `RENAME` and `COPY` bring in the history of their other key.
-                let moves = ["RENAME", "RENAMENX", "COPY"].iter().any(|name| is(exchange, name));
-                if lines.is_empty() || is_in_transaction || moves {
-                    keys.extend(own);
-                }
-                lines.push(exchange.line(lines.is_empty()));
+            let is_part =
+                related.is_empty() || last.is(&["EXEC"]) && exchange.sequence == last.sequence;
+            if !is_part && !own.iter().any(|key| keys.contains(key)) {
+                end = Some(exchange).filter(|it| it.is(&["EXEC", "DISCARD"])).or(end);
+                continue;
             }
-            is_in_transaction &= !is(exchange, "WATCH");
-            if lines.len() == REPORTED_COUNT {
-                break;
+            // These commands bring in the history of their other key.
+            if is_part || exchange.is(&["RENAME", "RENAMENX", "COPY"]) {
+                keys.extend(own);
             }
+            related.extend(end.take_if(|_| exchange.reply.to_string() == "QUEUED"));
+            related.push(exchange);
         }
-        lines.reverse();
-        lines
+        let shown = related.iter().take(REPORTED_COUNT).enumerate().rev();
+        shown.map(|(age, exchange)| exchange.line(age == 0)).collect()
     }
 }
 
 impl Exchange {
+    fn is(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.command[0].eq_ignore_ascii_case(name.as_bytes()))
+    }
+
     fn line(&self, is_wrong: bool) -> String {
         let short = |text: String| text.chars().take(CHARACTER_COUNT_MAX).collect::<String>();
         let (start_s, end_s) = (self.span_ns.0 as f64 / 1e9, self.span_ns.1 as f64 / 1e9);
