@@ -244,14 +244,6 @@ pub(crate) fn names() -> Vec<(String, String)> {
     nodes.iter().map(|node| (node.id.to_string(), node.name.clone())).collect()
 }
 
-/// Resumes all nodes in madsim after a run has ended. Dropping the runtime would otherwise drop the
-/// tasks of paused nodes, and no code may run after the end, not even a destructor.
-pub(crate) fn release_paused_tasks(madsim: &Handle) {
-    let nodes = world().nodes.borrow();
-    let paused = nodes.iter().filter(|node| node.state.get() == State::Paused);
-    paused.for_each(|node| madsim.resume(node.madsim_id));
-}
-
 /// Returns the node whose task is being polled.
 pub fn this_node() -> NodeId {
     try_world().map_or(NodeId::SUPERVISOR, |world| world.this_node().id)

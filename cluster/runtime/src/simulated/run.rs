@@ -58,7 +58,9 @@ where
             record::set_capacity(event_count);
             madsim::task::spawn_local(timers::drive());
             // Boxed, because madsim would copy a large future on the stack several times.
-            Box::pin(main()).await
+            let output = Box::pin(main()).await;
+            world().has_ended.set(true);
+            output
         };
         let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(supervisor)));
         let run = Run {
@@ -68,7 +70,6 @@ where
             recent: record::recent(),
             names: nodes::names(),
         };
-        nodes::release_paused_tasks(runtime.handle());
         world::end();
         run
     };

@@ -54,6 +54,9 @@ pub async fn sleep_true(duration: Duration) {
 pub(crate) async fn drive() {
     let world = world();
     poll_fn(|context| {
+        if world.has_ended.get() {
+            return Poll::Pending;
+        }
         let now_ns = world.now_ns();
         let pop_due = || world.timers().queue.pop_due(now_ns);
         while let Some(action) = pop_due() {

@@ -31,6 +31,9 @@ pub(crate) struct World {
     /// The true Unix time at the start of the run, in milliseconds.
     pub(crate) wall_base_ms: u64,
     pub(crate) supervisor: NodeId,
+    /// Set when the supervisor has returned. madsim still polls or drops the tasks that are ready,
+    /// but none of their code may run any more.
+    pub(crate) has_ended: Cell<bool>,
     time: TimeHandle,
     timers: RefCell<Timers>,
     /// Indexed by node id, and sorted by madsim's node id.
@@ -91,6 +94,7 @@ pub(crate) fn begin(seed: u64) {
         seed,
         wall_base_ms: wall_base_ms(seed),
         supervisor,
+        has_ended: Cell::new(false),
         timers: RefCell::new(Timers::new(time.clone())),
         time,
         nodes: RefCell::new(vec![node]),

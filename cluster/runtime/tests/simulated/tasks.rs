@@ -89,6 +89,19 @@ fn no_destructor_runs_after_the_run_has_ended() {
     assert_eq!(*DROPPED.lock().unwrap(), []);
 }
 
+/// When the supervisor returns, one task is ready, one is aborted and one timer is due.
+#[test]
+fn nothing_runs_after_the_supervisor_has_returned() {
+    static DROPPED: Mutex<Vec<NodeId>> = Mutex::new(Vec::new());
+    finish(simulated::run(1, || async {
+        let witness = DropWitness(&DROPPED);
+        spawn(async move { drop(witness) }).abort();
+        create_node("late", ip(1), || async { panic!("a task ran after the end") });
+        simulated::schedule(Duration::ZERO, || panic!("a timer fired after the end"));
+    }));
+    assert_eq!(*DROPPED.lock().unwrap(), []);
+}
+
 #[test]
 fn a_deadlock_ends_the_run() {
     assert!(simulated::run(1, pending::<()>).outcome.is_err());

@@ -1,7 +1,8 @@
 //! Tasks of a simulated node. madsim schedules them.
 
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, pending};
+use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use madsim::task::JoinHandle;
 
 use crate::simulated::nodes::{Node, ProcessFailed};
-use crate::simulated::world::world;
+use crate::simulated::world::{try_world, world};
 
 /// Spawns `future` on this node. It runs to completion even if its `Task` is dropped. A panic in it
 /// ends the run.
@@ -59,7 +60,7 @@ impl<T> Future for Task<T> {
 /// The future of a node's task. It waits for the node's CPU before each poll, and catches the
 /// unwinding from `process::fail_now`. The node is then dead, so the task stays pending until
 /// madsim drops it. Any other panic indicates a bug and ends the run.
-pub(crate) struct NodeFuture<T> {
+pub(crate) struct NodeFuture<T: 'static> {
     node: &'static Node,
     /// Boxed, because madsim's `async` wrappers would each store a copy of a large future.
     future: Pin<Box<dyn Future<Output = T>>>,
@@ -76,10 +77,23 @@ impl<T> Future for NodeFuture<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        if world().has_ended.get() {
+            return Poll::Pending;
+        }
         ready!(self.node.cpu.poll_acquire(context));
         let poll = AssertUnwindSafe(|| self.future.as_mut().poll(context));
         catch_unwind(poll).unwrap_or_else(|payload| {
             if payload.is::<ProcessFailed>() { Poll::Pending } else { resume_unwind(payload) }
         })
+    }
+}
+
+impl<T> Drop for NodeFuture<T> {
+    /// After the end of the run the future is leaked, because its destructors may need the
+    /// supervisor's state.
+    fn drop(&mut self) {
+        if try_world().is_none_or(|world| world.has_ended.get()) {
+            mem::forget(mem::replace(&mut self.future, Box::pin(pending())));
+        }
     }
 }
